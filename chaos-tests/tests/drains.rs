@@ -207,6 +207,16 @@ impl Flows {
         flows
     }
 
+    /// Every client sends through this node from now on.
+    fn turn_to(&self, cluster: &Cluster, index: usize) {
+        for client in &self.clients {
+            let port = client.peer_addr().expect("it is connected").port();
+            client
+                .connect(cluster.listener(index, port))
+                .expect("it is on loopback");
+        }
+    }
+
     /// Every client sends a word and waits for it.
     fn ask(&self, word: &str) -> Result<(), String> {
         let is_echo = |answer: &[u8]| answer == word.as_bytes();
@@ -260,6 +270,41 @@ fn udp_flows_that_are_left_at_the_deadline_are_closed_in_pace_and_do_not_come_ba
         drained == FLOWS as f64 && gone == 0.0,
         "{drained} were closed by the drain, {gone} lost their endpoint"
     );
+}
+
+/// Whoever waits for `Drained` stops the server then: no flow may be on its way there, neither before nor afterwards.
+#[test]
+fn the_flow_of_a_lost_node_is_waited_for_and_stays_away_once_it_is_closed() {
+    let mut cluster = Cluster::start();
+    let flows = Flows::pinned(&cluster, 1);
+    let (lost, others) = (0, [1, 2]);
+    let api = cluster.api(others[0]);
+    let waits = drain("flows", flows.old.address(), json!({}));
+    api.apply(&waits);
+    wait_settled(&cluster, &NODES);
+    wait_pinned(&cluster, &NODES);
+    cluster.kill(lost);
+    cluster.leader(&others);
+    // Drains are counted together and reported by name: when this one is over, the first has been counted since the loss.
+    let later = drain("later", SocketAddr::new(flows.old.address().ip(), 1), json!({}));
+    api.apply(&later);
+    api.wait_condition(&later, "Drained", "True");
+    let status = api.read(&waits)["status"].clone();
+    assert_eq!(status["phase"], "Draining", "{status}");
+    flows.turn_to(&cluster, others[0]);
+    flows.ask("over").expect("the old endpoint answers");
+    assert_eq!(flows.new.received().len(), 0, "the flow has moved");
+
+    let closing = json!({"deadline": "1s", "atDeadline": "Close"});
+    let ends = drain("flows", flows.old.address(), closing);
+    api.apply(&ends);
+    api.wait_condition(&ends, "Drained", "True");
+    cluster.wait_caught_up(&others);
+    // The endpoint notes a word after it has answered it, and before it answers the next.
+    for word in ["last", "after"] {
+        flows.ask(word).expect("the new endpoint answers");
+    }
+    assert!(flows.new.received().contains(b"last".as_slice()), "the flow is back");
 }
 
 /// A client of UDP would be back at once, and elsewhere, since its pin would have gone with its flow.

@@ -1,6 +1,7 @@
 //! Pins: replicated exceptions to the tables. In this pool, this flow key goes to this endpoint, whatever the table says.
 
 use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::ops::Bound;
 
@@ -154,10 +155,30 @@ impl Pins {
         if self.shelves.is_empty() {
             return None;
         }
-        let held = self.shelves_of(key.pool);
-        let held = held.filter_map(|(holder, shelf)| Some((holder, shelf.get(&key.flow)?)));
-        let (_, first) = held.min_by_key(|(holder, held)| self.precedence(*holder, held.serial))?;
-        self.endpoints.address(first.endpoint)
+        self.endpoints.address(self.first(key)?.endpoint)
+    }
+
+    /// How many UDP flows are pinned to these endpoints, each for the node whose hold counts first.
+    pub(crate) fn flows_to(&self, endpoints: &BTreeSet<SocketAddr>) -> BTreeMap<NodeId, u64> {
+        let mut flows = BTreeMap::new();
+        for (&(pool, holder), shelf) in &self.shelves {
+            let numbers = endpoints
+                .iter()
+                .filter_map(|address| self.endpoints.number(pool, *address));
+            let numbers: BTreeSet<Number> = numbers.collect();
+            if numbers.is_empty() {
+                continue;
+            }
+            // Keys of client-IP affinity, of which there may be a million, are the last in order.
+            let has_port = |flow: &FlowKey| flow.parts().is_some_and(|parts| parts.client_port.is_some());
+            for (&flow, held) in shelf.iter().take_while(|(flow, _)| has_port(flow)) {
+                let endpoint = held.endpoint;
+                if numbers.contains(&endpoint) && self.first(&PinKey { pool, flow }) == Some(held) {
+                    *flows.entry(holder.node).or_default() += 1;
+                }
+            }
+        }
+        flows
     }
 
     /// Whether a hold on a key names another endpoint than this.
@@ -290,6 +311,14 @@ impl Pins {
             let keys = flows.into_iter().map(|flow| PinKey { pool, flow });
             (holder, keys.collect())
         })
+    }
+
+    /// The hold on a key that counts first.
+    fn first(&self, key: &PinKey) -> Option<&Held> {
+        let held = self.shelves_of(key.pool);
+        let held = held.filter_map(|(holder, shelf)| Some((holder, shelf.get(&key.flow)?)));
+        let (_, first) = held.min_by_key(|(holder, held)| self.precedence(*holder, held.serial))?;
+        Some(first)
     }
 
     fn shelves_of(&self, pool: PoolNumber) -> impl Iterator<Item = (Holder, &Shelf)> {

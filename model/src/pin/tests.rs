@@ -66,6 +66,25 @@ fn the_first_of_two_that_disagree_wins() {
 }
 
 #[test]
+fn a_flow_counts_once_and_for_the_node_that_had_it_last() {
+    let (drained, other) = (at("10.0.0.1:53"), at("10.0.0.2:53"));
+    let counts = |pins: &Pins| Vec::from_iter(pins.flows_to(&[drained].into()));
+    let sticky = PinKey {
+        pool: PoolNumber(1),
+        flow: FlowKey::client_ip(Protocol::Tcp, 1, at(ONE).ip(), 32),
+    };
+    let mut pins = Pins::default();
+    for key in [sticky, pin(1, ONE), pin(1, TWO), pin(2, ONE)] {
+        pins.hold(key, drained, holder(1, 1), None);
+    }
+    pins.orphan(holder(1, 1), UnixMillis(1_000));
+    assert_eq!(counts(&pins), [(NodeId(1), 3)]);
+    pins.hold(pin(1, ONE), drained, holder(2, 1), None);
+    pins.hold(pin(1, TWO), other, holder(2, 1), None);
+    assert_eq!(counts(&pins), [(NodeId(1), 1), (NodeId(2), 1)]);
+}
+
+#[test]
 fn what_differs_is_found() {
     let mut pins = Pins::default();
     for number in 0..1000 {

@@ -80,7 +80,7 @@ pub enum Standing {
     Ready,
     /// Those it has, and UDP flows that come over from another node.
     Draining,
-    /// Those it has, until they are closed: the deadline of its drain has passed.
+    /// Those it has, until they are closed: the deadline of its drain has passed, or the drain is over.
     Closing,
     /// None: it was taken out without a drain, and is named until the table without it is active.
     Leaving,

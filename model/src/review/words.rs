@@ -83,7 +83,7 @@ pub(super) fn standing(standing: Option<Standing>) -> &'static str {
     match standing {
         Some(Standing::Ready) => "takes new sessions",
         Some(Standing::Draining) => "is being drained: it keeps its sessions and takes none",
-        Some(Standing::Closing) => "is being drained, and its deadline has passed: it takes no session",
+        Some(Standing::Closing) => "is drained, or the deadline of its drain has passed: it takes no session",
         Some(Standing::Down) => "is agreed to be down: it takes no session",
         Some(Standing::Leaving) => "is leaving: it takes no session",
         None => "is not in the pool",

@@ -60,12 +60,23 @@ impl State {
         drained.map(|(_, addresses)| (**addresses).clone()).unwrap_or_default()
     }
 
+    /// UDP flows that would follow their pins to the endpoints of a Drain, by the node that had them last. It may be lost: then
+    /// nobody counts them as sessions, and they may still come over. Costs the pinned flows of the pools with these endpoints.
+    pub fn flows_pinned_to_drain(&self, name: &str) -> BTreeMap<NodeId, u64> {
+        let mut followed = self.endpoints_of_drain(name);
+        followed.retain(|endpoint| {
+            let rechooses = self.drainer(*endpoint).is_some_and(|drainer| drainer.rechooses_flows);
+            !rechooses && !self.is_closing(*endpoint)
+        });
+        self.pins().flows_to(&followed)
+    }
+
     /// What empties an endpoint, as the index has it.
     pub(crate) fn drainer(&self, endpoint: SocketAddr) -> Option<&Drainer> {
         self.index.drained.first(&endpoint)
     }
 
-    /// Whether some Drain is closing the sessions that an endpoint has left.
+    /// Whether some Drain is closing the sessions that an endpoint has left, or has said that none is left.
     pub(crate) fn is_closing(&self, endpoint: SocketAddr) -> bool {
         let mut drainers = self.index.drained.of(&endpoint);
         drainers.any(|drainer| drainer.closes)
@@ -144,7 +155,7 @@ impl State {
                 let drainer = Drainer {
                     drain: super::index::Seniority::of(Kind::Drain, &drain.metadata),
                     rechooses_flows: drain.spec.udp == DrainUdp::Rechoose,
-                    closes: phase(drain) == DrainPhase::Closing,
+                    closes: matches!(phase(drain), DrainPhase::Closing | DrainPhase::Drained),
                 };
                 (drainer, self.emptied_by(drain))
             });

@@ -38,7 +38,7 @@ pub(crate) struct Drainer {
     pub(crate) drain: Seniority,
     /// Whether UDP flows leave with their next datagram.
     pub(crate) rechooses_flows: bool,
-    /// Whether its deadline has passed, and the sessions that are left are being closed.
+    /// Whether no flow may come over any more: the sessions that are left are being closed, or none is left.
     pub(crate) closes: bool,
 }
 

@@ -29,7 +29,7 @@ pub(super) fn asked_about(state: &State) -> Option<Vec<SocketAddr>> {
 /// A report for each Drain whose figures differ from those that the state has.
 pub(super) fn reports(state: &State, counted: &BTreeMap<NodeId, Counted>) -> Vec<Command> {
     let differing = state.drains().filter_map(|drain| {
-        let remaining = remaining(state, drain, counted)?;
+        let remaining = with_pinned(state, drain, remaining(state, drain, counted)?)?;
         let is_known = drain.status.reported_at.is_some() && remaining == recorded(state, drain);
         (!is_known).then(|| Command::ReportDrain {
             name: drain.metadata.name.clone(),
@@ -66,6 +66,17 @@ fn remaining(state: &State, drain: &Drain, counted: &BTreeMap<NodeId, Counted>) 
     });
     let left: Option<BTreeMap<NodeId, u64>> = left.collect();
     left.filter(|left| !left.is_empty())
+}
+
+/// Adds the flows that may still come over from a lost node. Pins of live nodes are a floor too, since a flow may have come over
+/// after its new node has counted. `None` if only nodes that are no members any more have some: no report can name those.
+fn with_pinned(state: &State, drain: &Drain, mut left: BTreeMap<NodeId, u64>) -> Option<BTreeMap<NodeId, u64>> {
+    let pinned = state.flows_pinned_to_drain(&drain.metadata.name);
+    for (node, flows) in pinned.iter().filter(|(node, _)| state.node(**node).is_some()) {
+        let sessions = left.entry(*node).or_default();
+        *sessions = (*sessions).max(*flows);
+    }
+    (pinned.is_empty() || left.values().any(|sessions| *sessions > 0)).then_some(left)
 }
 
 /// What the state has of a Drain, by number.

@@ -128,6 +128,7 @@ fn standings(world: &World, endpoint: &str, plan: &mut Plan) -> Vec<Option<Stand
 
 const READY: Option<Standing> = Some(Standing::Ready);
 const DRAINING: Option<Standing> = Some(Standing::Draining);
+const CLOSING: Option<Standing> = Some(Standing::Closing);
 
 #[test]
 fn an_endpoint_is_emptied_wherever_it_is_named() {
@@ -240,7 +241,7 @@ fn an_endpoint_that_leaves_every_slice_is_gone_and_its_drain_goes_on() {
     assert_eq!(get(&world, "d").status.phase, DrainPhase::Drained);
     // Back in the slice it is drained as before.
     world.replace(slice("e", "s", 80, &["10.0.0.1", "10.0.0.2"]));
-    assert_eq!(standings(&world, "10.0.0.2:80", &mut plan), [DRAINING, None, None]);
+    assert_eq!(standings(&world, "10.0.0.2:80", &mut plan), [CLOSING, None, None]);
 }
 
 #[test]

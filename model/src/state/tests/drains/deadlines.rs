@@ -2,15 +2,15 @@
 
 use serde_json::json;
 
-use super::{DRAINING, address, check_snapshot, conditions, forced, get, of_endpoint, report, standings, world};
+use super::{
+    CLOSING, DRAINING, address, check_snapshot, conditions, forced, get, of_endpoint, report, standings, world,
+};
 use crate::fixture::{deletion, refused, service};
 use crate::kind::Kind;
 use crate::meta::{Timestamp, UnixMillis};
+use crate::plan::KeyKind;
 use crate::plan::tests::compile_small;
-use crate::plan::{KeyKind, Standing};
 use crate::resource::DrainPhase;
-
-const CLOSING: Option<Standing> = Some(Standing::Closing);
 
 #[test]
 fn a_deadline_passes_with_the_next_command() {
@@ -118,6 +118,18 @@ fn flows_stay_at_the_deadline_until_they_are_closed() {
         standings(&world, "10.0.0.1:80", &mut plan),
         [DRAINING, DRAINING, DRAINING]
     );
+}
+
+#[test]
+fn no_pin_is_followed_once_no_session_is_left() {
+    let mut world = world();
+    let mut plan = compile_small(&world.state, None);
+    world.create(of_endpoint("d", "10.0.0.1", 80));
+    for (left, standing) in [(1, DRAINING), (0, CLOSING)] {
+        report(&mut world, "d", &[(1, left)]);
+        assert_eq!(standings(&world, "10.0.0.1:80", &mut plan), [standing; 3]);
+        check_snapshot(&world.state);
+    }
 }
 
 #[test]
