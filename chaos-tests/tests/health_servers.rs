@@ -72,7 +72,7 @@ fn a_frozen_server_is_down_for_who_asks_for_an_answer() {
     let nginx = Nginx::labelled("page", (endpoint(3), cluster.free_port()).into());
     let checks = [
         Check::new("redis", redis.address(), json!({"type": "Redis"}), "Down"),
-        // Looked at next, and asked rarely: it finds the server up until the backlog is full, where each probe stays.
+        // Looked at next: it finds the server up until the backlog is full, where each probe of the other check stays.
         Check::new("plain", redis.address(), json!({"type": "TCP", "interval": "1s"}), "Up"),
         Check::new("mqtt", mosquitto.address(), json!({"type": "MQTT"}), "Down"),
         Check::new("postgres", postgres.address(), json!({"type": "PostgreSQL"}), "Down"),

@@ -9,11 +9,11 @@
 use std::io::{Read, Write};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpListener};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use guideway_health::{Config, Prober};
 use guideway_model::health::{Check, Exchange, Probe, Watched};
+use metrics_exporter_prometheus::{PrometheusBuilder, PrometheusHandle};
 
 /// The default of checks.
 const INTERVAL_MS: u64 = 500;
@@ -26,8 +26,8 @@ fn main() {
     let mut number = |default| arguments.next().map_or(default, |text| text.parse().expect("a number"));
     let (rate, seconds): (u64, u64) = (number(5000), number(20));
     let asks = arguments.next().as_deref() == Some("ask");
-    let answered = Arc::new(AtomicU64::new(0));
-    let port = serve(&answered, asks);
+    let metrics = PrometheusBuilder::new().install_recorder().expect("a recorder");
+    let port = serve(asks);
     let probe = Probe::Tcp(if asks { vec![ping()] } else { Vec::new() });
     let check = Arc::new(Check {
         interval_ms: INTERVAL_MS,
@@ -46,7 +46,7 @@ fn main() {
     runtime.expect("a runtime").block_on(async {
         let prober = Prober::new(Config::default());
         prober.set_targets(&watched);
-        let now = || (cpu_ns(), answered.load(Ordering::Relaxed));
+        let now = || (cpu_ns(), passed(&metrics));
         let measure = async {
             tokio::time::sleep(WARM_UP).await;
             let before = now();
@@ -85,14 +85,11 @@ fn ping() -> Exchange {
 }
 
 /// Accepts on every loopback address, and answers if it is asked.
-fn serve(answered: &Arc<AtomicU64>, asks: bool) -> u16 {
+fn serve(asks: bool) -> u16 {
     let listener = TcpListener::bind((Ipv4Addr::UNSPECIFIED, 0)).expect("a port");
     let port = listener.local_addr().expect("its address").port();
-    let answered = Arc::clone(answered);
     std::thread::spawn(move || {
         for stream in listener.incoming() {
-            // A probe that only connects has gone by now, perhaps before it was accepted.
-            answered.fetch_add(1, Ordering::Relaxed);
             if let Ok(mut stream) = stream
                 && asks
                 && stream.read(&mut [0; 16]).is_ok()
@@ -102,6 +99,13 @@ fn serve(answered: &Arc<AtomicU64>, asks: bool) -> u16 {
         }
     });
     port
+}
+
+/// Probes that have passed so far.
+fn passed(metrics: &PrometheusHandle) -> u64 {
+    let page = metrics.render();
+    let count = page.lines().find_map(|line| line.split_once("result=\"passed\"} "));
+    count.expect("some have passed").1.parse().expect("a number")
 }
 
 /// Time that the calling thread has run, in nanoseconds (proc(5), `schedstat`).

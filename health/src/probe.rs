@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use guideway_model::health::{Check, Probe, Watched};
 use guideway_model::plan::ProxyVersion;
+use socket2::SockRef;
 use tokio::io::AsyncWriteExt;
 use tokio::net::{TcpSocket, TcpStream};
 use tokio::time::timeout;
@@ -106,16 +107,26 @@ pub(crate) async fn send(watched: &Watched, sources: Sources) -> Found {
 
 async fn ask(target: SocketAddr, check: &Check, sources: Sources) -> Result<(), Failure> {
     let heading = heading(check.proxy);
-    let connected = connect(target, sources, heading);
+    let connected = connect(target, sources, heading, listens_first(&check.probe));
     match &check.probe {
         Probe::Tcp(exchanges) => talk::exchange(&mut connected.await?, target, exchanges).await,
         Probe::Http(http) => http::ask(&mut connected.await?, target, http).await,
-        Probe::Tls(tls) => tls::shake_hands(connected.await?, target, tls).await,
+        // Boxed, or every probe would be as large as a handshake.
+        Probe::Tls(tls) => Box::pin(tls::shake_hands(connected.await?, target, tls)).await,
         Probe::MySql => mysql::sign_in(&mut connected.await?, target).await,
         Probe::Udp(exchange) => datagram::exchange(target, sources, heading, exchange).await,
         Probe::Dns(dns) => datagram::ask_name_server(target, sources, heading, dns).await,
         // What nobody asks fails nobody.
         Probe::Sessions => Ok(()),
+    }
+}
+
+/// Whether a probe begins by waiting for what the endpoint says.
+fn listens_first(probe: &Probe) -> bool {
+    match probe {
+        Probe::Tcp(exchanges) => exchanges.first().is_some_and(|first| first.send.is_empty()),
+        Probe::MySql => true,
+        Probe::Http(_) | Probe::Tls(_) | Probe::Udp(_) | Probe::Dns(_) | Probe::Sessions => false,
     }
 }
 
@@ -130,7 +141,12 @@ fn heading(version: Option<ProxyVersion>) -> &'static [u8] {
 
 /// A connection that is reset when it is dropped: of thousands of probes a second each would hold a port for a minute
 /// otherwise (`TIME_WAIT`).
-async fn connect(target: SocketAddr, sources: Sources, heading: &[u8]) -> Result<TcpStream, Failure> {
+async fn connect(
+    target: SocketAddr,
+    sources: Sources,
+    heading: &[u8],
+    listens_first: bool,
+) -> Result<TcpStream, Failure> {
     let local = |source| Failure::Local { target, source };
     let socket = match target {
         SocketAddr::V4(_) => TcpSocket::new_v4(),
@@ -138,6 +154,11 @@ async fn connect(target: SocketAddr, sources: Sources, heading: &[u8]) -> Result
     };
     let socket = socket.map_err(local)?;
     socket.set_zero_linger().map_err(local)?;
+    if !listens_first {
+        // The handshake's last acknowledgement waits for the first bytes (tcp(7), `TCP_QUICKACK`). A probe that has none is reset
+        // before, and the server's process is not troubled with it.
+        SockRef::from(&socket).set_tcp_quickack(false).map_err(local)?;
+    }
     if let Some(from) = sources.toward(target) {
         socket.bind(SocketAddr::new(from, 0)).map_err(local)?;
     }

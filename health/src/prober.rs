@@ -19,6 +19,9 @@ use crate::probe::{self, Sources};
 /// A probe that is sent this much after it was due is late.
 const LATE: Duration = Duration::from_millis(100);
 
+/// Probes that become due within this time are sent together: waking for each would cost as much as sending it.
+const TICK: Duration = Duration::from_millis(10);
+
 /// What probes are sent with.
 #[derive(Clone, Copy, Debug)]
 pub struct Config {
@@ -127,9 +130,13 @@ impl Prober {
     /// Sends probes for ever; dropping it resets those under way, whose endpoints are not probed again: a prober runs once.
     pub async fn run(&self) {
         let mut under_way = JoinSet::new();
+        let mut tick = Instant::now();
         loop {
-            let next = self.start_due(&mut under_way);
-            let next = next.unwrap_or_else(|| Instant::now() + Duration::from_secs(3600));
+            if tick.elapsed() >= TICK {
+                tick = Instant::now();
+            }
+            let next = self.start_due(tick, &mut under_way);
+            let next = next.map_or(tick + Duration::from_secs(3600), |due| due.max(tick + TICK));
             tokio::select! {
                 Some(done) = under_way.join_next() => {
                     let more = std::iter::from_fn(|| under_way.try_join_next());
@@ -146,11 +153,13 @@ impl Prober {
         }
     }
 
-    /// Sends what is due; gives when there is more.
-    fn start_due(&self, under_way: &mut JoinSet<(Turn, Found)>) -> Option<Instant> {
+    /// Sends what was due at `tick`; gives when there is more.
+    fn start_due(&self, tick: Instant, under_way: &mut JoinSet<(Turn, Found)>) -> Option<Instant> {
         let now = Instant::now();
         let mut schedule = self.schedule();
-        while let Some(turn) = schedule.start(now) {
+        while schedule.next_due().is_some_and(|due| due <= tick)
+            && let Some(turn) = schedule.start(now)
+        {
             if turn.late > LATE {
                 self.inner.metrics.late();
             }

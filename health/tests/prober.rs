@@ -221,6 +221,19 @@ async fn a_probe_goes_where_the_check_says() {
     );
 }
 
+/// Nobody accepts here, so a probe that made a connection would leave it in the queue. The kernel completes a handshake by itself after
+/// 200 ms, which one probe in a few may meet on a busy machine.
+#[tokio::test]
+async fn a_probe_that_only_connects_leaves_nothing_to_accept() {
+    let servers = [(); 5].map(|()| std::net::TcpListener::bind("127.0.0.1:0").expect("a port"));
+    for server in &servers {
+        server.set_nonblocking(true).expect("a socket");
+        let found = opinions(&[watched(server.local_addr().expect("its address"), connects())]).await;
+        assert!(found[0].up);
+    }
+    assert!(servers.iter().any(|server| server.accept().is_err()));
+}
+
 #[tokio::test]
 async fn who_comes_back_is_up_again() {
     let (address, held) = refusing();
