@@ -84,8 +84,10 @@ pub(crate) fn send_at_once(socket: &OwnedFd) {
     sockopt::set_tcp_nodelay(socket, true).ok();
 }
 
-/// Begins a connection; it is made, or has failed, when the socket becomes writable.
+/// Begins a connection; it is made, or has failed, when the socket becomes writable. The last acknowledgement of its handshake is
+/// held back until [`acknowledge`], so that first bytes can carry it: a packet less, and the endpoint wakes once for both.
 pub(crate) fn connect(socket: &OwnedFd, endpoint: SocketAddr, source: Option<IpAddr>) -> Result<(), Errno> {
+    sockopt::set_tcp_quickack(socket, false)?;
     if let Some(source) = source {
         set_bind_address_no_port(socket)?;
         rustix::net::bind(socket, &SocketAddr::new(source, 0))?;
@@ -94,6 +96,13 @@ pub(crate) fn connect(socket: &OwnedFd, endpoint: SocketAddr, source: Option<IpA
         Ok(()) | Err(Errno::INPROGRESS) => Ok(()),
         Err(errno) => Err(errno),
     }
+}
+
+/// Sends what [`connect`] has held back, unless bytes have carried it, and has the first answer acknowledged at once as usual (tcp(7),
+/// `TCP_QUICKACK`). Without it an endpoint that speaks first would learn of its client 200 ms late.
+pub(crate) fn acknowledge(socket: &OwnedFd) {
+    // Only a socket that is gone already refuses this, which the next operation tells.
+    sockopt::set_tcp_quickack(socket, true).ok();
 }
 
 /// The error that a socket waits to tell, once.

@@ -379,9 +379,12 @@ impl Sessions {
             }
             Some(errno) => self.dial_failed(key, errno),
             None if event.contains(EventFlags::OUT) => self.reached(key),
-            None => None,
+            None => return,
         };
         self.tell_if(key, event);
+        if let Some(port) = self.records.get(key).and_then(|record| record.endpoint.as_ref()) {
+            sockets::acknowledge(&port.socket);
+        }
     }
 
     pub(super) fn tell_if(&mut self, key: Key, event: Option<Event>) {
