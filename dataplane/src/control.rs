@@ -23,6 +23,7 @@ use crate::control::watchdog::Watchdog;
 use crate::core::affinity::Pools;
 use crate::core::time::Micros;
 use crate::guard::table;
+use crate::plan_change::PlanChange;
 use crate::plane::{Observer, ShutdownReport};
 use crate::shared::{Order, Seat, Shared};
 use crate::sockets::tuning::Tuning;
@@ -127,7 +128,8 @@ impl Control {
         self.walk = None;
         self.shared.renew_credentials(&plan);
         self.bar_ports(&plan);
-        self.shared.order_all(|| Order::Plan(Arc::clone(&plan)));
+        let change = Arc::new(PlanChange::between(self.current.as_deref(), Arc::clone(&plan)));
+        self.shared.order_all(|| Order::Plan(Arc::clone(&change)));
         self.plans_sent += 1;
         self.awaited = Some(plan);
     }

@@ -26,6 +26,7 @@ mod lane;
 pub mod memory;
 pub mod metrics;
 mod needs;
+mod plan_change;
 pub mod plane;
 mod relay;
 mod ring;

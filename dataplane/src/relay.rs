@@ -210,10 +210,10 @@ impl RelayThread {
     fn follow_orders(&mut self) {
         for order in self.seat().take_orders() {
             match order {
-                Order::Plan(plan) => {
+                Order::Plan(change) => {
                     if !self.quiescing {
-                        self.acceptors.adopt(&plan, &mut self.sessions);
-                        self.flows.adopt(&plan);
+                        self.acceptors.adopt(&change, &mut self.sessions);
+                        self.flows.adopt(&change);
                     }
                     self.seat().plan_taken();
                     self.shared.inbox.ring();

@@ -30,6 +30,7 @@ use crate::guard::Guards;
 use crate::inspect::Inquiry;
 use crate::metrics::node::NodeMetrics;
 use crate::needs::Needs;
+use crate::plan_change::PlanChange;
 use crate::symptoms::Board;
 use crate::tls::credentials::Credentials;
 use crate::udp::Udp;
@@ -245,7 +246,7 @@ pub(crate) enum Admission {
 #[derive(Debug)]
 pub(crate) enum Order {
     /// Run this plan; listeners that are not in it are closed.
-    Plan(Arc<Plan>),
+    Plan(Arc<PlanChange>),
     /// Accept on these sockets of a group.
     Listen(SocketKey, Vec<OwnedFd>),
     /// Answer a question about sessions.

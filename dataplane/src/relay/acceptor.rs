@@ -10,6 +10,7 @@ use rustix::event::epoll::{self, EventData, EventFlags};
 use rustix::io::Errno;
 
 use crate::core::time::Micros;
+use crate::plan_change::PlanChange;
 use crate::relay::service::Service;
 use crate::relay::sessions::Sessions;
 use crate::relay::token::Token;
@@ -114,12 +115,16 @@ impl Acceptors {
     }
 
     /// Takes a plan over: each socket learns where its sessions go now, and those without a listener are closed.
-    pub(super) fn adopt(&mut self, plan: &Arc<Plan>, sessions: &mut Sessions) {
+    pub(super) fn adopt(&mut self, change: &PlanChange, sessions: &mut Sessions) {
+        let plan = &change.plan;
         sessions.ledger.generation = u32::try_from(plan.generation).unwrap_or(u32::MAX);
         for place in 0..self.places.len() {
             let Some(Some(acceptor)) = self.places.get_mut(place) else {
                 continue;
             };
+            if !change.touches(acceptor.key) {
+                continue;
+            }
             match Service::of(plan, acceptor.key, Some(&acceptor.service), &self.shared) {
                 Some(service) => {
                     let previous = acceptor.service.client_tuning();

@@ -8,6 +8,7 @@ use guideway_model::plan::{ListenerService, OpaqueListener};
 
 use crate::gate::Gate;
 use crate::lane::Lane;
+use crate::plan_change::service;
 use crate::shared::Shared;
 use crate::sockets::tuning::Tuning;
 use crate::tls::door::Door;
@@ -67,12 +68,4 @@ pub(super) fn listener(plan: &Plan, key: SocketKey) -> Option<&OpaqueListener> {
         ListenerService::Opaque(listener) => Some(listener),
         ListenerService::Tls(_) => None,
     }
-}
-
-fn service(plan: &Plan, key: SocketKey) -> Option<&ListenerService> {
-    let place = plan
-        .listeners
-        .binary_search_by_key(&key, |listener| listener.socket)
-        .ok()?;
-    Some(&plan.listeners.get(place)?.service)
 }

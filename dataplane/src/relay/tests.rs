@@ -11,6 +11,7 @@ use guideway_model::plan::{
 
 use super::*;
 use crate::config::Config;
+use crate::plan_change::PlanChange;
 use crate::sockets::tuning::Tuning;
 use crate::sockets::{self, Listen};
 
@@ -51,11 +52,8 @@ fn listener(socket: SocketKey, endpoint: SocketAddr) -> Listener {
     }
 }
 
-/// The orders that remove a listener are given before its thread runs, so every client finds the thread with the listener
-/// and without it in one round, and is still in the queue when the listener goes.
-#[test]
-fn connections_that_wait_at_a_listener_that_goes_are_served_by_its_last_route() {
-    const CLIENTS: usize = 20;
+/// A seat whose thread is not started, with its orders to lead from a listener to an endpoint by this plan.
+fn ordered_to_listen() -> (Arc<Shared>, Arc<Plan>, SocketAddr, TcpListener) {
     let endpoint = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).expect("bind");
     let socket = sockets::listen(
         Listen {
@@ -75,9 +73,19 @@ fn connections_that_wait_at_a_listener_that_goes_are_served_by_its_last_route() 
     let shared = Arc::new(crate::plane::share(Config::default()).expect("shared"));
     shared.size();
     let first = Plan::new(1, SEED, vec![listener(key, endpoint.local_addr().expect("address"))]);
-    let second = Plan::new(2, SEED, Vec::new());
-    shared.seats[0].order(Order::Plan(Arc::new(first)));
+    let first = Arc::new(first);
+    shared.seats[0].order(Order::Plan(Arc::new(PlanChange::between(None, Arc::clone(&first)))));
     shared.seats[0].order(Order::Listen(key, vec![socket]));
+    (shared, first, address, endpoint)
+}
+
+/// The orders that remove a listener are given before its thread runs, so every client finds the thread with the listener
+/// and without it in one round, and is still in the queue when the listener goes.
+#[test]
+fn connections_that_wait_at_a_listener_that_goes_are_served_by_its_last_route() {
+    const CLIENTS: usize = 20;
+    let (shared, first, address, endpoint) = ordered_to_listen();
+    let second = PlanChange::between(Some(&first), Arc::new(Plan::new(2, SEED, Vec::new())));
     let clients: Vec<TcpStream> = (0..CLIENTS)
         .map(|_| TcpStream::connect(address).expect("a place in the queue"))
         .collect();
@@ -93,4 +101,37 @@ fn connections_that_wait_at_a_listener_that_goes_are_served_by_its_last_route() 
     assert!(TcpStream::connect(address).is_err(), "the listener is gone");
     shared.seats[0].order(Order::Finish);
     worker.join().expect("thread");
+}
+
+#[test]
+fn a_change_touches_the_sockets_whose_listeners_differ() {
+    let endpoint = SocketAddr::from((Ipv4Addr::LOCALHOST, 9));
+    let keys = [1, 2, 3].map(|port| SocketKey {
+        protocol: Protocol::Tcp,
+        address: BindAddress::NodeDefault,
+        port,
+    });
+    let before = Plan::new(1, SEED, keys.map(|key| listener(key, endpoint)).into());
+    // One stays, one has another pool, one is gone.
+    let after = vec![before.listeners[0].clone(), listener(keys[1], endpoint)];
+    for (seed, touched) in [(SEED, [false, true, true]), (Seed([1; 16]), [true; 3])] {
+        let change = PlanChange::between(Some(&before), Arc::new(Plan::new(2, seed, after.clone())));
+        assert_eq!(keys.map(|key| change.touches(key)), touched);
+    }
+}
+
+/// Left to the kernel's timer, every handshake would end after 200 ms, which the endpoint takes for the time of a round trip. A busy
+/// machine may make some as late, so one that is not is proof enough.
+#[test]
+fn the_handshake_for_a_silent_client_is_not_left_to_the_kernel() {
+    let (shared, _, address, endpoint) = ordered_to_listen();
+    let worker = spawn(&shared, 0).expect("thread");
+    let was_acknowledged = (0..200).any(|_| {
+        let _client = TcpStream::connect(address).expect("it listens");
+        let server = OwnedFd::from(endpoint.accept().expect("accept").0);
+        sockets::insight::facts(&server).expect("TCP_INFO").rtt_us < 150_000
+    });
+    shared.seats[0].order(Order::Finish);
+    worker.join().expect("the thread ends");
+    assert!(was_acknowledged);
 }

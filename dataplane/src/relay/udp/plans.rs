@@ -4,7 +4,6 @@ use std::os::fd::OwnedFd;
 use std::rc::Rc;
 use std::sync::Arc;
 
-use guideway_model::Plan;
 use guideway_model::node::SocketKey;
 use rustix::event::epoll::{self, EventData, EventFlags};
 
@@ -12,6 +11,7 @@ use super::Flows;
 use crate::core::flow::{Event, Step};
 use crate::core::reason::CloseReason;
 use crate::core::slab::Key;
+use crate::plan_change::PlanChange;
 use crate::relay::service::listener;
 use crate::relay::token::Token;
 use crate::relay::udp::door::{Door, FlowLane};
@@ -23,12 +23,16 @@ const SWEEP: u32 = 256;
 impl Flows {
     /// Takes a plan over: each door learns where its datagrams go now, and those without a listener are closed. Flows
     /// learn of it with their next datagram, and the quiet ones a few each round.
-    pub(in crate::relay) fn adopt(&mut self, plan: &Arc<Plan>) {
+    pub(in crate::relay) fn adopt(&mut self, change: &PlanChange) {
+        let plan = &change.plan;
         self.ledger.generation = u32::try_from(plan.generation).unwrap_or(u32::MAX);
         let mut changed = false;
         for index in 0..self.doors.slots() {
             let Some(key) = self.doors.key(index) else { continue };
             let Some(door) = self.doors.get_mut(key) else { continue };
+            if !change.touches(door.listener) {
+                continue;
+            }
             match listener(plan, door.listener) {
                 Some(listener) => {
                     let lane = FlowLane::of(&self.shared, door.listener, listener, plan.seed, Some(&door.lane));

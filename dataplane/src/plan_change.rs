@@ -1,0 +1,53 @@
+//! A plan as relay threads get it: with the sockets that it changes.
+//!
+//! The control thread compares plans, so that no session waits while a relay thread looks at a thousand listeners that are as they were.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use guideway_model::Plan;
+use guideway_model::node::SocketKey;
+use guideway_model::plan::{ListenerService, OpaqueListener};
+
+/// A plan, for those who run the one before it.
+#[derive(Debug)]
+pub(crate) struct PlanChange {
+    pub(crate) plan: Arc<Plan>,
+    /// Sockets of the plan before whose listener is gone, or another.
+    touched: BTreeSet<SocketKey>,
+}
+
+impl PlanChange {
+    pub(crate) fn between(before: Option<&Plan>, plan: Arc<Plan>) -> PlanChange {
+        let has_same_seed = before.is_some_and(|before| before.seed == plan.seed);
+        let touched = before.into_iter().flat_map(|before| &before.listeners).filter(|old| {
+            let stays = service(&plan, old.socket).is_some_and(|new| is_same(&old.service, new));
+            !(has_same_seed && stays)
+        });
+        let touched = touched.map(|old| old.socket).collect();
+        PlanChange { plan, touched }
+    }
+
+    /// Whether a socket that is open has anything to learn from it.
+    pub(crate) fn touches(&self, socket: SocketKey) -> bool {
+        self.touched.contains(&socket)
+    }
+}
+
+/// What a plan makes of the sessions of a socket.
+pub(crate) fn service(plan: &Plan, key: SocketKey) -> Option<&ListenerService> {
+    let place = plan
+        .listeners
+        .binary_search_by_key(&key, |listener| listener.socket)
+        .ok()?;
+    Some(&plan.listeners.get(place)?.service)
+}
+
+/// Pools count by address, as they do for lanes: one that is only equal is taken up, so that the old one is freed.
+fn is_same(old: &ListenerService, new: &ListenerService) -> bool {
+    let pool = |listener: &OpaqueListener| listener.route.as_ref().map(|route| Arc::as_ptr(&route.pool));
+    match (old, new) {
+        (ListenerService::Opaque(old), ListenerService::Opaque(new)) => pool(old) == pool(new) && old == new,
+        _ => old == new,
+    }
+}
