@@ -10,13 +10,13 @@ use std::time::{Duration, Instant};
 
 use super::oracle::arrivals::Arrivals;
 use crate::traffic::Origin;
-use crate::wait;
 
 /// Connections at a time through one node: so many that a slow one keeps no other from coming.
 const COMING_TO_A_NODE: usize = 32;
 
-/// Connections that one thread makes up for when it was late: more would be a burst, and no rate.
-const MADE_UP_FOR: u128 = 16;
+/// How long one that is due waits for a thread. Clients come whether others are served or not; those who have waited for longer stay
+/// away, and are missing from the rate.
+const PATIENCE: Duration = Duration::from_secs(10);
 
 /// All of them.
 #[derive(Debug)]
@@ -26,8 +26,10 @@ pub(super) struct Newcomers {
     /// Where they come from.
     clients: Vec<Origin>,
     threads: usize,
-    /// Between two of one thread; `None` if nobody comes.
-    interval: Option<Duration>,
+    /// Between one and the next.
+    interval: Duration,
+    /// When the last one was due that a thread has taken.
+    last: Mutex<Option<Instant>>,
     pub(super) doors: Doors,
     arrivals: Mutex<Arrivals>,
     pub(super) ended: AtomicBool,
@@ -48,7 +50,8 @@ impl Newcomers {
         let threads = most.min(rate_per_s);
         Newcomers {
             threads: usize::try_from(threads).expect("few threads"),
-            interval: Duration::from_secs(threads.into()).checked_div(rate_per_s),
+            interval: Duration::from_secs(1) / rate_per_s.max(1),
+            last: Mutex::default(),
             doors: Doors {
                 turns: listeners.iter().map(|_| AtomicU64::new(0)).collect(),
             },
@@ -66,15 +69,11 @@ impl Newcomers {
 
     /// Comes again and again until told to end.
     pub(super) fn come(&self, thread: usize) {
-        let Some(interval) = self.interval else { return };
-        let (begun, mut made) = (Instant::now(), 0);
         while !self.ended.load(Ordering::Relaxed) {
-            let due = begun.elapsed().as_micros() / interval.as_micros().max(1);
-            let Some((node, turn)) = self.doors.enter(thread % self.listeners.len()).filter(|_| made < due) else {
-                wait::pause();
+            std::thread::park_timeout(self.take_next());
+            let Some((node, turn)) = self.doors.enter(thread % self.listeners.len()) else {
                 continue;
             };
-            made = made.max(due.saturating_sub(MADE_UP_FOR)) + 1;
             let met = visit(self.listeners[node], &self.clients[thread % self.clients.len()]);
             let has_stayed = self.doors.turn(node) == turn;
             self.with(|arrivals| arrivals.judge(node, met, has_stayed));
@@ -84,6 +83,15 @@ impl Newcomers {
     /// What became of them so far.
     pub(super) fn arrivals(&self) -> Arrivals {
         self.with(|arrivals| arrivals.clone())
+    }
+
+    /// Takes the next one for the calling thread; gives how long it is until that is due.
+    fn take_next(&self) -> Duration {
+        let now = Instant::now();
+        let mut last = self.last.lock().unwrap_or_else(PoisonError::into_inner);
+        let due = last.map_or(now, |last| last + self.interval);
+        *last = Some(due).max(now.checked_sub(PATIENCE));
+        due.saturating_duration_since(now)
     }
 
     fn with<T>(&self, work: impl FnOnce(&mut Arrivals) -> T) -> T {
