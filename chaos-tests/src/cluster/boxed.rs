@@ -34,6 +34,10 @@ const FILE: &str = "/etc/guideway/guideway.toml";
 /// Every local port that there is by itself.
 const ALL_PORTS: RangeInclusive<u16> = 32_768..=60_999;
 
+/// What a machine needs that opens hundreds of connections a second to one endpoint: once half of its ports are in `TIME_WAIT` toward
+/// that one, the kernel looks through all of those at each `connect`.
+const REUSE_PORTS: &str = "echo 1 >/proc/sys/net/ipv4/tcp_tw_reuse";
+
 /// A part of every node that does not do its work, as a negative control: the nodes run another binary.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FaultyPart {
@@ -179,6 +183,7 @@ impl Cluster {
             if with_hardware {
                 let folder = boxes.folder(number);
                 hardware.push(Hardware::make(&folder.join("hardware"), &folder.join("data")));
+                must(&boxes, number, REUSE_PORTS, &[]);
             }
             configure(&boxes, number, data, with_hardware);
             if number == 1 {
