@@ -1,7 +1,9 @@
 """A cluster on loopback for a measurement: its API, its objects, its figures. Only the standard library."""
 import http.client
 import json
+import resource
 import signal
+import socket
 import statistics
 import subprocess
 import tempfile
@@ -100,6 +102,20 @@ def add_routes(api, first, count):
             api.call("POST", ROUTE, route(p, some[0]))
 
 
+def hold(address, count, held):
+    """Connections that say nothing, until this process is ended."""
+    most_descriptors()
+    links = [socket.create_connection(address) for _ in range(count)]
+    held.set()
+    signal.pause()
+    del links
+
+
+def most_descriptors():
+    _, most = resource.getrlimit(resource.RLIMIT_NOFILE)
+    resource.setrlimit(resource.RLIMIT_NOFILE, (most, most))
+
+
 def wait(what, test, seconds=120):
     end = time.monotonic() + seconds
     while time.monotonic() < end:
@@ -132,12 +148,17 @@ def ready(url):
         return False
 
 
-def counter(node, name):
-    """The value of a counter without labels on a node's metrics page."""
+def scrape(node):
+    """A node's metrics page."""
     at = urllib.parse.urlparse(node["metrics"])
     link = http.client.HTTPConnection(at.hostname, at.port, timeout=10)
     link.request("GET", at.path)
-    for line in link.getresponse().read().decode().splitlines():
+    return link.getresponse().read()
+
+
+def counter(node, name):
+    """The value of a counter without labels on a node's metrics page."""
+    for line in scrape(node).decode().splitlines():
         if line.startswith(name + " "):
             return float(line.split()[1])
     return 0.0
@@ -159,7 +180,7 @@ class Node:
             "[api]", f'listen = "{self.address}:7443"',
             "[metrics]", f'listen = "{self.address}:9443"',
             "[data]", f'address = "{self.address}"', f"threads = {self.threads}", *self.more,
-            "[access_log]", 'to = "off"', "[log]", 'level = "warn"', ""]))
+            "[access_log]", f'to = "{self.work.name}/access.log"', "[log]", 'level = "warn"', ""]))
         subprocess.run([self.binary, "init", "--config", config], check=True, stdout=subprocess.DEVNULL)
         Api.tls = kubeconfig.context(Path(self.work.name) / "data" / "admin.kubeconfig")
         self.running = subprocess.Popen([self.binary, "run", "--config", config])

@@ -13,14 +13,14 @@ import argparse
 import asyncio
 import json
 import multiprocessing
-import resource
 import socket
 import statistics
 import struct
 import sys
 import time
 
-from cluster import BACKEND, GATEWAY, ROUTE, Api, Node, add_routes, backend, cpu_seconds, gateway, resident_mib, route, wait
+from cluster import (BACKEND, GATEWAY, ROUTE, Api, Node, add_routes, backend, cpu_seconds, gateway, hold, most_descriptors, resident_mib,
+                     route, wait)
 
 PORT = 19000
 FIRST_PORT = 20000
@@ -60,20 +60,6 @@ def ask(address, seconds, count):
             assert link.recv(1) == b"!", "an endpoint answers with a byte"
         made += 1
     count.value = made
-
-
-def hold(address, count, held, done):
-    """Connections that say nothing, until it is done."""
-    most_descriptors()
-    links = [socket.create_connection(address) for _ in range(count)]
-    held.set()
-    done.wait()
-    del links
-
-
-def most_descriptors():
-    _, most = resource.getrlimit(resource.RLIMIT_NOFILE)
-    resource.setrlimit(resource.RLIMIT_NOFILE, (most, most))
 
 
 class Bed:
@@ -152,13 +138,13 @@ def by_sessions(options):
     for sessions in options.sessions:
         with Bed(options, 2) as bed:
             empty = resident_mib(bed.facts["pid"])
-            held, done = multiprocessing.Event(), multiprocessing.Event()
-            holder = multiprocessing.Process(target=hold, args=(bed.address, sessions, held, done))
+            held = multiprocessing.Event()
+            holder = multiprocessing.Process(target=hold, args=(bed.address, sessions, held))
             holder.start()
             held.wait(120)
             full = resident_mib(bed.facts["pid"])
             out[sessions] = {**bed.figures(), "resident_bytes_per_session": round((full - empty) * 2**20 / sessions)}
-            done.set()
+            holder.terminate()
             holder.join()
     return out
 

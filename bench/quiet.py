@@ -1,9 +1,14 @@
 #!/usr/bin/env python3
-"""Whether the control plane delays traffic: the latency of a 64-byte ping-pong through a node with many routes, while its
-configuration changes all the time, and while it does not, in turns.
+"""Whether the control plane delays traffic: the latency of a 64-byte ping-pong through a node with many routes and sessions, at rest
+and during each kind of work, in turns.
 
-Starts a single node on loopback (`guideway init`, `guideway run`) and prints one JSON object with the latencies in µs of all
-rounds of each kind. Only the standard library. Example:
+  changes    an endpoint of one route after the other is swapped, --changes-a-minute times
+  snapshots  so much is written that the node makes a snapshot about every second
+  listings   a sorted page of all sessions is asked for, ten times a second
+  scrapes    the metrics are read, ten times a second
+
+Starts a single node on loopback (`guideway init`, `guideway run`) and prints one JSON object: for each kind the latencies in µs of
+all rounds, how often the work was done, and how many snapshots were made meanwhile. Only the standard library. Example:
 
   bench/quiet.py --binary target/release/guideway --routes 1000 --changes-a-minute 1000
 """
@@ -16,14 +21,56 @@ import socket
 import sys
 import time
 
-from cluster import BACKEND, GATEWAY, ROUTE, Api, Node, add_routes, backend, gateway, route, wait
+from cluster import BACKEND, GATEWAY, ROUTE, Api, Node, add_routes, backend, counter, gateway, hold, most_descriptors, route, scrape, wait
 
-FIRST_PORT = 20000
+HELD_PORT, ECHO_PORT, FIRST_PORT = 19998, 19999, 20000
+CONFIG_MAP = "/api/v1/namespaces/default/configmaps"
+SESSIONS = "/apis/guideway.dev/v1alpha1/sessions?sortBy=-bytes&limit=100"
+MERGE = "application/merge-patch+json"
+SNAPSHOT_LOG_MIB = 2
+KINDS = ["rest", "changes", "snapshots", "listings", "scrapes"]
+
+
+class Work:
+    """What is done beside the ping-pong: a method for each kind, which is told how often it was called before."""
+
+    def __init__(self, node, routes):
+        self.node, self.routes, self.api = node, routes, Api(node["api"])
+
+    def rest(self, _):
+        pass
+
+    def changes(self, count):
+        turn, number = divmod(count, self.routes)
+        port = FIRST_PORT + number
+        endpoints = [(f"127.9.0.{last}", 9000) for last in range(1, 10)] + [("127.9.0.10", 9001 + turn % 2)]
+        self.api.call("PATCH", f"{BACKEND}/b{port}", {"spec": backend(port, endpoints)["spec"]}, MERGE)
+
+    def snapshots(self, count):
+        filling = str(count).ljust((SNAPSHOT_LOG_MIB << 20) // 10, "x")
+        self.api.call("PATCH", f"{CONFIG_MAP}/filling", {"data": {"filling": filling}}, MERGE)
+
+    def listings(self, _):
+        self.api.call("GET", SESSIONS)
+
+    def scrapes(self, _):
+        scrape(self.node)
+
+
+def repeat(work, a_minute, stop, done):
+    """Works at an even pace until told to stop; `done` counts through all rounds."""
+    # Whoever asks would have a machine of their own.
+    os.sched_setscheduler(0, os.SCHED_IDLE, os.sched_param(0))
+    due = time.monotonic()
+    while not stop.wait(max(0.0, due - time.monotonic())):
+        work(done.value)
+        done.value += 1
+        due += 60 / a_minute
 
 
 def first():
-    """Has this process run before all others, so that what it measures is not its own wait for a processor."""
-    os.sched_setscheduler(0, os.SCHED_FIFO, os.sched_param(10))
+    """Has this process, and none that it starts, run before all others: what it measures is then not its own wait for a processor."""
+    os.sched_setscheduler(0, os.SCHED_FIFO | os.SCHED_RESET_ON_FORK, os.sched_param(10))
 
 
 def echo(listener, real_time):
@@ -39,72 +86,73 @@ def echo(listener, real_time):
             pass
 
 
-def ping(address, seconds):
+def keep(listener):
+    """An endpoint that accepts and says nothing."""
+    most_descriptors()
+    links = []
+    while True:
+        links.append(listener.accept())
+
+
+def ping(address, seconds, pause_s):
     """How long each message was under way, to and fro, in µs."""
     out, message = [], b"p" * 64
-    gc.disable()
     with socket.create_connection(address) as link:
         link.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         end = time.monotonic() + seconds
         while (start := time.monotonic()) < end:
             link.sendall(message)
-            link.recv(64)
+            assert link.recv(64) == message, "the endpoint echoes"
             out.append((time.monotonic() - start) * 1e6)
+            if pause_s:
+                time.sleep(pause_s)
     return out
-
-
-def change(node, ports, a_minute, stop, made):
-    """Swaps an endpoint of one route after the other, at an even pace."""
-    api, count, began = Api(node["api"]), 0, time.monotonic()
-    while not stop.is_set():
-        port = ports[count % len(ports)]
-        far = [("127.9.0.1", 9000 + (count // len(ports)) % 2)]
-        api.call("PATCH", f"{BACKEND}/b{port}", {"spec": backend(port, far)["spec"]}, "application/merge-patch+json")
-        count += 1
-        time.sleep(max(0.0, began + count * 60 / a_minute - time.monotonic()))
-    made.value += count
 
 
 def percentiles(values):
     ordered = sorted(values)
     at = {"p50": 0.5, "p99": 0.99, "p99.9": 0.999, "max": 1}
-    return {name: round(ordered[min(int(len(ordered) * part), len(ordered) - 1)], 1) for name, part in at.items()} | {"n": len(ordered)}
+    return {name: round(ordered[min(int(len(ordered) * part), len(ordered) - 1)]) for name, part in at.items()} | {"n": len(ordered)}
 
 
-def main():
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--binary", default="target/release/guideway")
-    parser.add_argument("--address", default="127.0.79.1")
-    parser.add_argument("--routes", type=int, default=1000)
-    parser.add_argument("--changes-a-minute", type=int, default=1000)
-    parser.add_argument("--seconds", type=float, default=10)
-    parser.add_argument("--rounds", type=int, default=3)
-    parser.add_argument("--real-time", action="store_true", help="client and endpoint run before all others (needs CAP_SYS_NICE)")
-    o = parser.parse_args()
-    listener = socket.create_server(("127.0.0.1", 0))
-    multiprocessing.Process(target=echo, args=(listener, o.real_time), daemon=True).start()
-    context = multiprocessing.get_context("fork")
-    with Node(o.binary, o.address, 2) as node:
-        api = Api(node["api"])
-        api.call("POST", BACKEND, backend(FIRST_PORT, [listener.getsockname()]))
-        api.call("POST", ROUTE, route(FIRST_PORT, FIRST_PORT))
-        api.call("POST", GATEWAY, gateway(FIRST_PORT, [FIRST_PORT]))
-        add_routes(api, FIRST_PORT + 1, o.routes - 1)
-        address = (node["address"], FIRST_PORT)
-        wait("the route answers", lambda: reaches(address))
-        time.sleep(3)
-        made = context.Value("q", 0)
-        quiet, busy, ports = [], [], range(FIRST_PORT + 1, FIRST_PORT + o.routes)
-        for _ in range(o.rounds):
-            quiet += ping(address, o.seconds)
-            stop = context.Event()
-            changer = context.Process(target=change, args=(node, ports, o.changes_a_minute, stop, made))
-            changer.start()
-            busy += ping(address, o.seconds)
-            stop.set()
-            changer.join()
-    print(json.dumps({"changes_a_minute": round(made.value * 60 / (o.seconds * o.rounds)), "routes": o.routes,
-                      "without_us": percentiles(quiet), "during_us": percentiles(busy)}, indent=1))
+def start(target, *args):
+    process = multiprocessing.Process(target=target, args=args, daemon=True)
+    process.start()
+    return process
+
+
+def set_up(node, o):
+    """Routes, their endpoints, and the sessions that are held until this process ends."""
+    api = Api(node["api"])
+    for port, serve in ((HELD_PORT, keep), (ECHO_PORT, lambda listener: echo(listener, o.real_time))):
+        listener = socket.create_server(("127.0.0.1", 0), backlog=4096)
+        start(serve, listener)
+        api.call("POST", BACKEND, backend(port, [listener.getsockname()]))
+        api.call("POST", ROUTE, route(port, port))
+        api.call("POST", GATEWAY, gateway(port, [port]))
+    api.call("POST", CONFIG_MAP, {"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "filling"}})
+    add_routes(api, FIRST_PORT, o.routes)
+    wait("the route answers", lambda: reaches((node["address"], ECHO_PORT)))
+    held = multiprocessing.Event()
+    start(hold, (node["address"], HELD_PORT), o.sessions, held)
+    wait("the sessions are open", held.is_set)
+
+
+def measure(node, o):
+    trips, snapshots = {kind: [] for kind in o.kinds}, dict.fromkeys(o.kinds, 0)
+    done = {kind: multiprocessing.Value("q", 0) for kind in o.kinds}
+    for kind in o.kinds * o.rounds:
+        # Until what came before is over.
+        time.sleep(1)
+        before, stop = counter(node, "guideway_consensus_snapshot_seconds_count"), multiprocessing.Event()
+        a_minute = o.changes_a_minute if kind == "changes" else 600
+        worker = start(repeat, getattr(Work(node, o.routes), kind), a_minute, stop, done[kind])
+        trips[kind] += ping((node["address"], ECHO_PORT), o.seconds, o.pause_us / 1e6)
+        stop.set()
+        worker.join()
+        assert worker.exitcode == 0, f"{kind}: the work has failed"
+        snapshots[kind] += round(counter(node, "guideway_consensus_snapshot_seconds_count") - before)
+    return {kind: percentiles(trips[kind]) | {"done": done[kind].value, "snapshots": snapshots[kind]} for kind in o.kinds}
 
 
 def reaches(address):
@@ -114,6 +162,28 @@ def reaches(address):
             return link.recv(1) == b"p"
     except OSError:
         return False
+
+
+def main():
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("--binary", default="target/release/guideway")
+    parser.add_argument("--address", default="127.0.79.1")
+    parser.add_argument("--kinds", nargs="+", choices=KINDS, default=KINDS)
+    parser.add_argument("--routes", type=int, default=1000)
+    parser.add_argument("--sessions", type=int, default=8000, help="that are held beside")
+    parser.add_argument("--changes-a-minute", type=int, default=1000)
+    parser.add_argument("--seconds", type=float, default=5)
+    parser.add_argument("--rounds", type=int, default=5)
+    parser.add_argument("--pause-us", type=int, default=0, help="after each answer: a delay then counts among fewer messages")
+    parser.add_argument("--real-time", action="store_true", help="client and endpoint run before all others (needs CAP_SYS_NICE)")
+    o = parser.parse_args()
+    multiprocessing.set_start_method("fork")
+    gc.disable()
+    with Node(o.binary, o.address, 2, ["[store]", f'snapshot_log_bytes = "{SNAPSHOT_LOG_MIB}MiB"', "[shutdown]", 'deadline = "0s"']) as node:
+        set_up(node, o)
+        if o.real_time:
+            first()
+        print(json.dumps(measure(node, o), indent=1))
 
 
 if __name__ == "__main__":

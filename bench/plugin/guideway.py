@@ -1,6 +1,7 @@
 """Guideway as a peer of the benchmark, configured over its REST API like any cluster: `guideway` is one node, `guideway-epoll`
 one whose driver is epoll, `guideway-guarded` one that asks of every client whether it is among 100 000 networks and within limits
 of its own, `guideway-3` one of three, on 127.0.0.1 to 127.0.0.3, whose routes count as live when all three serve them.
+All write an access log to a file, but for `guideway-unlogged`.
 
 GUIDEWAY_BIN names the binary; without it, target/release/guideway of this repository. GUIDEWAY_API_PORT (7443) and the two
 ports after it are taken on the nodes' addresses, in the benchmark's own network namespace.
@@ -161,7 +162,7 @@ class Guideway:
     can_failover = True
     no_redispatch_option = True
 
-    def __init__(self, name, nodes=1, driver="auto", guarded=False, logged=False):
+    def __init__(self, name, nodes=1, driver="auto", guarded=False, logged=True):
         self.name, self.nodes, self.driver, self.guarded, self.logged = name, nodes, driver, guarded, logged
 
     def available(self):
@@ -218,5 +219,4 @@ if __name__ == "__main__":
     apply_file(sys.argv[1], int(sys.argv[2]))
 else:
     PEERS = [Guideway("guideway"), Guideway("guideway-epoll", driver="epoll"), Guideway("guideway-guarded", guarded=True),
-             Guideway("guideway-logged", logged=True),
-             Guideway("guideway-3", nodes=3)]
+             Guideway("guideway-unlogged", logged=False), Guideway("guideway-3", nodes=3)]

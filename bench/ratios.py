@@ -1,0 +1,74 @@
+#!/usr/bin/env python3
+"""Sets the results of one run of the benchmark of proxies (its --out) against Guideway's goals, as the tables of docs/benchmarks.md.
+
+The best peer of a figure is the one with the least median. A ratio is the median of the ratios of the rounds: peers take turns, so the
+machine is much the same within a round. Figures that were not taken are left out. Only the standard library. Example:
+
+  bench/ratios.py results.json
+"""
+import argparse
+import json
+from pathlib import Path
+from statistics import median
+
+DRIVERS = ["guideway", "guideway-epoll"]
+
+# What it is, figure, metric, and the greatest ratio that is wanted of each of DRIVERS.
+GOALS = [
+    ("µs a connection", "tcp_crr", "cpu_us_per_conn", (0.92, 1.00)),
+    ("µs of latency, 1 connection", "tcp_rr", "p50_us_1", (1.00, 1.00)),
+    ("µs a transaction, 100 connections", "tcp_rr", "cpu_us_100", (0.80, 1.00)),
+    ("µs a transaction, 1 000 connections", "tcp_rr", "cpu_us_1000", (0.65, 0.90)),
+    ("s a GB, 16 connections", "tcp_bulk", "cpu_s_per_GB_16", (1.05, 1.05)),
+    ("µs a datagram, 100 flows", "udp_rr", "cpu_us_per_dgram_100", (0.75, 0.90)),
+    ("µs a datagram, 10 000 flows", "udp_rr", "cpu_us_per_dgram_10000", (0.75, 0.90)),
+    ("µs a datagram, 200 000 a second", "udp_flood", "cpu_us_per_dgram_200k", (0.50, 0.60)),
+    ("µs a handshake passed through", "sni", "cpu_us_per_conn", (1.00, 1.00)),
+]
+
+
+def rounds(figure, metric):
+    """The values of each proxy that has one for every round."""
+    values = {name: [run.get(metric) for run in found["runs"]] for name, found in figure.items() if not found["errors"]}
+    return {name: found for name, found in values.items() if name != "direct" and found and None not in found}
+
+
+def compare(figure, metric, ours):
+    """Our values, the best peer and its values, and the ratio; None if either side is missing."""
+    values = rounds(figure, metric)
+    peers = [name for name in values if not name.startswith("guideway")]
+    if ours not in values or not peers:
+        return None
+    best = min(peers, key=lambda name: median(values[name]))
+    return values[ours], best, values[best], median(one / other for one, other in zip(values[ours], values[best]))
+
+
+def spread(values):
+    return f"{median(values):.3g} ({min(values):.3g}–{max(values):.3g})"
+
+
+def table(figures, ours):
+    yield f"| figure | rounds | `{ours}` | best peer | ratio | goal | whole machine | its ratio |"
+    yield "|---|---|---|---|---|---|---|---|"
+    for what, name, metric, goals in GOALS:
+        figure, goal = figures.get(name, {}), goals[DRIVERS.index(ours)]
+        if not (found := compare(figure, metric, ours)):
+            continue
+        values, best, theirs, ratio = found
+        verdict = f"≤ {goal:.2f}" + (", **missed**" if round(ratio, 2) > goal else "")
+        cells = [f"{what} (`{name}`)", str(len(values)), spread(values), f"{best} {spread(theirs)}", f"{ratio:.2f}", verdict, "", ""]
+        if metric.startswith("cpu_"):
+            whole, _, _, whole_ratio = compare(figure, metric.replace("cpu_", "cpu_machine_"), ours)
+            cells[-2:] = f"{median(whole):.3g}", f"{whole_ratio:.2f}"
+        yield f"| {' | '.join(cells)} |"
+
+
+def main():
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("results", type=Path)
+    figures = json.loads(parser.parse_args().results.read_text())["figures"]
+    print("\n\n".join("\n".join(table(figures, ours)) for ours in DRIVERS))
+
+
+if __name__ == "__main__":
+    main()
