@@ -233,6 +233,8 @@ pub fn main_with(parts: Arc<dyn Parts>) -> ExitCode {
         Err(error) => return exit::report(&Failure::Runtime(error)),
     };
     let result = runtime.block_on(execute(command, parts));
+    // What is cut off next would complain of it, below the line that says why the process ends.
+    crate::logging::end();
     // Lookups and drains that are still under way after a second signal must not hold the process.
     runtime.shutdown_background();
     match result {

@@ -3,13 +3,18 @@
 //! Levels: `error` needs a person now, `warn` needs one soon, `info` is what an operator wants to
 //! read of a healthy day, `debug` explains decisions, `trace` may follow single sessions.
 
-use std::io::IsTerminal;
+use std::io::{self, IsTerminal, StderrLock};
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use tracing_subscriber::fmt;
+use tracing_subscriber::fmt::writer::OptionalWriter;
 use tracing_subscriber::layer::SubscriberExt;
 use tracing_subscriber::util::{SubscriberInitExt, TryInitError};
 
 use crate::config::{Log, LogFormat};
+
+/// Read and set under the lock of standard error.
+static HAS_ENDED: AtomicBool = AtomicBool::new(false);
 
 /// Starts the log for the whole process. A second start is an error and changes nothing.
 pub(crate) fn start(log: &Log) -> Result<(), TryInitError> {
@@ -22,14 +27,26 @@ pub(crate) fn start(log: &Log) -> Result<(), TryInitError> {
                     .flatten_event(true)
                     .with_current_span(false)
                     .with_span_list(false)
-                    .with_writer(std::io::stderr),
+                    .with_writer(writer),
             )
             .try_init(),
         LogFormat::Text => {
-            let terminal = std::io::stderr().is_terminal();
+            let terminal = io::stderr().is_terminal();
             registry
-                .with(fmt::layer().with_ansi(terminal).with_writer(std::io::stderr))
+                .with(fmt::layer().with_ansi(terminal).with_writer(writer))
                 .try_init()
         }
     }
+}
+
+/// Ends the log: when this returns no thread writes another line of it.
+pub(crate) fn end() {
+    let _stderr = io::stderr().lock();
+    HAS_ENDED.store(true, Ordering::Relaxed);
+}
+
+/// Where one line goes.
+fn writer() -> OptionalWriter<StderrLock<'static>> {
+    let stderr = io::stderr().lock();
+    (!HAS_ENDED.load(Ordering::Relaxed)).then_some(stderr).into()
 }
