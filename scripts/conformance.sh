@@ -1,16 +1,19 @@
 #!/usr/bin/env bash
 # Runs the Gateway API's conformance suite against three nodes, as root: the suite uses ports below 1024. With --report
-# it also writes the report to docs/conformance/; with --only NAME it runs one test of the suite.
+# it also writes the report to docs/conformance/; with --only NAME it runs one test of the suite; with --built it takes
+# the binary as it is.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
 report=
 only=
+built=
 while [[ $# -gt 0 ]]; do
   case $1 in
     --report) report=$PWD/docs/conformance && shift ;;
     --only) only=$2 && shift 2 ;;
-    *) echo "usage: $0 [--report] [--only NAME]" >&2 && exit 2 ;;
+    --built) built=yes && shift ;;
+    *) echo "usage: $0 [--report] [--only NAME] [--built]" >&2 && exit 2 ;;
   esac
 done
 if [[ $(id -u) -ne 0 ]]; then
@@ -28,7 +31,7 @@ version=$(sed -n 's/^version = "\(.*\)"$/\1/p' Cargo.toml | head -n 1)
 go=$(scripts/go.sh)
 export GOTOOLCHAIN=local GOFLAGS='-mod=readonly -trimpath' CGO_ENABLED=0
 
-cargo build --package guideway-node --locked
+[[ -n $built ]] || cargo build --package guideway-node --locked
 rm -rf "$folder"
 mkdir -p "$folder"
 

@@ -137,7 +137,7 @@ select_targets() {
     [[ $without == *" $(target_of "$source") "* ]] || selection+=(--test "$(target_of "$source")")
   done
   if [[ -n $list_only ]]; then
-    echo "not run in ${*}:$(for source in $(for folder in "$@"; do test_sources "$folder"; done); do
+    echo "not run:$(for source in $(for folder in "$@"; do test_sources "$folder"; done); do
       [[ $without == *" $(target_of "$source") "* ]] && printf ' %s' "$source"
     done)"
   fi
@@ -152,31 +152,28 @@ document() {
   RUSTDOCFLAGS='-D warnings' cargo doc --workspace --no-deps --locked
 }
 
+# Benchmarks are only checked, by the lints.
 build() {
-  cargo build --workspace --all-targets --locked
+  cargo build --workspace --bins --tests --examples --locked
 }
 
 crates() {
   local manifest
   for manifest in */Cargo.toml; do
-    [[ $manifest == chaos-tests/* ]] || echo "${manifest%/Cargo.toml}"
+    echo "${manifest%/Cargo.toml}"
   done
 }
 
-crate_tests() {
+# Of the whole workspace in one call: for a part of it cargo chooses other features, and builds again. Two tests at a time: a
+# cluster is three processes that sync to disk.
+tests() {
   # shellcheck disable=SC2046  # folders of crates have no spaces
   select_targets $(crates)
   [[ -z $list_only ]] || return 0
   # Said twice, since bash does not stop at a failure within a function that is asked for its status.
-  cargo test --workspace --exclude guideway-chaos-tests --locked --no-fail-fast "${selection[@]}" || return
+  cargo test --workspace --locked --no-fail-fast "${selection[@]}" -- --test-threads=2 || return
   # A selection of targets leaves out the examples in the documentation.
-  [[ ${#selection[@]} -eq 0 ]] || cargo test --workspace --exclude guideway-chaos-tests --locked --doc
-}
-
-# Two clusters at a time: each is three processes that sync to disk.
-end_to_end_tests() {
-  select_targets chaos-tests
-  [[ -n $list_only ]] || cargo test --package guideway-chaos-tests --locked --no-fail-fast "${selection[@]}" -- --test-threads=2
+  [[ ${#selection[@]} -eq 0 ]] || cargo test --workspace --locked --doc
 }
 
 look_around() {
@@ -220,13 +217,12 @@ if [[ -z $list_only ]]; then
   fi
   step 'checks of the dashboard' scripts/ui.sh --check
 fi
-step 'tests of the crates' crate_tests
-step 'tests of real clusters' end_to_end_tests
+step 'tests of the crates and of real clusters' tests
 if [[ -z $list_only && -z $(lacking Chromium) && -n ${KUBECTL:-} ]]; then
   step 'dashboard in a browser' scripts/ui.sh --e2e
 fi
 if [[ $(id -u) -eq 0 && -z $list_only ]]; then
-  step 'conformance' scripts/conformance.sh
+  step 'conformance' scripts/conformance.sh --built
 fi
 summary
 
