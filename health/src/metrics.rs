@@ -20,7 +20,7 @@ pub struct Metric {
 }
 
 /// Every metric.
-pub const ALL: &[Metric] = &[CHECKS, LATE, UNDER_WAY, CAPACITY, CHECKED, DOWN, FAILING];
+pub const ALL: &[Metric] = &[CHECKS, LATE, UNDER_WAY, CAPACITY, SPARE, CHECKED, DOWN, FAILING];
 
 const CHECKS: Metric = Metric {
     name: "guideway_health_checks_total",
@@ -41,6 +41,11 @@ const CAPACITY: Metric = Metric {
     name: "guideway_health_checks_capacity",
     counts: false,
     help: "Probes that may wait for an answer at once",
+};
+const SPARE: Metric = Metric {
+    name: "guideway_health_sockets_spare",
+    counts: false,
+    help: "Sockets that are kept for the next probes: for each address family one in 20 endpoints, at most 256; others are closed",
 };
 const CHECKED: Metric = Metric {
     name: "guideway_health_endpoints_checked",
@@ -81,6 +86,7 @@ pub(crate) struct Metrics {
     late: Counter,
     under_way: Gauge,
     capacity: Gauge,
+    spare: Gauge,
     checked: Gauge,
     down: Gauge,
     named: Mutex<Named>,
@@ -111,6 +117,7 @@ impl Metrics {
             late: metrics::counter!(LATE.name),
             under_way: metrics::gauge!(UNDER_WAY.name),
             capacity: metrics::gauge!(CAPACITY.name),
+            spare: metrics::gauge!(SPARE.name),
             checked: metrics::gauge!(CHECKED.name),
             down: metrics::gauge!(DOWN.name),
             named: Mutex::default(),
@@ -125,7 +132,8 @@ impl Metrics {
         self.late.increment(1);
     }
 
-    pub(crate) fn figures(&self, [checked, under_way]: [usize; 2]) {
+    pub(crate) fn figures(&self, [checked, under_way]: [usize; 2], spare: usize) {
+        self.spare.set(count(spare));
         self.checked.set(count(checked));
         self.under_way.set(count(under_way));
     }

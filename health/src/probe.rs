@@ -3,6 +3,7 @@
 mod datagram;
 mod http;
 mod mysql;
+mod sockets;
 mod talk;
 mod tls;
 
@@ -14,9 +15,10 @@ use guideway_model::health::{Check, Probe, Watched};
 use guideway_model::plan::ProxyVersion;
 use socket2::SockRef;
 use tokio::io::AsyncWriteExt;
-use tokio::net::{TcpSocket, TcpStream};
+use tokio::net::TcpStream;
 use tokio::time::timeout;
 
+pub(crate) use self::sockets::Sockets;
 use crate::core::schedule::Found;
 
 /// Bytes of an answer that are looked at; more is not read.
@@ -95,9 +97,9 @@ impl Failure {
 }
 
 /// Sends one probe and waits for what comes of it, for as long as its check allows.
-pub(crate) async fn send(watched: &Watched, sources: Sources) -> Found {
+pub(crate) async fn send(watched: &Watched, sockets: &Sockets) -> Found {
     let (target, ms) = (watched.target(), watched.check.timeout_ms);
-    let asked = ask(target, &watched.check, sources);
+    let asked = ask(target, &watched.check, sockets);
     match timeout(Duration::from_millis(ms), asked).await {
         Ok(Ok(())) => Found::Passed,
         Ok(Err(failure)) => failure.found(),
@@ -105,20 +107,32 @@ pub(crate) async fn send(watched: &Watched, sources: Sources) -> Found {
     }
 }
 
-async fn ask(target: SocketAddr, check: &Check, sources: Sources) -> Result<(), Failure> {
+async fn ask(target: SocketAddr, check: &Check, sockets: &Sockets) -> Result<(), Failure> {
     let heading = heading(check.proxy);
-    let connected = connect(target, sources, heading, listens_first(&check.probe));
+    let connected = connect(target, sockets, heading, listens_first(&check.probe));
+    let mut stream;
     match &check.probe {
-        Probe::Tcp(exchanges) => talk::exchange(&mut connected.await?, target, exchanges).await,
-        Probe::Http(http) => http::ask(&mut connected.await?, target, http).await,
+        Probe::Tcp(exchanges) => {
+            stream = connected.await?;
+            talk::exchange(&mut stream, target, exchanges).await?;
+        }
+        Probe::Http(http) => {
+            stream = connected.await?;
+            http::ask(&mut stream, target, http).await?;
+        }
+        Probe::MySql => {
+            stream = connected.await?;
+            mysql::sign_in(&mut stream, target).await?;
+        }
         // Boxed, or every probe would be as large as a handshake.
-        Probe::Tls(tls) => Box::pin(tls::shake_hands(connected.await?, target, tls)).await,
-        Probe::MySql => mysql::sign_in(&mut connected.await?, target).await,
-        Probe::Udp(exchange) => datagram::exchange(target, sources, heading, exchange).await,
-        Probe::Dns(dns) => datagram::ask_name_server(target, sources, heading, dns).await,
+        Probe::Tls(tls) => return Box::pin(tls::shake_hands(connected.await?, target, tls)).await,
+        Probe::Udp(exchange) => return datagram::exchange(target, sockets.sources, heading, exchange).await,
+        Probe::Dns(dns) => return datagram::ask_name_server(target, sockets.sources, heading, dns).await,
         // What nobody asks fails nobody.
-        Probe::Sessions => Ok(()),
+        Probe::Sessions => return Ok(()),
     }
+    sockets.give_back(stream, target);
+    Ok(())
 }
 
 /// Whether a probe begins by waiting for what the endpoint says.
@@ -139,28 +153,19 @@ fn heading(version: Option<ProxyVersion>) -> &'static [u8] {
     }
 }
 
-/// A connection that is reset when it is dropped: of thousands of probes a second each would hold a port for a minute
-/// otherwise (`TIME_WAIT`).
+/// A connection on which `heading` has been sent.
 async fn connect(
     target: SocketAddr,
-    sources: Sources,
+    sockets: &Sockets,
     heading: &[u8],
     listens_first: bool,
 ) -> Result<TcpStream, Failure> {
     let local = |source| Failure::Local { target, source };
-    let socket = match target {
-        SocketAddr::V4(_) => TcpSocket::new_v4(),
-        SocketAddr::V6(_) => TcpSocket::new_v6(),
-    };
-    let socket = socket.map_err(local)?;
-    socket.set_zero_linger().map_err(local)?;
+    let socket = sockets.toward(target).map_err(local)?;
     if !listens_first {
         // The handshake's last acknowledgement waits for the first bytes (tcp(7), `TCP_QUICKACK`). A probe that has none is reset
         // before, and the server's process is not troubled with it.
         SockRef::from(&socket).set_tcp_quickack(false).map_err(local)?;
-    }
-    if let Some(from) = sources.toward(target) {
-        socket.bind(SocketAddr::new(from, 0)).map_err(local)?;
     }
     let connected = socket.connect(target).await;
     let mut stream = connected.map_err(|source| match source.kind() {

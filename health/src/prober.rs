@@ -14,7 +14,7 @@ use tokio::task::JoinSet;
 
 use crate::core::schedule::{Finding, Found, Schedule, Turn};
 use crate::metrics::Metrics;
-use crate::probe::{self, Sources};
+use crate::probe::{self, Sockets, Sources};
 
 /// A probe that is sent this much after it was due is late.
 const LATE: Duration = Duration::from_millis(100);
@@ -50,7 +50,7 @@ pub struct Prober {
 }
 
 struct Inner {
-    config: Config,
+    sockets: Sockets,
     schedule: Mutex<Schedule>,
     /// Targets have changed, or one is to be hurried.
     wake: Notify,
@@ -66,7 +66,7 @@ impl Prober {
         metrics.capacity(config.at_once);
         Prober {
             inner: Arc::new(Inner {
-                config,
+                sockets: Sockets::new(config.sources),
                 schedule: Mutex::new(Schedule::new(config.seed, config.at_once)),
                 wake: Notify::new(),
                 changed: watch::channel(0).0,
@@ -78,6 +78,7 @@ impl Prober {
     /// Probes these and no others from now on; what is known of those that stay is kept.
     pub fn set_targets<'a>(&self, targets: impl IntoIterator<Item = &'a Watched>) {
         self.schedule().set_targets(targets, Instant::now());
+        self.inner.sockets.fit(self.targets());
         self.inner.wake.notify_one();
         self.tell();
     }
@@ -163,13 +164,15 @@ impl Prober {
             if turn.late > LATE {
                 self.inner.metrics.late();
             }
-            let sources = self.inner.config.sources;
+            let inner = Arc::clone(&self.inner);
             under_way.spawn(async move {
-                let found = probe::send(&turn.watched, sources).await;
+                let found = probe::send(&turn.watched, &inner.sockets).await;
                 (turn, found)
             });
         }
-        self.inner.metrics.figures(schedule.figures());
+        self.inner
+            .metrics
+            .figures(schedule.figures(), self.inner.sockets.spare());
         schedule.next_due()
     }
 
