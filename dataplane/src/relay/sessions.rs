@@ -29,7 +29,8 @@ use crate::relay::transfer::Transfer;
 use crate::shared::Shared;
 use crate::sockets;
 
-/// Operations that one session may do before the others have their turn.
+/// Operations that one session may do before the others have their turn. A pipe that is filled, with up to a mebibyte, counts
+/// for all of them.
 const TURN: u32 = 32;
 
 /// An attempt that failed sooner has cost its client no time.
@@ -163,7 +164,7 @@ impl Sessions {
         if record.carried.is_some() {
             return;
         }
-        let machine = record.machine;
+        let (machine, waits_for_turn) = (record.machine, record.queued);
         let Some(port) = record.port(side) else { return };
         port.ready.note(event);
         if record.is_sealed(side) && event.contains(EventFlags::OUT) && !self.send_last_words(key, side) {
@@ -176,7 +177,7 @@ impl Sessions {
                 // A receive that is outstanding finds the error after the bytes before it; no one else would.
                 if event.contains(EventFlags::ERR) && ops.0.is_none() {
                     self.tell(key, Event::Reset { side });
-                } else {
+                } else if !waits_for_turn {
                     self.run(key, ops);
                 }
             }
@@ -272,7 +273,11 @@ impl Sessions {
                     return;
                 }
             };
-            turn = turn.saturating_sub(1);
+            turn = if matches!(event, Some(Event::Filled { .. })) {
+                0
+            } else {
+                turn.saturating_sub(1)
+            };
             let Some(record) = self.records.get_mut(key) else {
                 return;
             };
