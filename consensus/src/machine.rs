@@ -5,7 +5,7 @@
 
 use std::io;
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use futures_util::{Stream, StreamExt};
 use guideway_model::state::Applied;
@@ -21,6 +21,10 @@ use crate::raft_types::{Entry, EntryPayload, LogId, Payload, SnapshotMeta, Store
 use crate::store::{Snapshots, StoredSnapshot};
 
 type Snapshot = openraft::type_config::alias::SnapshotOf<Types, StoredSnapshot>;
+
+/// How long a snapshot is worked at before others may have the processor. A relay thread that wakes on it may otherwise wait for
+/// the scheduler's next tick, which is milliseconds away; nobody waits for a snapshot.
+const SNAPSHOT_TURN: Duration = Duration::from_micros(400);
 
 /// Entries that are applied before the state is published and those who wait are answered.
 const APPLY_SLICE: usize = 256;
@@ -205,8 +209,13 @@ impl RaftSnapshotBuilder<Types> for SnapshotBuilder {
         let (state, meta, snapshots) = (self.state.clone(), self.meta.clone(), self.snapshots.clone());
         let build = move || {
             let mut writer = snapshots.begin()?;
+            let mut turn = Instant::now();
             for record in state.snapshot_records() {
                 writer.push_record(&record)?;
+                if turn.elapsed() >= SNAPSHOT_TURN {
+                    std::thread::yield_now();
+                    turn = Instant::now();
+                }
             }
             let snapshot = writer.finish()?;
             snapshots.publish(&meta, &snapshot)?;

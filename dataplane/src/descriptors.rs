@@ -80,7 +80,7 @@ impl Descriptors {
 
     /// Looks how many there are beside those that sessions hold. Without a `/proc` the last finding stays.
     pub(crate) fn measure(&self, seats: &[Seat]) {
-        if let Some(open) = open() {
+        if let Some(open) = open_descriptors() {
             self.others.store(open.saturating_sub(held(seats)), Ordering::Relaxed);
         }
     }
@@ -96,7 +96,9 @@ fn held(seats: &[Seat]) -> u64 {
     seats.iter().map(Seat::held).sum()
 }
 
-fn open() -> Option<u64> {
+/// How many descriptors the process has open; `None` without `/proc`. They are counted one by one only where the kernel does not
+/// tell their number.
+pub fn open_descriptors() -> Option<u64> {
     match std::fs::metadata(OPEN).ok()?.len() {
         0 => u64::try_from(std::fs::read_dir(OPEN).ok()?.count()).ok(),
         open => Some(open),

@@ -41,5 +41,6 @@ mod watch;
 pub use crate::core::reason::CloseReason;
 pub use crate::watch::{SessionEvent, SessionWatch, Watched};
 pub use config::{AccessLogConfig, AccessLogTarget, Config, Driver};
+pub use descriptors::open_descriptors;
 pub use driver::Running;
 pub use plane::{Answer, DataPlane, Figures, Observer, ShutdownReport, StartError};

@@ -45,12 +45,12 @@ impl Figures {
     pub(crate) fn read() -> io::Result<Figures> {
         let stat = std::fs::read_to_string("/proc/self/stat")?;
         let uptime = std::fs::read_to_string("/proc/uptime")?;
-        let open_fds = std::fs::read_dir("/proc/self/fd")?.count();
+        let open_fds =
+            guideway_dataplane::open_descriptors().ok_or_else(|| io::Error::other("/proc/self/fd cannot be read"))?;
         let max_fds = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
         let mut figures = parse(&stat, &uptime, unix_seconds())
             .ok_or_else(|| io::Error::new(io::ErrorKind::InvalidData, "/proc/self/stat is not as proc_pid_stat(5)"))?;
-        // The listing itself holds one descriptor.
-        figures.open_fds = number(open_fds.saturating_sub(1) as u64);
+        figures.open_fds = number(open_fds);
         figures.max_fds = number(max_fds);
         Ok(figures)
     }
