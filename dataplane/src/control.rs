@@ -155,7 +155,23 @@ impl Control {
     /// Every relay thread runs the plan, so the sockets it gave up are closed: those it wants can be opened.
     fn settle(&mut self) {
         let Some(plan) = self.awaited.take() else { return };
-        self.current = Some(Arc::clone(&plan));
+        let before = self.current.replace(Arc::clone(&plan));
+        if self
+            .groups
+            .keys()
+            .ne(plan.listeners.iter().map(|listener| &listener.socket))
+        {
+            self.regroup(&plan);
+        }
+        self.shared.generation.store(plan.generation, Ordering::Relaxed);
+        #[expect(clippy::cast_precision_loss, reason = "a generation beyond 2^53 is not reached")]
+        self.shared.metrics.generation.set(plan.generation as f64);
+        self.observer.plan_active(plan.generation);
+        self.begin_walk(before.as_deref(), &plan);
+    }
+
+    /// Forgets the socket groups that a plan has not, and opens those that it has.
+    fn regroup(&mut self, plan: &Plan) {
         let wanted: BTreeSet<SocketKey> = plan.listeners.iter().map(|listener| listener.socket).collect();
         self.groups.retain(|key, _| wanted.contains(key));
         let mut results = self.shared.binds().clone();
@@ -167,11 +183,6 @@ impl Control {
             }
         }
         self.publish(results);
-        self.shared.generation.store(plan.generation, Ordering::Relaxed);
-        #[expect(clippy::cast_precision_loss, reason = "a generation beyond 2^53 is not reached")]
-        self.shared.metrics.generation.set(plan.generation as f64);
-        self.observer.plan_active(plan.generation);
-        self.begin_walk(&plan);
     }
 
     fn retry_binds(&mut self) {

@@ -20,10 +20,14 @@ pub(crate) struct PlanChange {
 impl PlanChange {
     pub(crate) fn between(before: Option<&Plan>, plan: Arc<Plan>) -> PlanChange {
         let has_same_seed = before.is_some_and(|before| before.seed == plan.seed);
-        let touched = before.into_iter().flat_map(|before| &before.listeners).filter(|old| {
-            let stays = service(&plan, old.socket).is_some_and(|new| is_same(&old.service, new));
-            !(has_same_seed && stays)
-        });
+        let alike = has_same_seed.then_some(&*plan);
+        let touched = before
+            .into_iter()
+            .flat_map(|before| before.unshared(alike))
+            .filter(|old| {
+                let new = alike.and_then(|plan| service(plan, old.socket));
+                !new.is_some_and(|new| is_same(&old.service, new))
+            });
         let touched = touched.map(|old| old.socket).collect();
         PlanChange { plan, touched }
     }

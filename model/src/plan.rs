@@ -36,7 +36,7 @@ pub use tls::{BackendTls, Certificate, HostPattern, Roots, Specificity, TlsHandl
 
 use memory::Memory;
 
-/// Everything a data plane needs. Immutable; unchanged tables are shared with the plan before it.
+/// Everything a data plane needs. Immutable; unchanged tables and listeners are shared with the plan before it.
 #[derive(Clone)]
 pub struct Plan {
     /// Generation of the tables that are active.
@@ -46,7 +46,7 @@ pub struct Plan {
     /// Key of the flow hash.
     pub seed: Seed,
     /// One per socket group, ordered by socket.
-    pub listeners: Vec<Listener>,
+    pub listeners: Vec<Arc<Listener>>,
     /// What the next compilation takes over; no part of what the plan means.
     memory: Option<Memory>,
 }
@@ -154,28 +154,38 @@ impl Plan {
             generation,
             prepared: None,
             seed,
-            listeners,
+            listeners: listeners.into_iter().map(Arc::new).collect(),
             memory: None,
         }
     }
 
+    /// The listeners that this plan does not share with `other`: all that differ, and maybe some that are equal. A change of
+    /// endpoints leaves those of other routes shared, and nothing of them is read here.
+    pub fn unshared<'a>(&'a self, other: Option<&'a Plan>) -> impl Iterator<Item = &'a Listener> {
+        let mut others = other.into_iter().flat_map(|other| &other.listeners);
+        let listeners = self.listeners.iter();
+        listeners
+            .filter(move |own| others.next().is_none_or(|other| !Arc::ptr_eq(own, other)))
+            .map(Arc::as_ref)
+    }
+
     /// How many tables this plan has that `previous` has not: those that were built for it.
     pub fn tables_built(&self, previous: Option<&Plan>) -> usize {
-        let before = previous.map(Plan::tables).unwrap_or_default();
-        self.tables().difference(&before).count()
+        let before = previous.map(|previous| previous.tables(Some(self))).unwrap_or_default();
+        self.tables(previous).difference(&before).count()
     }
 
     /// The plan with nothing of what lost nodes had: every unknown key is chosen by the active tables.
     pub fn without_past(mut self) -> Plan {
-        for listener in &mut self.listeners {
+        for listener in self.listeners.iter_mut().map(Arc::make_mut) {
             listener.service.routes_mut().into_iter().for_each(Route::forget_past);
         }
         self
     }
 
-    /// The distinct tables, by address.
-    fn tables(&self) -> BTreeSet<*const Table> {
-        let routes = self.listeners.iter().flat_map(|listener| listener.service.routes());
+    /// The distinct tables, by address, of the listeners that are not shared with `other`.
+    fn tables(&self, other: Option<&Plan>) -> BTreeSet<*const Table> {
+        let routes = self.unshared(other).flat_map(|listener| listener.service.routes());
         let tables = routes.flat_map(|route| route.pool.tables());
         tables.map(Arc::as_ptr).collect()
     }

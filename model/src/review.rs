@@ -171,6 +171,7 @@ impl<'a> Reviewing<'a> {
         self.plan
             .listeners
             .iter()
+            .map(|listener| &**listener)
             .find(|listener| match &self.request.listener {
                 ReviewListener::Port { protocol, port } => {
                     (listener.socket.protocol, listener.socket.port) == (*protocol, *port)

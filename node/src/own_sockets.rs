@@ -29,12 +29,17 @@ impl OwnSockets {
         ])
     }
 
+    /// Whether an endpoint of a plan has the port of one of them, without which none is refused whatever addresses this machine
+    /// has. `clear` is a plan where none has: what is shared with it is not looked at.
+    pub(crate) fn have_port_in(&self, plan: &Plan, clear: Option<&Plan>) -> bool {
+        let ports = self.0.map(|(_, listen)| listen.port());
+        endpoints(plan, clear).any(|endpoint| ports.contains(&endpoint.port()))
+    }
+
     /// The plan with a refusal in the place of each endpoint that is one of them, and which those are. Where there is none it is the
     /// same plan.
     pub(crate) fn refuse(&self, plan: Arc<Plan>) -> (Arc<Plan>, Refused) {
-        let pools = plan.listeners.iter().flat_map(pools_of);
-        let endpoints = pools.flat_map(|pool| &pool.entries).filter_map(address);
-        let refused: Refused = endpoints
+        let refused: Refused = endpoints(&plan, None)
             .filter_map(|endpoint| Some((endpoint, self.key_of(endpoint)?)))
             .collect();
         if refused.is_empty() {
@@ -43,7 +48,7 @@ impl OwnSockets {
         let mut plan = Plan::clone(&plan);
         for listener in &mut plan.listeners {
             if pools_of(listener).iter().any(|pool| has(pool, &refused)) {
-                let routes = listener.service.routes_mut().into_iter();
+                let routes = Arc::make_mut(listener).service.routes_mut().into_iter();
                 for route in routes.filter(|route| has(&route.pool, &refused)) {
                     route.pool = Arc::new(without(&route.pool, &refused));
                 }
@@ -65,6 +70,12 @@ impl OwnSockets {
         let (key, _) = all.find(|(_, listen)| reaches(endpoint, *listen))?;
         Some(key)
     }
+}
+
+/// Where connections go from the listeners that a plan does not share with `other`.
+fn endpoints<'a>(plan: &'a Plan, other: Option<&'a Plan>) -> impl Iterator<Item = SocketAddr> {
+    let pools = plan.unshared(other).flat_map(pools_of);
+    pools.flat_map(|pool| &pool.entries).filter_map(address)
 }
 
 /// Pools that connections go to: what listens for datagrams has ports of its own.

@@ -38,6 +38,8 @@ pub(crate) struct Planner {
     /// Endpoints that are one of them, of the plan that was handed over last.
     refused: Refused,
     previous: Option<Arc<Plan>>,
+    /// No endpoint of `previous` has the port of one of them.
+    is_clear: bool,
 }
 
 impl Planner {
@@ -60,6 +62,7 @@ impl Planner {
             own,
             refused: Refused::new(),
             previous: None,
+            is_clear: false,
         }
     }
 
@@ -72,7 +75,7 @@ impl Planner {
         let metrics = self.metrics.clone();
         let parts = self.parts.clone();
         let sealing = ReportedSealing(self.sealing.clone());
-        let own = self.own.clone();
+        let (own, was_clear) = (self.own.clone(), self.is_clear);
         let work = move || {
             let started = Instant::now();
             let threads = available_parallelism().unwrap_or(NonZeroUsize::MIN);
@@ -102,12 +105,18 @@ impl Planner {
             );
             // The pins that keep sessions through this change were committed before it.
             pins.hand_over(&applied);
-            let (served, refused) = own.refuse(plan.clone());
+            let is_clear = !own.have_port_in(&plan, previous.as_deref().filter(|_| was_clear));
+            let (served, refused) = if is_clear {
+                (plan.clone(), Refused::new())
+            } else {
+                own.refuse(plan.clone())
+            };
             data_plane.apply(parts.serve(served));
-            (plan, Some(refused))
+            (plan, Some((refused, is_clear)))
         };
-        let (plan, refused) = tokio::task::spawn_blocking(work).await?;
-        if let Some(refused) = refused {
+        let (plan, handed_over) = tokio::task::spawn_blocking(work).await?;
+        if let Some((refused, is_clear)) = handed_over {
+            self.is_clear = is_clear;
             self.tell_refused(refused);
         }
         self.slot.set_plan(plan.clone());

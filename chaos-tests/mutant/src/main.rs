@@ -100,7 +100,7 @@ impl Parts for ClosedForChanges {
             return plan;
         }
         let mut plan = Plan::clone(&plan);
-        for listener in &mut plan.listeners {
+        for listener in plan.listeners.iter_mut().map(Arc::make_mut) {
             if let (Protocol::Tcp, ListenerService::Opaque(service)) = (listener.socket.protocol, &mut listener.service)
             {
                 service.route = None;

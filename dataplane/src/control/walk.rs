@@ -26,10 +26,15 @@ pub(crate) struct Walk {
 
 impl Control {
     /// Every relay thread runs a plan: what lives is looked at. A walk of an older plan is over.
-    pub(super) fn begin_walk(&mut self, plan: &Plan) {
-        let pools = pools(plan);
-        self.entries_walked &= same(&pools, &self.pools);
-        self.pools = pools;
+    pub(super) fn begin_walk(&mut self, before: Option<&Plan>, plan: &Plan) {
+        let old = before.map(|before| pools(before, Some(plan))).unwrap_or_default();
+        let new = pools(plan, before);
+        self.entries_walked &= same(&old, &new);
+        if old.keys().eq(new.keys()) {
+            self.pools.extend(new);
+        } else {
+            self.pools = pools(plan, None);
+        }
         self.walk = Some(Walk {
             generation: plan.prepared.unwrap_or(plan.generation),
             entries: (!self.entries_walked).then(affinity::Walk::default),
@@ -67,9 +72,9 @@ impl Control {
     }
 }
 
-/// The pools of a plan, as pins name them.
-fn pools(plan: &Plan) -> Pools {
-    let routes = plan.listeners.iter().flat_map(|listener| listener.service.routes());
+/// The pools of the listeners that a plan does not share with `other`, as pins name them.
+fn pools(plan: &Plan, other: Option<&Plan>) -> Pools {
+    let routes = plan.unshared(other).flat_map(|listener| listener.service.routes());
     routes
         .map(|route| (route.pool.number, Arc::clone(&route.pool)))
         .collect()

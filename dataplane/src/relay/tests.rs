@@ -113,7 +113,7 @@ fn a_change_touches_the_sockets_whose_listeners_differ() {
     });
     let before = Plan::new(1, SEED, keys.map(|key| listener(key, endpoint)).into());
     // One stays, one has another pool, one is gone.
-    let after = vec![before.listeners[0].clone(), listener(keys[1], endpoint)];
+    let after = vec![Listener::clone(&before.listeners[0]), listener(keys[1], endpoint)];
     for (seed, touched) in [(SEED, [false, true, true]), (Seed([1; 16]), [true; 3])] {
         let change = PlanChange::between(Some(&before), Arc::new(Plan::new(2, seed, after.clone())));
         assert_eq!(keys.map(|key| change.touches(key)), touched);

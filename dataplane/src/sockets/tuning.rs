@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use guideway_model::Plan;
 use guideway_model::node::SocketKey;
-use guideway_model::plan::{ClientSettings, Keepalive, Listener, ListenerService};
+use guideway_model::plan::{ClientSettings, Keepalive, ListenerService};
 use rustix::io::Errno;
 use rustix::net::sockopt;
 
@@ -26,13 +26,9 @@ pub(crate) struct Tuning {
 impl Tuning {
     /// For clients of a socket that `plan` has a listener for. Those of a TLS port are tuned when it is known which.
     pub(crate) fn of_listener(plan: &Plan, key: SocketKey) -> Tuning {
-        let place = plan.listeners.binary_search_by_key(&key, |listener| listener.socket);
-        match place.ok().and_then(|place| plan.listeners.get(place)) {
-            Some(Listener {
-                service: ListenerService::Opaque(listener),
-                ..
-            }) => Tuning::toward_clients(&listener.settings),
-            Some(_) | None => Tuning::default(),
+        match crate::plan_change::service(plan, key) {
+            Some(ListenerService::Opaque(listener)) => Tuning::toward_clients(&listener.settings),
+            Some(ListenerService::Tls(_)) | None => Tuning::default(),
         }
     }
 

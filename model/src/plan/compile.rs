@@ -96,7 +96,7 @@ struct Compilation<'a> {
 
 impl Compilation<'_> {
     /// Listeners that are served by the same routes as before: only touched pools are looked at.
-    fn patch(&mut self, before: &[Listener]) -> Vec<Listener> {
+    fn patch(&mut self, before: &[Arc<Listener>]) -> Vec<Arc<Listener>> {
         let mut listeners = before.to_vec();
         if let Some(memory) = self.before {
             self.now.made = memory.made.clone();
@@ -114,8 +114,12 @@ impl Compilation<'_> {
         if remade.is_empty() {
             return listeners;
         }
+        let names: BTreeSet<(&str, &str)> = remade.iter().map(|key| (&*key.name, &*key.namespace)).collect();
+        let is_named = |route: &Route| names.contains(&(&*route.name, &*route.namespace));
         for listener in &mut listeners {
-            self.renew(listener, &remade);
+            if listener.service.routes().into_iter().any(is_named) {
+                self.renew(Arc::make_mut(listener), &remade);
+            }
         }
         listeners
     }
@@ -156,7 +160,7 @@ impl Compilation<'_> {
     }
 
     /// All listeners, put together again. A TLS port that says what the one before said is that one.
-    fn listeners(&mut self, before: &[Listener]) -> Vec<Listener> {
+    fn listeners(&mut self, before: &[Arc<Listener>]) -> Vec<Arc<Listener>> {
         let kept = self.before.map_or_else(Kept::default, |memory| Kept {
             certificates: Some(&memory.certificates),
             filters: Some(&memory.filters),
@@ -170,7 +174,7 @@ impl Compilation<'_> {
         let listeners = drafts.listeners.into_iter().map(|draft| {
             let place = before.binary_search_by(|listener| listener.socket.cmp(&draft.socket));
             let before = place.ok().and_then(|place| before.get(place));
-            self.finish(draft, before)
+            Arc::new(self.finish(draft, before.map(Arc::as_ref)))
         });
         listeners.collect()
     }

@@ -328,6 +328,8 @@ fn only_the_table_that_is_touched_is_built() {
     world.replace(slice("n2", "n2", 80, &["10.0.0.1", "10.0.0.3"]));
     let second = compile_small(&world.state, Some(&first));
     assert_eq!(second.tables_built(Some(&first)), 1);
+    let unshared: Vec<_> = second.unshared(Some(&first)).map(|listener| listener.socket).collect();
+    assert_eq!(unshared, [socket(102)]);
     assert_eq!(second, compile_small(&world.state, None));
     assert!(second.generation > first.generation);
 

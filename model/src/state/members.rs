@@ -24,7 +24,7 @@ impl State {
         node: NodeId,
         actual: &BTreeMap<SocketKey, BindResult>,
     ) -> Vec<(SocketKey, Option<BindResult>)> {
-        let Some(record) = self.nodes.get(&node) else {
+        let Some(record) = self.nodes.get(&node).filter(|record| record.binds.iter().ne(actual)) else {
             return Vec::new();
         };
         let new = actual

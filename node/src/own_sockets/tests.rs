@@ -105,6 +105,17 @@ fn a_plan_without_them_is_the_same() {
 }
 
 #[test]
+fn their_ports_are_found_in_what_a_change_brings() {
+    let config = config("");
+    let own = OwnSockets::of(&config);
+    let clear = plan_to(&config, &["127.0.0.1:80"]);
+    assert!(!own.have_port_in(&clear, None));
+    let mut changed = Plan::clone(&clear);
+    changed.listeners[1] = Arc::clone(&plan_to(&config, &["10.0.0.1:7443"]).listeners[1]);
+    assert!(own.have_port_in(&changed, Some(&clear)));
+}
+
+#[test]
 fn no_check_asks_them() {
     let own = OwnSockets::of(&config(""));
     let watched = |endpoint: &str, port: Option<u16>, probe: Probe| Watched {

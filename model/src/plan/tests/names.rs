@@ -224,7 +224,7 @@ fn udp_takes_udp_ports_alone() {
     world.create(json);
     let plan = compile_small(&world.state, None);
     let by = |protocol| {
-        let mut listeners = plan.listeners.iter();
+        let mut listeners = plan.listeners.iter().map(|listener| &**listener);
         let listener: Option<&Listener> = listeners.find(|listener| listener.socket.protocol == protocol);
         let route = carrier(listener.expect("a listener")).expect("a route");
         (route.name.clone(), entries(&route.pool))
