@@ -30,7 +30,8 @@ const CLOCK_OFFSET: u64 = 0;
 const SYNC_DELAY: u64 = 8;
 const SYNCS_OFF: u64 = 12;
 const MOVED_TIMES: u64 = 16;
-const SWITCHES: u64 = 24;
+const IN_A_CALL: u64 = 24;
+const SWITCHES: u64 = 32;
 
 /// What one node's process runs on.
 #[derive(Debug)]
@@ -76,6 +77,7 @@ impl Hardware {
     /// called before each of its starts.
     pub fn begin(&mut self) -> Vec<(&'static str, PathBuf)> {
         std::fs::write(self.own.join("journal"), "").expect("a file can be made");
+        self.switch(IN_A_CALL, &0_u64.to_ne_bytes());
         self.before = read(&self.data);
         vec![
             ("LD_PRELOAD", self.own.join("preload.so")),
@@ -101,8 +103,12 @@ impl Hardware {
     }
 
     /// Says where the journal and the folder differ: something was done to it that the library has not seen. The process must have
-    /// been killed.
+    /// been killed. If that was between a call and its record the two may differ by right, and nothing is said: a power cut takes that
+    /// call for one that did not reach the disk.
     pub fn unseen(&self) -> Vec<String> {
+        if self.count(IN_A_CALL) != 0 {
+            return Vec::new();
+        }
         let (journal, folder) = (self.left(Kept::Everything), read(&self.data));
         let paths: std::collections::BTreeSet<&String> = journal.keys().chain(folder.keys()).collect();
         let differ = paths.into_iter().filter(|path| journal.get(*path) != folder.get(*path));
@@ -148,10 +154,12 @@ impl Hardware {
 
     /// How often the process was told a time that was moved.
     pub fn moved_times(&self) -> u64 {
+        self.count(MOVED_TIMES)
+    }
+
+    fn count(&self, at: u64) -> u64 {
         let mut count = [0; 8];
-        self.switches
-            .read_exact_at(&mut count, MOVED_TIMES)
-            .expect("the file has it");
+        self.switches.read_exact_at(&mut count, at).expect("the file has it");
         u64::from_ne_bytes(count)
     }
 

@@ -3,8 +3,10 @@
 //!
 //! Needs root, which makes network namespaces, and the tools: ip. A C compiler makes what stands between a node and its disk.
 
+use std::process::Command;
+
 use guideway_chaos_tests::chaos::{self, Writes};
-use guideway_chaos_tests::hardware::Kept;
+use guideway_chaos_tests::hardware::{Hardware, Kept};
 
 #[test]
 fn acknowledged_writes_survive_a_power_cut_of_all() {
@@ -17,6 +19,31 @@ fn acknowledged_writes_survive_a_power_cut_of_all() {
 fn disks_that_do_not_sync_are_found_out() {
     let (writes, journal) = run(&[Kept::Nothing], false);
     assert!(writes.lost > 0, "{writes:?}\n{journal}");
+}
+
+#[test]
+fn a_death_between_a_call_and_its_record_is_told_from_a_call_that_is_not_recorded() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let data = folder.path().join("data");
+    let mut hardware = Hardware::make(&folder.path().join("hardware"), &data);
+    let file = data.join("file");
+    let create = |hardware: &mut Hardware, blocks: u32| {
+        let line = format!("ulimit -c 0; ulimit -f {blocks}; : >\"$0\"");
+        let mut shell = Command::new("sh");
+        shell.args(["-c", &line]).arg(&file).envs(hardware.begin());
+        shell.output().expect("a shell").status.success()
+    };
+
+    // Files must stay empty, so the first byte of the record ends the shell.
+    assert!(!create(&mut hardware, 0) && file.exists());
+    assert!(hardware.unseen().is_empty());
+    hardware.cut_power(Kept::Everything);
+    assert!(!file.exists());
+
+    assert!(create(&mut hardware, 100));
+    assert!(hardware.unseen().is_empty());
+    std::fs::write(&file, "past the library").expect("a file can be written");
+    assert_eq!(hardware.unseen(), [file.to_string_lossy()]);
 }
 
 fn run(cuts: &[Kept], syncs: bool) -> (Writes, String) {

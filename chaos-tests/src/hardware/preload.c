@@ -27,6 +27,8 @@ struct switches {
     uint32_t syncs_off;
     /* Written here: how often the process was told a time that is moved. */
     uint64_t moved_times;
+    /* Written here: 1 from before a call on a file until its record is whole. */
+    volatile uint64_t in_a_call;
 };
 
 enum kind { CREATED = 1, WRITTEN, RESIZED, SYNCED, RENAMED, REMOVED };
@@ -76,6 +78,16 @@ static void put(const void *bytes, size_t length) {
     }
 }
 
+static void enter(void) {
+    pthread_mutex_lock(&lock);
+    switches->in_a_call = 1;
+}
+
+static void leave(void) {
+    switches->in_a_call = 0;
+    pthread_mutex_unlock(&lock);
+}
+
 /* The lock is held. */
 static void note(enum kind kind, const char *path, uint64_t number, const void *data, size_t length) {
     struct record record = {kind, (uint32_t)strlen(path), number, length};
@@ -120,14 +132,14 @@ __attribute__((constructor)) static void begin(void) {
 
 static int opened(const char *path, int flags, mode_t mode) {
     if (!is_inside(path)) return real_open(path, flags, mode);
-    pthread_mutex_lock(&lock);
+    enter();
     int is_new = (flags & O_CREAT) && access(path, F_OK) != 0;
     int file = real_open(path, flags, mode);
     int error = errno;
     if (file >= 0 && file < DESCRIPTORS) seen[file] = 1;
     if (file >= 0 && is_new) note(CREATED, path, 0, NULL, 0);
     if (file >= 0 && !is_new && (flags & O_TRUNC)) note(RESIZED, path, 0, NULL, 0);
-    pthread_mutex_unlock(&lock);
+    leave();
     errno = error;
     return file;
 }
@@ -147,11 +159,11 @@ ssize_t write(int file, const void *bytes, size_t length) {
     REAL(write);
     char path[PATH_MAX];
     if (!find(file, path)) return real(file, bytes, length);
-    pthread_mutex_lock(&lock);
+    enter();
     ssize_t written = real(file, bytes, length);
     int error = errno;
     if (written > 0) note(WRITTEN, path, (uint64_t)(lseek(file, 0, SEEK_CUR) - written), bytes, (size_t)written);
-    pthread_mutex_unlock(&lock);
+    leave();
     errno = error;
     return written;
 }
@@ -161,11 +173,11 @@ ssize_t write(int file, const void *bytes, size_t length) {
         REAL(name); \
         char path[PATH_MAX]; \
         if (!find(file, path)) return real(file, bytes, length, offset); \
-        pthread_mutex_lock(&lock); \
+        enter(); \
         ssize_t written = real(file, bytes, length, offset); \
         int error = errno; \
         if (written > 0) note(WRITTEN, path, (uint64_t)offset, bytes, (size_t)written); \
-        pthread_mutex_unlock(&lock); \
+        leave(); \
         errno = error; \
         return written; \
     }
@@ -177,11 +189,11 @@ WRITES_AT(pwrite64)
         REAL(name); \
         char path[PATH_MAX]; \
         if (!find(file, path)) return real(file, length); \
-        pthread_mutex_lock(&lock); \
+        enter(); \
         int failed = real(file, length); \
         int error = errno; \
         if (!failed) note(RESIZED, path, (uint64_t)length, NULL, 0); \
-        pthread_mutex_unlock(&lock); \
+        leave(); \
         errno = error; \
         return failed; \
     }
@@ -196,15 +208,15 @@ RESIZES(ftruncate64)
         char path[PATH_MAX]; \
         if (!find(file, path)) return real(file); \
         if (switches->syncs_off) return 0; \
-        pthread_mutex_lock(&lock); \
+        enter(); \
         uint64_t covered = records; \
-        pthread_mutex_unlock(&lock); \
+        leave(); \
         if (switches->sync_delay_ms) usleep(switches->sync_delay_ms * 1000); \
         int failed = real(file); \
         int error = errno; \
-        pthread_mutex_lock(&lock); \
+        enter(); \
         if (!failed) note(SYNCED, path, covered, NULL, 0); \
-        pthread_mutex_unlock(&lock); \
+        leave(); \
         errno = error; \
         return failed; \
     }
@@ -214,11 +226,11 @@ SYNCS(fdatasync)
 int rename(const char *from, const char *to) {
     REAL(rename);
     if (!is_inside(to)) return real(from, to);
-    pthread_mutex_lock(&lock);
+    enter();
     int failed = real(from, to);
     int error = errno;
     if (!failed) note(RENAMED, from, 0, to, strlen(to));
-    pthread_mutex_unlock(&lock);
+    leave();
     errno = error;
     return failed;
 }
@@ -226,11 +238,11 @@ int rename(const char *from, const char *to) {
 int unlink(const char *path) {
     REAL(unlink);
     if (!is_inside(path)) return real(path);
-    pthread_mutex_lock(&lock);
+    enter();
     int failed = real(path);
     int error = errno;
     if (!failed) note(REMOVED, path, 0, NULL, 0);
-    pthread_mutex_unlock(&lock);
+    leave();
     errno = error;
     return failed;
 }
