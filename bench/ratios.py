@@ -43,8 +43,13 @@ def compare(figure, metric, ours):
     return values[ours], best, values[best], median(one / other for one, other in zip(values[ours], values[best]))
 
 
+def digits(value):
+    """Three of them, and no exponent."""
+    return f"{float(f'{value:.3g}'):,g}".replace(",", " ")
+
+
 def spread(values):
-    return f"{median(values):.3g} ({min(values):.3g}–{max(values):.3g})"
+    return f"{digits(median(values))} ({digits(min(values))}–{digits(max(values))})"
 
 
 def table(figures, ours):
@@ -59,7 +64,7 @@ def table(figures, ours):
         cells = [f"{what} (`{name}`)", str(len(values)), spread(values), f"{best} {spread(theirs)}", f"{ratio:.2f}", verdict, "", ""]
         if metric.startswith("cpu_"):
             whole, _, _, whole_ratio = compare(figure, metric.replace("cpu_", "cpu_machine_"), ours)
-            cells[-2:] = f"{median(whole):.3g}", f"{whole_ratio:.2f}"
+            cells[-2:] = digits(median(whole)), f"{whole_ratio:.2f}"
         yield f"| {' | '.join(cells)} |"
 
 
