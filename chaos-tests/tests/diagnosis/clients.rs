@@ -3,6 +3,7 @@
 use std::io::{Read, Write};
 use std::net::{Ipv4Addr, SocketAddr, TcpStream};
 use std::path::PathBuf;
+use std::sync::OnceLock;
 use std::time::Duration;
 
 use guideway_chaos_tests::{Cluster, datagrams, program, traffic};
@@ -18,6 +19,8 @@ pub(crate) struct Client {
     pub(crate) name: &'static str,
     /// Where a certificate for that name lies, if one was made.
     folder: PathBuf,
+    /// A session that it has from round to round.
+    kept: OnceLock<TcpStream>,
 }
 
 impl Client {
@@ -28,6 +31,7 @@ impl Client {
             from: cluster.addresses().client(number),
             name: NAME,
             folder: cluster.directory().to_owned(),
+            kept: OnceLock::new(),
         }
     }
 }
@@ -45,6 +49,15 @@ const HELD: usize = 4;
 /// Connects and waits for a greeting.
 pub(crate) fn ask(client: &Client) {
     traffic::ask(client.listener, client.from).ok();
+}
+
+/// The same, and keeps the first session that is greeted for good.
+pub(crate) fn ask_and_keep_one(client: &Client) {
+    if let Some(mut stream) = asked(client, PATIENCE)
+        && stream.read_exact(&mut [0]).is_ok()
+    {
+        client.kept.get_or_init(|| stream);
+    }
 }
 
 /// Connects, speaks plain text, and hears what comes until the end.

@@ -37,7 +37,7 @@ fn policies_that_let_nobody_in_are_explained() {
             "full",
             "TCP",
             json!({"connection": {"connectionLimit": {"value": 1}}}),
-            clients::hold,
+            clients::ask_and_keep_one,
             "SessionLimit",
         ),
         (
