@@ -131,7 +131,11 @@ impl Control {
         let change = Arc::new(PlanChange::between(self.current.as_deref(), Arc::clone(&plan)));
         self.shared.order_all(|| Order::Plan(Arc::clone(&change)));
         self.plans_sent += 1;
-        self.awaited = Some(plan);
+        self.awaited = Some(Arc::clone(&plan));
+        // No socket has to be closed first, and a thread gets new ones after the plan that they belong to.
+        if self.groups.len() < plan.listeners.len() && self.groups.keys().all(|key| !change.closes(*key)) {
+            self.regroup(&plan);
+        }
     }
 
     /// Keeps UDP flows off the ports of UDP listeners, before those are opened.
@@ -213,8 +217,8 @@ impl Control {
             Group::Open(_) | Group::Failed { .. } => &[],
         });
         let ports = &self.shared.udp.ports;
-        let current = self.current.as_deref();
-        let tuning = current.map_or(Tuning::default(), |plan| Tuning::of_listener(plan, key));
+        let newest = self.awaited.as_deref().or(self.current.as_deref());
+        let tuning = newest.map_or(Tuning::default(), |plan| Tuning::of_listener(plan, key));
         match group::open(key, &self.shared.config, tuning, &held.copied().collect(), ports) {
             Ok(opened) => {
                 for (seat, sockets) in self.shared.seats.iter().zip(opened.sockets) {

@@ -36,6 +36,11 @@ impl PlanChange {
     pub(crate) fn touches(&self, socket: SocketKey) -> bool {
         self.touched.contains(&socket)
     }
+
+    /// Whether a socket that is open has no listener any more.
+    pub(crate) fn closes(&self, socket: SocketKey) -> bool {
+        self.touches(socket) && service(&self.plan, socket).is_none()
+    }
 }
 
 /// What a plan makes of the sessions of a socket.

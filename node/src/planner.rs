@@ -40,6 +40,8 @@ pub(crate) struct Planner {
     previous: Option<Arc<Plan>>,
     /// No endpoint of `previous` has the port of one of them.
     is_clear: bool,
+    /// That build tables. Asked once: it takes several files to tell.
+    threads: NonZeroUsize,
 }
 
 impl Planner {
@@ -63,6 +65,7 @@ impl Planner {
             refused: Refused::new(),
             previous: None,
             is_clear: false,
+            threads: available_parallelism().unwrap_or(NonZeroUsize::MIN),
         }
     }
 
@@ -75,10 +78,9 @@ impl Planner {
         let metrics = self.metrics.clone();
         let parts = self.parts.clone();
         let sealing = ReportedSealing(self.sealing.clone());
-        let (own, was_clear) = (self.own.clone(), self.is_clear);
+        let (own, was_clear, threads) = (self.own.clone(), self.is_clear, self.threads);
         let work = move || {
             let started = Instant::now();
-            let threads = available_parallelism().unwrap_or(NonZeroUsize::MIN);
             let plan = Arc::new(plan::compile_opened(
                 &applied.state,
                 previous.as_deref(),

@@ -26,8 +26,11 @@ pub(super) struct Claim {
 /// Fills the rows. `claims` are ordered by falling weight; their quotas sum to the size, so that each claim finds a
 /// free row at each turn. No claims, no rows.
 pub(super) fn rows(size: TableSize, mut claims: Vec<Claim>) -> Box<[u16]> {
-    if claims.is_empty() {
-        return Box::new([]);
+    match claims.as_slice() {
+        [] => return Box::new([]),
+        // Whichever way it walks.
+        [only] => return vec![only.index; size.rows()].into_boxed_slice(),
+        _ => {}
     }
     let mut rows = vec![0; size.rows()];
     // Apart from the rows and half their size: nearly all of the time goes into looking for a free one.
