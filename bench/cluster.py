@@ -31,7 +31,10 @@ class Api:
         self.host, self.port, self.link = at.hostname, at.port, None
 
     def call(self, method, path, body=None, kind="application/json"):
-        data = None if body is None else json.dumps(body)
+        return json.loads(self.send(method, path, None if body is None else json.dumps(body).encode(), kind))
+
+    def send(self, method, path, data=None, kind="application/json"):
+        """A call whose body and answer are bytes."""
         for attempt in (1, 2):
             if self.link is None:
                 self.link = http.client.HTTPSConnection(self.host, self.port, timeout=30, context=Api.tls)
@@ -46,7 +49,7 @@ class Api:
                     raise
         if answer.status >= 300:
             raise RuntimeError(f"{method} {path}: {answer.status} {text[:400].decode(errors='replace')}")
-        return json.loads(text)
+        return text
 
 
 class Demo:

@@ -28,11 +28,15 @@ CONFIG_MAP = "/api/v1/namespaces/default/configmaps"
 SESSIONS = "/apis/guideway.dev/v1alpha1/sessions?sortBy=-bytes&limit=100"
 MERGE = "application/merge-patch+json"
 SNAPSHOT_LOG_MIB = 2
+FILLINGS = [json.dumps({"data": {"filling": letter * ((SNAPSHOT_LOG_MIB << 20) // 10)}}).encode() for letter in "xy"]
 KINDS = ["rest", "changes", "snapshots", "listings", "scrapes"]
 
 
 class Work:
-    """What is done beside the ping-pong: a method for each kind, which is told how often it was called before."""
+    """What is done beside the ping-pong: a method for each kind, which is told how often it was called before.
+
+    Nothing long is encoded or decoded meanwhile: that takes Python a core for more than the millisecond that is to be measured.
+    """
 
     def __init__(self, node, routes):
         self.node, self.routes, self.api = node, routes, Api(node["api"])
@@ -47,11 +51,10 @@ class Work:
         self.api.call("PATCH", f"{BACKEND}/b{port}", {"spec": backend(port, endpoints)["spec"]}, MERGE)
 
     def snapshots(self, count):
-        filling = str(count).ljust((SNAPSHOT_LOG_MIB << 20) // 10, "x")
-        self.api.call("PATCH", f"{CONFIG_MAP}/filling", {"data": {"filling": filling}}, MERGE)
+        self.api.send("PATCH", f"{CONFIG_MAP}/filling", FILLINGS[count % 2], MERGE)
 
     def listings(self, _):
-        self.api.call("GET", SESSIONS)
+        self.api.send("GET", SESSIONS)
 
     def scrapes(self, _):
         scrape(self.node)

@@ -20,6 +20,10 @@ pub(crate) const CHUNK_LIMIT: usize = 512 << 10;
 
 const CHECKSUM: usize = 4;
 
+/// Bytes of a snapshot that is made here which go to the file together. A thread that writes mebibytes at once keeps a relay
+/// thread from its core for milliseconds.
+const CHUNK_BODY: usize = (96 << 10) - CHECKSUM;
+
 /// What the store knows about its current snapshot; written after all of its chunks are on the disk.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Manifest {
@@ -159,12 +163,13 @@ impl SnapshotWriter {
     pub(crate) fn push_record(&mut self, record: &[u8]) -> io::Result<()> {
         let length = u32::try_from(record.len())
             .map_err(|_| io::Error::new(io::ErrorKind::InvalidInput, "a snapshot record is 4 GiB long or longer"))?;
-        self.buffer.extend_from_slice(&length.to_be_bytes());
-        self.buffer.extend_from_slice(record);
-        while self.buffer.len() >= CHUNK_LIMIT - CHECKSUM {
-            let rest = self.buffer.split_off(CHUNK_LIMIT - CHECKSUM);
-            self.flush_buffer()?;
-            self.buffer = rest;
+        for mut rest in [&length.to_be_bytes(), record] {
+            while let Some((filling, after)) = rest.split_at_checked(CHUNK_BODY - self.buffer.len()) {
+                self.buffer.extend_from_slice(filling);
+                self.flush_buffer()?;
+                rest = after;
+            }
+            self.buffer.extend_from_slice(rest);
         }
         Ok(())
     }
@@ -188,9 +193,10 @@ impl SnapshotWriter {
     }
 
     fn flush_buffer(&mut self) -> io::Result<()> {
-        let body = std::mem::take(&mut self.buffer);
-        let chunk = [&crc32fast::hash(&body).to_be_bytes(), body.as_slice()].concat();
-        self.push_chunk(&chunk)
+        let chunk = [&crc32fast::hash(&self.buffer).to_be_bytes(), self.buffer.as_slice()].concat();
+        self.buffer.clear();
+        self.push_chunk(&chunk)?;
+        self.stored.snapshots.database.write_out()
     }
 }
 
@@ -273,7 +279,7 @@ mod tests {
 
     fn write(snapshots: &Arc<Snapshots>, filler: u8) -> StoredSnapshot {
         let mut writer = snapshots.begin().expect("begun");
-        for length in [10, 3 * CHUNK_LIMIT, 0, 7] {
+        for length in [10, 3 * CHUNK_BODY, 0, 7] {
             writer.push_record(&vec![filler; length]).expect("written");
         }
         writer.finish().expect("finished")
