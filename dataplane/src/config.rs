@@ -58,7 +58,7 @@ pub struct Config {
     /// Connections the kernel holds for each listening socket until they are accepted; capped by `net.core.somaxconn`.
     pub backlog: u32,
     /// Messages of less than 4 KiB, one after the other, after which an io_uring carries a connection, if so many come while
-    /// others are there to be carried at the same time; only with [`Driver::IoUring`]. 0: each connection, at once.
+    /// others are there to be carried at the same time; only with [`Driver::IoUring`]. 0: each connection, from its accept on.
     pub ring_after: u8,
     /// Splice pipes of 1 MiB over all threads; beyond them bulk transfers are copied.
     pub max_pipes: usize,
@@ -116,7 +116,7 @@ pub enum Driver {
     Auto,
     /// Edge-triggered epoll; runs everywhere.
     Epoll,
-    /// The same for connections that are new, end or are bulk; the messages of others and all datagrams are carried by an
+    /// The same for lone sessions and bulk; all datagrams, and connections and messages that come in crowds, are carried by an
     /// io_uring of each thread. Linux 6.1 or newer, where nothing forbids it:
     /// [`DataPlane::start`](crate::DataPlane::start) fails elsewhere.
     IoUring,

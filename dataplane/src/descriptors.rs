@@ -19,6 +19,8 @@ pub(crate) const OF_FLOW: u64 = 1;
 const KEPT: u64 = 400;
 /// Left beside what everything else was measured to have: a 64th of the limit, within these bounds.
 const MARGIN: std::ops::RangeInclusive<u64> = 4..=64;
+/// Descriptors that the kernel's table has room for from the start, at 8 bytes each.
+const TABLE: u64 = 1 << 18;
 /// Has a descriptor of the process in each entry, and since Linux 6.2 their number as its size.
 const OPEN: &str = "/proc/self/fd";
 
@@ -46,7 +48,9 @@ impl Descriptors {
                 limit.current
             }
         };
-        Descriptors::new(allowed.unwrap_or(u64::MAX))
+        let allowed = allowed.unwrap_or(u64::MAX);
+        grow_table(allowed.min(TABLE));
+        Descriptors::new(allowed)
     }
 
     fn new(limit: u64) -> Descriptors {
@@ -62,6 +66,11 @@ impl Descriptors {
         let margin = (self.limit / 64).clamp(*MARGIN.start(), *MARGIN.end());
         let measured = self.others.load(Ordering::Relaxed).saturating_add(margin);
         self.limit.saturating_sub(measured.max(KEPT.min(self.limit / 4)))
+    }
+
+    /// Those of them that are not promised.
+    pub(crate) fn spare(&self) -> u64 {
+        self.room().saturating_sub(self.promised.load(Ordering::Relaxed))
     }
 
     /// Promises `count`, if there is room.
@@ -90,6 +99,14 @@ impl Descriptors {
         self.others
             .store(self.limit.saturating_sub(held(seats)), Ordering::Relaxed);
     }
+}
+
+/// Has the kernel make room for so many descriptors now. It doubles its table when that is full, and in a process with threads
+/// whoever opens one meanwhile waits for milliseconds: relay threads, just when clients come in numbers.
+fn grow_table(descriptors: u64) {
+    let last = i32::try_from(descriptors).unwrap_or(i32::MAX) - 1;
+    // If this fails the table grows when it has to.
+    drop(rustix::io::fcntl_dupfd_cloexec(std::io::stderr(), last));
 }
 
 fn held(seats: &[Seat]) -> u64 {
@@ -127,6 +144,15 @@ mod tests {
         assert_eq!(promised, 37);
         descriptors.release(OF_SESSION);
         assert!(descriptors.promise(OF_SESSION) && !descriptors.promise(OF_SESSION));
+    }
+
+    #[test]
+    fn the_table_has_its_size_before_the_first_client() {
+        let limit = Descriptors::of_this_process().limit;
+        let status = std::fs::read_to_string("/proc/self/status").expect("status");
+        let size = status.lines().find_map(|line| line.strip_prefix("FDSize:"));
+        let size: u64 = size.expect("FDSize").trim().parse().expect("a number");
+        assert!(size >= limit.min(TABLE), "{size} of {limit}");
     }
 
     #[test]

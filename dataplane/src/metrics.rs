@@ -418,12 +418,28 @@ metric!(
     "Receives of an io_uring that stopped because all buffers of their thread were in use (128 for datagrams, 512 for messages on connections); what comes waits in its socket until they go on."
 );
 metric!(
+    RING_CONNECTS_DECLINED,
+    "ring_connects_declined_total",
+    Counter,
+    Count,
+    &[],
+    "Connects for which an io_uring had no room (128 under way on a thread, 256 operations in a round); they were made by system calls."
+);
+metric!(
+    RING_LISTENERS,
+    "ring_listeners",
+    Gauge,
+    Count,
+    &[],
+    "Listening sockets for which an io_uring accepts at this moment, since clients come in crowds and there are 4096 descriptors to spare for each thread."
+);
+metric!(
     RING_SESSIONS,
     "ring_sessions",
     Gauge,
     Count,
     &[],
-    "TCP sessions whose messages an io_uring carries at this moment; the others are carried by system calls."
+    "TCP sessions that an io_uring dials or carries at this moment; the others are carried by system calls."
 );
 metric!(
     PINS_NEEDED,
@@ -507,6 +523,8 @@ pub const ALL: &[Metric] = &[
     SOURCES_SHED,
     RINGS_MISSING,
     RING_BUFFERS_EXHAUSTED,
+    RING_CONNECTS_DECLINED,
+    RING_LISTENERS,
     RING_SESSIONS,
     PINS_NEEDED,
     PIN_CHANGES_WAITING,

@@ -1,6 +1,6 @@
 //! The relay threads: each around one epoll instance and, where the driver is io_uring, one ring that carries datagrams
-//! and the messages of sessions that exchange many. A thread that has something in its ring waits there; the ring watches the
-//! epoll instance.
+//! and what comes in crowds of connections and their messages. A thread that has something in its ring waits there; the ring
+//! watches the epoll instance.
 //!
 //! Who lives here: the threads `relay-0`, `relay-1`, ..., each of which owns its listening sockets, its sessions with
 //! their sockets, its timers and its counters. A thread ends when it is ordered to, after it has closed them all. A panic
@@ -11,6 +11,7 @@
 //! it can be expected to do something.
 
 mod acceptor;
+mod alarm;
 mod entrance;
 mod greeting;
 mod heading;
@@ -32,7 +33,9 @@ mod tls;
 mod token;
 mod transfer;
 mod udp;
+mod watching;
 
+use std::collections::VecDeque;
 use std::mem::MaybeUninit;
 use std::os::fd::OwnedFd;
 use std::sync::Arc;
@@ -50,6 +53,7 @@ use crate::control::watchdog::AbortOnPanic;
 use crate::core::reason::CloseReason;
 use crate::core::time::Micros;
 use crate::relay::acceptor::Acceptors;
+use crate::relay::alarm::Alarm;
 use crate::relay::inspection::Inspections;
 use crate::relay::sessions::Sessions;
 use crate::relay::token::Token;
@@ -69,12 +73,13 @@ pub(crate) fn spawn(shared: &Arc<Shared>, seat: usize) -> std::io::Result<JoinHa
     let epoll = epoll::create(CreateFlags::CLOEXEC)?;
     let wake = &shared.seats[seat].wake;
     epoll::add(&epoll, wake, EventData::new_u64(Token::Wake.encode()), EventFlags::IN)?;
+    let alarm = Alarm::new(&epoll)?;
     let shared = Arc::clone(shared);
     std::thread::Builder::new()
         .name(format!("relay-{seat}"))
         .spawn(move || {
             let _guard = AbortOnPanic;
-            RelayThread::new(shared, seat, Arc::new(epoll)).run();
+            RelayThread::new(shared, seat, Arc::new(epoll), alarm).run();
         })
 }
 
@@ -82,25 +87,34 @@ struct RelayThread {
     shared: Arc<Shared>,
     seat: usize,
     epoll: Arc<OwnedFd>,
+    alarm: Alarm,
+    /// Those that are not followed yet: the first closes a listening socket that the ring still has.
+    orders: VecDeque<Order>,
     acceptors: Acceptors,
     sessions: Sessions,
     flows: Flows,
+    /// Whether flows need their part of a round. A thread that has just woken finds nothing in its caches, so a round runs as
+    /// little code as it can, and what it seldom needs is not inlined into it.
+    has_flows: bool,
     inspections: Inspections,
     quiescing: bool,
     finished: bool,
 }
 
 impl RelayThread {
-    fn new(shared: Arc<Shared>, seat: usize, epoll: Arc<OwnedFd>) -> RelayThread {
+    fn new(shared: Arc<Shared>, seat: usize, epoll: Arc<OwnedFd>, alarm: Alarm) -> RelayThread {
         let ring = ring(&shared);
         RelayThread {
             acceptors: Acceptors::new(&shared, Arc::clone(&epoll)),
             sessions: Sessions::new(&shared, seat, Arc::clone(&epoll), ring.is_some()),
             flows: Flows::new(&shared, Arc::clone(&epoll), seat, ring),
+            has_flows: false,
             inspections: Inspections::default(),
             shared,
             seat,
             epoll,
+            alarm,
+            orders: VecDeque::new(),
             quiescing: false,
             finished: false,
         }
@@ -120,23 +134,29 @@ impl RelayThread {
                     Token::Session(key, side) => self.sessions.ready(key, side, event.flags),
                     Token::Listener(place) => self.acceptors.accept(place, &mut self.sessions),
                     Token::Wake => woken = true,
+                    Token::Alarm => self.alarm.has_rung(),
                     Token::Flow(key) => self.flows.reply(key, event.flags),
                     Token::Door(place) => self.flows.receive(place),
                     Token::Sent(_) | Token::Relayed(_) => {}
                 }
             }
-            self.flows.collect();
+            if self.has_flows {
+                self.flows.collect();
+            }
             self.sessions.resume();
             self.sessions.expire();
-            self.acceptors.resume(self.sessions.ledger.now);
-            if woken {
+            self.acceptors.end_round(self.sessions.ledger.now);
+            if woken || self.seat().has_orders() || !self.orders.is_empty() {
                 self.follow_orders();
-                self.flows.take_handed();
             }
             // After the wake-up was taken: a place that is given back from now on makes another.
             self.sessions.seat_waiting();
-            self.inspect();
-            self.flows.end_round();
+            if self.inspections.has_waiting() {
+                self.inspect();
+            }
+            if self.has_flows {
+                self.settle_flows();
+            }
             self.hand_over();
             self.settle();
         }
@@ -145,14 +165,17 @@ impl RelayThread {
     /// Waits for something to do; gives what is ready.
     fn wait<'a>(&mut self, events: &'a mut [MaybeUninit<epoll::Event>; EVENTS]) -> &'a mut [epoll::Event] {
         let mut longest = self.longest_wait();
-        if self.flows.waits_in_ring() || self.sessions.waits_in_ring() {
+        if self.flows.waits_in_ring() || self.sessions.waits_in_ring() || self.acceptors.waits_in_ring() {
             if !self.flows.wait(longest) {
                 return &mut [];
             }
             longest = Duration::ZERO;
         }
-        let longest = Timespec::try_from(longest).unwrap_or(Timespec { tv_sec: 1, tv_nsec: 0 });
-        match epoll::wait(&*self.epoll, events.as_mut_slice(), Some(&longest)) {
+        let at_once = longest.is_zero().then(Timespec::default);
+        if at_once.is_none() {
+            self.alarm.set(self.sessions.ledger.now, longest);
+        }
+        match epoll::wait(&*self.epoll, events.as_mut_slice(), at_once.as_ref()) {
             Ok((ready, _)) => ready,
             Err(Errno::INTR) => &mut [],
             Err(errno) => panic!("epoll_wait failed on a descriptor that only this thread owns: {errno}"),
@@ -163,13 +186,22 @@ impl RelayThread {
     fn carry(&mut self, events: usize) {
         if let Some((ring, completions)) = self.flows.ring() {
             self.sessions.begin_round(events + completions.len());
-            self.sessions.carry(ring, completions);
+            if self.sessions.waits_in_ring() {
+                self.sessions.carry(ring, completions);
+            }
+            debug_assert!(completions.is_empty(), "the ring speaks of connections that it has not");
+            if self.acceptors.has_rush() {
+                self.acceptors.carry(ring, &mut self.sessions);
+            }
         }
     }
 
     /// What the ring is to do for connections.
     fn hand_over(&mut self) {
-        if let Some((ring, _)) = self.flows.ring() {
+        if (self.acceptors.has_rush() || self.sessions.concerns_ring())
+            && let Some((ring, _)) = self.flows.ring()
+        {
+            self.acceptors.hand_over(ring, &self.sessions);
             self.sessions.hand_over(ring);
         }
     }
@@ -195,20 +227,33 @@ impl RelayThread {
             self.sessions.next_deadline(),
             self.sessions.ledger.flush_deadline(),
             self.acceptors.next_resume(),
-            self.flows.next_deadline(),
+            self.has_flows.then(|| self.flows.next_deadline()).flatten(),
         ];
-        let waiting = self.sessions.has_waiting() || self.flows.has_waiting() || self.inspections.has_waiting();
-        let wait = match deadlines.into_iter().flatten().min() {
+        let waiting = self.sessions.has_waiting()
+            || self.acceptors.has_waiting()
+            || self.flows.has_waiting()
+            || self.inspections.has_waiting();
+        match deadlines.into_iter().flatten().min() {
             Some(deadline) if !waiting => deadline.since(now),
             Some(_) | None => Duration::ZERO,
-        };
-        // The kernel's timers have nanoseconds, but a thread that wakes a little early would have to wait again.
-        let millis = u64::try_from(wait.as_micros().div_ceil(1000)).unwrap_or(u64::MAX);
-        Duration::from_millis(millis)
+        }
     }
 
+    /// The next order, if it can be followed now.
+    fn next_order(&mut self) -> Option<Order> {
+        let is_due = match self.orders.front()? {
+            Order::Plan(change) => self.acceptors.recall(|socket| change.closes(socket)),
+            Order::Quiesce | Order::Finish => self.acceptors.recall(|_| true),
+            Order::Listen(..) | Order::Inspect(_) => true,
+        };
+        if is_due { self.orders.pop_front() } else { None }
+    }
+
+    #[inline(never)]
     fn follow_orders(&mut self) {
-        for order in self.seat().take_orders() {
+        self.has_flows = true;
+        self.orders.extend(self.seat().take_orders());
+        while let Some(order) = self.next_order() {
             match order {
                 Order::Plan(change) => {
                     if !self.quiescing {
@@ -221,7 +266,7 @@ impl RelayThread {
                 Order::Listen(socket, sockets) => {
                     if !self.quiescing {
                         match socket.protocol {
-                            Protocol::Tcp => self.acceptors.listen(socket, sockets),
+                            Protocol::Tcp => self.acceptors.listen(socket, sockets, &self.sessions),
                             Protocol::Udp => self.flows.listen(socket, sockets),
                         }
                     }
@@ -242,19 +287,27 @@ impl RelayThread {
                 }
             }
         }
+        self.flows.take_handed();
+    }
+
+    /// The end of a round for flows, and word to whoever waits until they were looked at under a new plan.
+    #[inline(never)]
+    fn settle_flows(&mut self) {
+        self.flows.end_round();
+        self.seat().holds_for_flows(self.flows.descriptors());
+        if !self.flows.is_walking() && self.seat().plan_walked() {
+            self.shared.inbox.ring();
+        }
+        self.has_flows = !self.flows.is_idle();
     }
 
     /// The end of a round: counters and log lines, and word to whoever waits for the last session.
     fn settle(&mut self) {
         self.seat().holds(self.sessions.descriptors());
-        self.seat().holds_for_flows(self.flows.descriptors());
         let now = self.sessions.ledger.now;
         self.sessions.records.tidy(now);
         let flows = self.flows.tidy(now);
         self.seat().keeps(self.sessions.records.bytes() + flows);
-        if !self.flows.is_walking() && self.seat().plan_walked() {
-            self.shared.inbox.ring();
-        }
         if self
             .sessions
             .ledger

@@ -1,11 +1,13 @@
-//! An io_uring of one relay thread, as far as datagrams and messages on connections need it: receives that go on by
-//! themselves into buffers that they choose, and sends that are handed over together.
+//! An io_uring of one relay thread: accepts and receives that go on by themselves, the receives into buffers that they
+//! choose, and connects and sends that are handed over together.
 //!
 //! The kernel touches the ring's memory only inside of [`Ring::enter`]: completions are worked on where the thread asks for
 //! them (`IORING_SETUP_DEFER_TASKRUN`), and a send that would have to wait fails instead. So between two calls all bytes
-//! belong to the thread, and every send that was handed over is done when the call returns.
+//! belong to the thread, and every send that was handed over is done when the call returns, but for one that is linked
+//! to a connect.
 
 mod buffers;
+mod openings;
 mod outgoing;
 mod streams;
 
@@ -20,6 +22,8 @@ use rustix::io::Errno;
 
 pub(crate) use self::buffers::Place;
 use self::buffers::{Buffers, DATAGRAMS, STREAMS};
+pub(crate) use self::openings::Connecting;
+use self::openings::Openings;
 use self::outgoing::Outgoing;
 pub(crate) use self::outgoing::{Datagrams, Full, Sent};
 use crate::udp::intake::NO_MESSAGE;
@@ -61,6 +65,7 @@ pub(crate) struct Ring {
     buffers: Buffers,
     streams: Buffers,
     outgoing: Outgoing,
+    openings: Openings,
     templates: Box<[libc::msghdr; 2]>,
 }
 
@@ -89,6 +94,8 @@ impl Ring {
             opcode::SendMsg::CODE,
             opcode::Send::CODE,
             opcode::RecvMulti::CODE,
+            opcode::AcceptMulti::CODE,
+            opcode::Connect::CODE,
             opcode::AsyncCancel::CODE,
         ] {
             if !probe.is_supported(code) {
@@ -111,6 +118,7 @@ impl Ring {
             buffers,
             streams,
             outgoing: Outgoing::new(),
+            openings: Openings::new(),
             templates: Box::new([template(NAME_ROOM), template(0)]),
         })
     }
@@ -189,10 +197,10 @@ impl Ring {
         u32::try_from(self.io.submission().len()).unwrap_or(u32::MAX)
     }
 
-    /// Takes the completions that are there, the oldest first.
+    /// Takes the completions that are there, the oldest first; those of accepts are kept for [`Ring::accepted`].
     pub(crate) fn reap(&mut self, taken: &mut Vec<Completion>) {
         for entry in self.io.completion() {
-            if entry.user_data() == NOTHING {
+            if entry.user_data() == NOTHING || self.openings.take(&entry) {
                 continue;
             }
             taken.push(Completion {

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::os::fd::OwnedFd;
-use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -257,10 +257,13 @@ pub(crate) enum Order {
     Finish,
 }
 
-/// Where a relay thread sits: its orders, its heartbeat, and the plan it runs.
+/// Where a relay thread sits: its orders, its heartbeat, and the plan it runs. It is written in each round, so it shares no
+/// line of the cache with the next.
 #[derive(Debug)]
+#[repr(align(128))]
 pub(crate) struct Seat {
     orders: Mutex<Vec<Order>>,
+    ordered: AtomicBool,
     pub(crate) wake: OwnedFd,
     heartbeat: AtomicU64,
     plans_taken: AtomicU64,
@@ -275,6 +278,7 @@ impl Seat {
     pub(crate) fn new() -> Result<Seat, rustix::io::Errno> {
         Ok(Seat {
             orders: Mutex::default(),
+            ordered: AtomicBool::new(false),
             wake: rustix::event::eventfd(0, EventfdFlags::NONBLOCK | EventfdFlags::CLOEXEC)?,
             heartbeat: AtomicU64::new(0),
             plans_taken: AtomicU64::new(0),
@@ -289,6 +293,7 @@ impl Seat {
     /// taken before it sends the next, and from those who look at sessions and wait for the answer: few are ever queued.
     pub(crate) fn order(&self, order: Order) {
         self.orders.lock().unwrap_or_else(PoisonError::into_inner).push(order);
+        self.ordered.store(true, Ordering::Relaxed);
         // The counter can only refuse when it is full, and then the thread is about to wake anyway.
         rustix::io::write(&self.wake, &1u64.to_ne_bytes()).ok();
     }
@@ -299,8 +304,14 @@ impl Seat {
         rustix::io::write(&self.wake, &1u64.to_ne_bytes()).ok();
     }
 
+    /// Whether orders are likely to wait: a busy thread learns of it a round before the wake-up tells it.
+    pub(crate) fn has_orders(&self) -> bool {
+        self.ordered.load(Ordering::Relaxed)
+    }
+
     /// Takes the orders, the oldest first.
     pub(crate) fn take_orders(&self) -> Vec<Order> {
+        self.ordered.store(false, Ordering::Relaxed);
         let mut count = [0; 8];
         // Empty if another wake was taken together with this one.
         rustix::io::read(&self.wake, &mut count).ok();

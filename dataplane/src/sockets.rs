@@ -13,6 +13,7 @@ use rustix::net::{AddressFamily, Shutdown, SocketFlags, SocketType, sockopt};
 
 use crate::core::selection::ConnectFailure;
 use crate::sockets::tuning::Tuning;
+use crate::udp::wire::Name;
 
 const FLAGS: SocketFlags = SocketFlags::NONBLOCK.union(SocketFlags::CLOEXEC);
 
@@ -68,6 +69,32 @@ pub(crate) fn accept(listener: &OwnedFd) -> Result<(OwnedFd, SocketAddr), Errno>
     Ok((socket, peer))
 }
 
+/// Whom a connection was accepted from. `SO_PEERNAME` tells it also of one that was reset since, which getpeername(2) does not.
+pub(crate) fn peer_address(socket: &OwnedFd) -> Result<SocketAddr, Errno> {
+    let ask = |room: usize| {
+        let (mut name, mut length) = (Name::EMPTY, libc::socklen_t::try_from(room).ok()?);
+        let bytes = name.0.get_mut(..room)?.as_mut_ptr().cast();
+        // SAFETY: the descriptor is open for the duration of the call, and the kernel writes `length` bytes at most, for which
+        // the name has room.
+        let result = unsafe {
+            libc::getsockopt(
+                socket.as_raw_fd(),
+                libc::SOL_SOCKET,
+                libc::SO_PEERNAME,
+                bytes,
+                &raw mut length,
+            )
+        };
+        name.address().filter(|_| result == 0)
+    };
+    // More room than the address takes is refused; less tells its family.
+    match ask(size_of::<libc::sockaddr_in>()) {
+        Some(SocketAddr::V6(_)) => ask(size_of::<libc::sockaddr_in6>()),
+        address => address,
+    }
+    .ok_or(Errno::CONNABORTED)
+}
+
 /// A TCP socket of the address's family, neither bound nor connected.
 pub(crate) fn stream(address: SocketAddr) -> Result<OwnedFd, Errno> {
     let family = if address.is_ipv4() {
@@ -84,21 +111,26 @@ pub(crate) fn send_at_once(socket: &OwnedFd) {
     sockopt::set_tcp_nodelay(socket, true).ok();
 }
 
-/// Begins a connection; it is made, or has failed, when the socket becomes writable. The last acknowledgement of its handshake is
-/// held back until [`acknowledge`], so that first bytes can carry it: a packet less, and the endpoint wakes once for both.
-pub(crate) fn connect(socket: &OwnedFd, endpoint: SocketAddr, source: Option<IpAddr>) -> Result<(), Errno> {
+/// Readies a socket for a connect from `source`. The last acknowledgement of its handshake is held back until [`acknowledge`], so
+/// that first bytes can carry it: a packet less, and the endpoint wakes once for both.
+pub(crate) fn prepare(socket: &OwnedFd, source: Option<IpAddr>) -> Result<(), Errno> {
     sockopt::set_tcp_quickack(socket, false)?;
     if let Some(source) = source {
         set_bind_address_no_port(socket)?;
         rustix::net::bind(socket, &SocketAddr::new(source, 0))?;
     }
+    Ok(())
+}
+
+/// Begins a connection; it is made, or has failed, when the socket becomes writable.
+pub(crate) fn connect(socket: &OwnedFd, endpoint: SocketAddr) -> Result<(), Errno> {
     match rustix::net::connect(socket, &endpoint) {
         Ok(()) | Err(Errno::INPROGRESS) => Ok(()),
         Err(errno) => Err(errno),
     }
 }
 
-/// Sends what [`connect`] has held back, unless bytes have carried it, and has the first answer acknowledged at once as usual (tcp(7),
+/// Sends what [`prepare`] has held back, unless bytes have carried it, and has the first answer acknowledged at once as usual (tcp(7),
 /// `TCP_QUICKACK`). Without it an endpoint that speaks first would learn of its client 200 ms late.
 pub(crate) fn acknowledge(socket: &OwnedFd) {
     // Only a socket that is gone already refuses this, which the next operation tells.

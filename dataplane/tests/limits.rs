@@ -14,7 +14,7 @@ use std::sync::Arc;
 use bed::endpoint::Endpoint;
 use bed::recorder::kept;
 use bed::{Bed, DRIVERS, Port, dial, eventually, plans, read_exactly};
-use guideway_dataplane::{AccessLogTarget, Config, DataPlane, Observer};
+use guideway_dataplane::{AccessLogTarget, Config, DataPlane, Driver, Observer};
 use guideway_model::node::{BindResult, SocketKey};
 use rustix::process::{Resource, Rlimit, setrlimit};
 
@@ -22,13 +22,22 @@ use rustix::process::{Resource, Rlimit, setrlimit};
 const PART: &str = "GUIDEWAY_LIMITS_PART";
 /// The child's only endpoint.
 const ENDPOINT: &str = "GUIDEWAY_LIMITS_ENDPOINT";
+/// The child's driver, as its place among all.
+const DRIVER: &str = "GUIDEWAY_LIMITS_DRIVER";
+
+/// A test, over the driver of this place.
+type Case = fn(usize);
 
 fn main() {
     match std::env::var(PART) {
         Ok(part) => child(&part),
         Err(_) => {
-            let cases: [(&str, fn()); 6] = [
+            let cases: [(&str, Case); 7] = [
                 ("descriptors_run_out_and_come_back", descriptors_run_out_and_come_back),
+                (
+                    "descriptors_that_go_all_at_once_cost_no_client",
+                    descriptors_that_go_all_at_once_cost_no_client,
+                ),
                 (
                     "descriptors_that_others_take_are_not_promised_to_sessions",
                     descriptors_that_others_take_are_not_promised_to_sessions,
@@ -51,27 +60,48 @@ fn main() {
                 ),
             ];
             for (name, case) in cases {
-                say(&format!("test {name} ..."));
-                case();
+                for (place, driver) in DRIVERS.iter().enumerate() {
+                    say(&format!("test {name} ({driver:?}) ..."));
+                    case(place);
+                }
             }
             say("test result: ok.");
         }
     }
 }
 
-fn descriptors_run_out_and_come_back() {
+fn descriptors_run_out_and_come_back(driver: usize) {
     let endpoint = Endpoint::echo();
-    let mut node = Node::start("descriptors", endpoint.address());
+    let mut node = Node::start(driver, "descriptors", endpoint.address());
     shortage(&mut node);
 }
 
 /// Others take theirs after the data plane has measured what they have, and just before its clients come.
-fn descriptors_that_others_take_are_not_promised_to_sessions() {
+fn descriptors_that_others_take_are_not_promised_to_sessions(driver: usize) {
     let endpoint = Endpoint::echo();
     for round in 0..3 {
-        let mut node = Node::start("descriptors", endpoint.address());
+        let mut node = Node::start(driver, "descriptors", endpoint.address());
         node.ask(&format!("hold {}", 20 + round));
         shortage(&mut node);
+    }
+}
+
+/// There were plenty, so that a ring accepts.
+fn descriptors_that_go_all_at_once_cost_no_client(driver: usize) {
+    let endpoint = Endpoint::echo();
+    let mut node = Node::start(driver, "plenty", endpoint.address());
+    if DRIVERS[driver] == Driver::IoUring {
+        node.expect("the ring to accept", |metrics| metrics.contains_key("ring_listeners{}"));
+    }
+    node.ask("exhaust");
+    let mut clients: Vec<TcpStream> = (0..60).map(|_| node.dial()).collect();
+    node.expect("a pause", |metrics| {
+        metrics.contains_key("accept_pauses_total{cause=shortage}")
+    });
+    node.ask("release");
+    for client in &mut clients {
+        client.write_all(b"x").expect("write");
+        assert_eq!(read_exactly(client, 1), b"x");
     }
 }
 
@@ -121,9 +151,9 @@ fn shortage(node: &mut Node) {
     assert_eq!(overload, None, "{metrics:?}");
 }
 
-fn a_log_that_cannot_be_written_costs_its_lines_only() {
+fn a_log_that_cannot_be_written_costs_its_lines_only(driver: usize) {
     let endpoint = Endpoint::echo();
-    let mut node = Node::start("full-disk", endpoint.address());
+    let mut node = Node::start(driver, "full-disk", endpoint.address());
     for _ in 0..10 {
         let mut client = node.dial();
         client.write_all(b"z").expect("write");
@@ -134,15 +164,15 @@ fn a_log_that_cannot_be_written_costs_its_lines_only() {
     });
 }
 
-fn a_bind_that_fails_shows_in_the_gauge() {
+fn a_bind_that_fails_shows_in_the_gauge(driver: usize) {
     let endpoint = Endpoint::echo();
-    let mut node = Node::start("occupied", endpoint.address());
+    let mut node = Node::start(driver, "occupied", endpoint.address());
     node.expect("a failed bind", |metrics| {
         metrics.get("binds_failed{}") == Some(&1.0) && metrics.get("plan_generation{}") == Some(&1.0)
     });
 }
 
-fn pipes_and_buffers_show_in_the_gauges() {
+fn pipes_and_buffers_show_in_the_gauges(driver: usize) {
     let flood = Endpoint::serve(|mut stream| {
         let chunk = vec![7; 1 << 20];
         while stream.write_all(&chunk).is_ok() {}
@@ -151,7 +181,7 @@ fn pipes_and_buffers_show_in_the_gauges() {
         ("splicing", "pipes_used{}", "pipes_capacity{}"),
         ("copying", "buffer_bytes_used{}", "buffer_bytes_capacity{}"),
     ] {
-        let mut node = Node::start(part, flood.address());
+        let mut node = Node::start(driver, part, flood.address());
         let client = node.dial();
         read_exactly(&client, 8 << 20);
         node.expect("something in flight", |metrics| {
@@ -165,9 +195,9 @@ fn pipes_and_buffers_show_in_the_gauges() {
     }
 }
 
-fn a_panic_in_a_thread_ends_the_process() {
+fn a_panic_in_a_thread_ends_the_process(driver: usize) {
     let endpoint = Endpoint::echo();
-    let mut child = spawn("panics", endpoint.address());
+    let mut child = spawn(driver, "panics", endpoint.address());
     let status = child.wait().expect("child");
     assert_eq!(
         status.signal(),
@@ -185,8 +215,8 @@ struct Node {
 }
 
 impl Node {
-    fn start(part: &str, endpoint: SocketAddr) -> Node {
-        let mut child = spawn(part, endpoint);
+    fn start(driver: usize, part: &str, endpoint: SocketAddr) -> Node {
+        let mut child = spawn(driver, part, endpoint);
         let orders = child.stdin.take();
         let mut answers = BufReader::new(child.stdout.take().expect("stdout"));
         let mut address = String::new();
@@ -234,9 +264,10 @@ impl Drop for Node {
     }
 }
 
-fn spawn(part: &str, endpoint: SocketAddr) -> Child {
+fn spawn(driver: usize, part: &str, endpoint: SocketAddr) -> Child {
     Command::new(std::env::current_exe().expect("this program"))
         .env(PART, part)
+        .env(DRIVER, driver.to_string())
         .env(ENDPOINT, endpoint.to_string())
         .stdin(Stdio::piped())
         .stdout(Stdio::piped())
@@ -255,16 +286,12 @@ fn child(part: &str) {
     let key = port.loopback_key();
     let plan = plans::plan(1, &[plans::listener(key, Some(&[plans::endpoint(endpoint)]))]);
     kept();
-    let mut config = bed::config(DRIVERS[0]);
+    let driver: usize = std::env::var(DRIVER).expect("driver").parse().expect("a place");
+    let mut config = bed::config(DRIVERS[driver]);
     let mut occupant = None;
     match part {
-        "descriptors" => {
-            let limit = Rlimit {
-                current: Some(60),
-                maximum: Some(60),
-            };
-            setrlimit(Resource::Nofile, limit).expect("limit");
-        }
+        "descriptors" => limit_descriptors(60),
+        "plenty" => limit_descriptors(10_000),
         "full-disk" => config.access_log.target = AccessLogTarget::File("/dev/full".into()),
         "occupied" => occupant = Some(std::net::TcpListener::bind(port.address()).expect("occupant")),
         "splicing" => {}
@@ -289,9 +316,26 @@ fn child(part: &str) {
                 held.extend((0..count).map(|_| std::fs::File::open("/dev/null").expect("descriptor")));
                 say("held");
             }
+            None if order == "exhaust" => {
+                held.extend(std::iter::from_fn(|| std::fs::File::open("/dev/null").ok()));
+                held.truncate(held.len() - 20);
+                say("held");
+            }
+            None if order == "release" => {
+                held.clear();
+                say("released");
+            }
             _ => panic!("no order {order}"),
         }
     }
+}
+
+fn limit_descriptors(most: u64) {
+    let limit = Rlimit {
+        current: Some(most),
+        maximum: Some(most),
+    };
+    setrlimit(Resource::Nofile, limit).expect("limit");
 }
 
 fn panic_in_the_observer(config: Config, plan: guideway_model::Plan) -> ! {

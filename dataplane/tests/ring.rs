@@ -21,9 +21,21 @@ fn alone() -> MutexGuard<'static, ()> {
     ALONE.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
+fn value(metric: &str) -> f64 {
+    kept().values(metric).values().sum()
+}
+
 fn carried() -> f64 {
-    let values = kept().values("ring_sessions");
-    values.values().sum()
+    value("ring_sessions")
+}
+
+/// One thread, which uses its ring when a node's would.
+fn as_a_node() -> Config {
+    Config {
+        ring_after: Config::default().ring_after,
+        threads: NonZeroUsize::MIN,
+        ..config(Driver::IoUring)
+    }
 }
 
 fn wait_carried(count: f64) {
@@ -46,7 +58,7 @@ fn a_session_comes_back_for_whatever_is_no_message() {
     let (endpoint, connections) = Endpoint::handing_over();
     let (bed, address) = Bed::with_pool(config(Driver::IoUring), &[endpoint.share()]);
 
-    // It ends in order.
+    // One half stays closed.
     let client = dial(address);
     let server = connections.next();
     ping(&client, &server);
@@ -89,12 +101,7 @@ fn a_session_comes_back_for_whatever_is_no_message() {
 fn a_lonely_session_is_carried_by_system_calls_and_a_crowd_by_the_ring() {
     let _alone = alone();
     let (endpoint, connections) = Endpoint::handing_over();
-    let settings = Config {
-        ring_after: Config::default().ring_after,
-        threads: NonZeroUsize::MIN,
-        ..config(Driver::IoUring)
-    };
-    let (bed, address) = Bed::with_pool(settings, &[endpoint.share()]);
+    let (bed, address) = Bed::with_pool(as_a_node(), &[endpoint.share()]);
     let pair = || (dial(address), connections.next());
     let first = pair();
     for _ in 0..200 {
@@ -118,6 +125,36 @@ fn a_lonely_session_is_carried_by_system_calls_and_a_crowd_by_the_ring() {
     drop(crowd);
     bed.wait_sessions(0);
     wait_carried(0.0);
+}
+
+#[test]
+fn the_ring_accepts_and_dials_for_a_crowd_until_it_is_calm() {
+    let _alone = alone();
+    let endpoint = Endpoint::echo();
+    let (bed, address) = Bed::with_pool(as_a_node(), &[endpoint.share()]);
+    // Too few messages for a session to be taken up later. Gives how many of them the ring had.
+    let visit = |count: u8| {
+        let clients: Vec<TcpStream> = (0..count).map(|_| dial(address)).collect();
+        for (number, mut client) in (0..count).zip(&clients) {
+            client.write_all(&[number]).expect("write");
+            assert_eq!(read_exactly(client, 1), [number]);
+        }
+        let carried = carried();
+        for client in &clients {
+            client.shutdown(Shutdown::Write).expect("shutdown");
+            assert_eq!(read_to_end(client), (Vec::new(), End::Fin));
+        }
+        carried
+    };
+    eventually("a crowd to begin in the ring", || {
+        (visit(100) > 0.0).then_some(()).ok_or("none has")
+    });
+    eventually("calm", || {
+        (value("ring_listeners") < 0.5).then_some(()).ok_or("the ring accepts")
+    });
+    wait_carried(0.0);
+    assert!((0..20).all(|_| visit(1) < 0.5));
+    bed.wait_sessions(0);
 }
 
 /// More sessions than the ring has room for operations or buffers, each with several messages under way.

@@ -1,5 +1,8 @@
 //! The listening sockets of one thread.
 
+mod rush;
+
+use std::net::SocketAddr;
 use std::os::fd::OwnedFd;
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,6 +12,7 @@ use guideway_model::node::SocketKey;
 use rustix::event::epoll::{self, EventData, EventFlags};
 use rustix::io::Errno;
 
+use self::rush::Rush;
 use crate::core::time::Micros;
 use crate::plan_change::PlanChange;
 use crate::relay::service::Service;
@@ -33,6 +37,10 @@ pub(super) struct Acceptors {
     places: Vec<Option<Acceptor>>,
     /// Places left alone until a time, the earliest first.
     paused: Vec<(u32, Micros)>,
+    /// Places that have a rush.
+    rushed: Vec<u32>,
+    /// Rounds so far.
+    round: u32,
 }
 
 #[derive(Debug)]
@@ -42,9 +50,20 @@ struct Acceptor {
     service: Service,
     /// Connections that are likely to wait at one event; see [`Acceptors::accept`].
     expected: usize,
+    /// The round in which an event means that some were left over.
+    left_over_in: Option<u32>,
+    rush: Option<Rush>,
 }
 
 impl Acceptor {
+    /// The connection that has waited longest, and its client.
+    fn next(&mut self) -> Result<(OwnedFd, SocketAddr), Errno> {
+        match self.rush.as_mut().and_then(|rush| rush.waiting.pop_front()) {
+            Some(socket) => sockets::peer_address(&socket).map(|client| (socket, client)),
+            None => sockets::accept(&self.socket),
+        }
+    }
+
     /// Gives the socket what its clients are to inherit, if that is something else than `previous`.
     fn tune(&self, previous: Tuning) {
         let tuning = self.service.client_tuning();
@@ -77,6 +96,8 @@ impl Acceptors {
             plan: None,
             places: Vec::new(),
             paused: Vec::new(),
+            rushed: Vec::new(),
+            round: 0,
         }
     }
 
@@ -86,11 +107,20 @@ impl Acceptors {
         let Some(Some(acceptor)) = self.places.get_mut(place as usize) else {
             return;
         };
+        if acceptor.left_over_in == Some(self.round) {
+            acceptor.expected = (acceptor.expected * 2).min(BATCH);
+        }
         let (taken, count) = take(&self.shared, acceptor, acceptor.expected, sessions);
-        acceptor.expected = match taken {
-            Taken::Batch => (acceptor.expected * 2).min(BATCH),
-            Taken::Empty | Taken::Shortage | Taken::Full => count.max(1),
-        };
+        acceptor.expected = count.max(1);
+        acceptor.left_over_in = (taken == Taken::Batch).then_some(self.round.wrapping_add(1));
+        if taken == Taken::Empty {
+            self.consider(place, count, sessions);
+        }
+        self.pause_after(place, taken, sessions.ledger.now);
+    }
+
+    /// Leaves a socket alone for a while if something has run out.
+    fn pause_after(&mut self, place: u32, taken: Taken, now: Micros) {
         let pauses = match taken {
             Taken::Empty | Taken::Batch => return,
             Taken::Shortage => &self.shared.metrics.pauses_shortage,
@@ -98,18 +128,25 @@ impl Acceptors {
         };
         pauses.increment(1);
         self.watch(place, EventFlags::empty());
-        self.paused.push((place, sessions.ledger.now.after(PAUSE)));
+        self.paused.push((place, now.after(PAUSE)));
     }
 
-    /// Watches sockets again whose pause is over.
-    pub(super) fn resume(&mut self, now: Micros) {
-        let over = self.paused.iter().take_while(|(_, until)| *until <= now).count();
-        for (place, _) in self.paused.drain(..over).collect::<Vec<_>>() {
-            self.watch(place, EventFlags::IN);
+    fn is_paused(&self, place: u32) -> bool {
+        self.paused.iter().any(|(paused, _)| *paused == place)
+    }
+
+    /// The events of a round are over: watches sockets again whose pause is.
+    pub(super) fn end_round(&mut self, now: Micros) {
+        self.round = self.round.wrapping_add(1);
+        while self.next_resume().is_some_and(|until| until <= now) {
+            let (place, _) = self.paused.remove(0);
+            if self.rush(place).is_none() {
+                self.watch(place, EventFlags::IN);
+            }
         }
     }
 
-    /// When [`Acceptors::resume`] has something to do.
+    /// When the next pause is over.
     pub(super) fn next_resume(&self) -> Option<Micros> {
         self.paused.first().map(|(_, until)| *until)
     }
@@ -138,7 +175,7 @@ impl Acceptors {
     }
 
     /// Accepts on these sockets from here on.
-    pub(super) fn listen(&mut self, key: SocketKey, sockets: Vec<OwnedFd>) {
+    pub(super) fn listen(&mut self, key: SocketKey, sockets: Vec<OwnedFd>, sessions: &Sessions) {
         let Some(plan) = &self.plan else { return };
         let Some(service) = Service::of(plan, key, None, &self.shared) else {
             return;
@@ -160,12 +197,15 @@ impl Acceptors {
                 socket,
                 service: service.clone(),
                 expected: 1,
+                left_over_in: None,
+                rush: None,
             };
             acceptor.tune(Tuning::default());
             match self.places.get_mut(free) {
                 Some(place) => *place = Some(acceptor),
                 None => self.places.push(Some(acceptor)),
             }
+            self.consider(place, 0, sessions);
         }
     }
 
@@ -177,15 +217,17 @@ impl Acceptors {
         self.plan = None;
     }
 
-    /// Takes what clients have already connected, then closes the socket.
+    /// Takes what clients have already connected, then closes the socket. It has been [recalled](Acceptors::recall).
     fn close(&mut self, place: usize, sessions: &mut Sessions) {
-        let Some(acceptor) = self.places.get_mut(place).and_then(Option::take) else {
+        let Some(mut acceptor) = self.places.get_mut(place).and_then(Option::take) else {
             return;
         };
         self.paused.retain(|(paused, _)| *paused as usize != place);
+        self.rushed.retain(|rushed| *rushed as usize != place);
         // No more than the queue can hold: new clients must not keep a listener that is to go.
         let queue = usize::try_from(self.shared.config.backlog).unwrap_or(usize::MAX);
-        take(&self.shared, &acceptor, queue, sessions);
+        let accepted = acceptor.rush.as_ref().map_or(0, |rush| rush.waiting.len());
+        take(&self.shared, &mut acceptor, queue.saturating_add(accepted), sessions);
     }
 
     fn watch(&self, place: u32, events: EventFlags) {
@@ -200,7 +242,7 @@ impl Acceptors {
 }
 
 /// Takes connections until the queue is empty, `most` were asked for, or something runs out; with how many were taken.
-fn take(shared: &Shared, acceptor: &Acceptor, most: usize, sessions: &mut Sessions) -> (Taken, usize) {
+fn take(shared: &Shared, acceptor: &mut Acceptor, most: usize, sessions: &mut Sessions) -> (Taken, usize) {
     let mut count = 0;
     for _ in 0..most {
         if !sessions.has_reserve() {
@@ -211,7 +253,7 @@ fn take(shared: &Shared, acceptor: &Acceptor, most: usize, sessions: &mut Sessio
             Admission::Shortage => return (Taken::Shortage, count),
             Admission::Full => return (Taken::Full, count),
         }
-        let errno = match sockets::accept(&acceptor.socket) {
+        let errno = match acceptor.next() {
             Ok((socket, client)) => {
                 count += 1;
                 sessions.take_in(&acceptor.service, socket, client);

@@ -50,6 +50,7 @@ impl Inspections {
 
 impl RelayThread {
     /// Goes on with the oldest question.
+    #[inline(never)]
     pub(super) fn inspect(&mut self) {
         let Some(mut inspection) = self.inspections.waiting.pop_front() else {
             return;

@@ -20,6 +20,7 @@ use crate::relay::entrance::Entrance;
 use crate::relay::pipe::Pipe;
 use crate::relay::streams::{Carried, Inclination};
 use crate::relay::tls::Tls;
+use crate::relay::watching::Watched;
 use crate::sockets;
 use crate::terms::Terms;
 
@@ -172,8 +173,7 @@ pub(super) struct Kept {
 pub(super) struct Port {
     pub(super) socket: OwnedFd,
     pub(super) ready: Ready,
-    /// Events tell when there is room to send again.
-    pub(super) tells_room: bool,
+    pub(super) watched: Watched,
 }
 
 impl Port {
@@ -182,7 +182,7 @@ impl Port {
         Port {
             socket,
             ready: Ready(Ready::PROMPT.0 | Ready::WRITABLE.0),
-            tells_room: false,
+            watched: Watched::Not,
         }
     }
 
@@ -191,7 +191,7 @@ impl Port {
         Port {
             socket,
             ready: Ready(0),
-            tells_room: true,
+            watched: Watched::Not,
         }
     }
 

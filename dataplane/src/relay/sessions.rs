@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use guideway_model::plan::Refusal;
-use rustix::event::epoll::{self, EventData, EventFlags};
+use rustix::event::epoll::EventFlags;
 use rustix::io::Errno;
 
 use crate::account::{Account, Ledger, Sockets};
@@ -26,6 +26,7 @@ use crate::relay::streams::Streams;
 use crate::relay::tls::Stage;
 use crate::relay::token::Token;
 use crate::relay::transfer::Transfer;
+use crate::relay::watching::Watched;
 use crate::shared::Shared;
 use crate::sockets;
 
@@ -35,14 +36,6 @@ const TURN: u32 = 32;
 
 /// An attempt that failed sooner has cost its client no time.
 const AT_ONCE: Duration = Duration::from_millis(50);
-
-/// What a socket is watched for that has room to send.
-const ARRIVALS: EventFlags = EventFlags::IN
-    .union(EventFlags::RDHUP)
-    .union(EventFlags::PRI)
-    .union(EventFlags::ET);
-/// What any other is watched for.
-pub(super) const EVENTS: EventFlags = ARRIVALS.union(EventFlags::OUT);
 
 /// The sessions of one thread, and what they need to move.
 #[derive(Debug)]
@@ -116,34 +109,10 @@ impl Sessions {
     /// Takes a session in and does its first operations.
     pub(super) fn begin(&mut self, record: Record, ops: Ops) {
         let key = self.records.insert(record);
-        let token = Token::Session(key, Side::Client);
-        let registered = self.records.get_mut(key).map(|record| {
-            epoll::add(
-                &*self.epoll,
-                &record.client.socket,
-                EventData::new_u64(token.encode()),
-                ARRIVALS,
-            )
-        });
-        match registered {
-            Some(Ok(())) => self.run(key, ops),
-            Some(Err(_)) | None => self.tell(key, Event::Killed(CloseReason::Overload)),
+        if !self.begins_in_ring(key) {
+            self.watch(key, Watched::Arrivals);
         }
-    }
-
-    /// The client's socket is full, or may become so where nobody waits for a send: from here on events tell when it has
-    /// room. Without it every session would begin with an event that says what goes without saying.
-    pub(super) fn watch_room(&mut self, key: Key) {
-        let Some(record) = self.records.get_mut(key) else {
-            return;
-        };
-        if std::mem::replace(&mut record.client.tells_room, true) {
-            return;
-        }
-        let token = EventData::new_u64(Token::Session(key, Side::Client).encode());
-        if let Err(errno) = epoll::modify(&*self.epoll, &record.client.socket, token, EVENTS) {
-            tracing::warn!(%errno, "a client's socket cannot be watched for room; its session may stand still");
-        }
+        self.run(key, ops);
     }
 
     /// Whether there are sockets in reserve; makes them if they can be had again.
@@ -339,6 +308,7 @@ impl Sessions {
         }
         record.terms = reach.terms;
         let tuning = record.terms.tuning;
+        let is_for_ring = record.client.watched == Watched::Not;
         self.time_dial(key);
         match self.place(key, reach.limit.as_ref()) {
             Standing::Placed => {}
@@ -347,16 +317,20 @@ impl Sessions {
         }
         let source = self.shared.sources.choose(address, hash, attempt.sources_tried);
         let token = Token::Session(key, Side::Endpoint);
-        let socket = self.reserve.socket(address).and_then(|socket| {
+        let port = self.reserve.socket(address).and_then(|socket| {
             tuning.tune(&socket)?;
-            sockets::connect(&socket, address, source)?;
-            epoll::add(&*self.epoll, &socket, EventData::new_u64(token.encode()), EVENTS)?;
-            Ok(socket)
+            sockets::prepare(&socket, source)?;
+            let mut port = Port::endpoint(socket);
+            if !is_for_ring {
+                sockets::connect(&port.socket, address)?;
+                port.watch(&self.epoll, token, Watched::Room)?;
+            }
+            Ok(port)
         });
-        match socket {
-            Ok(socket) => {
+        match port {
+            Ok(port) => {
                 let record = self.records.get_mut(key)?;
-                record.endpoint = Some(Port::endpoint(socket));
+                record.endpoint = Some(port);
                 self.dialed += 1;
                 self.ledger.port_taken(&record.account);
                 None
@@ -386,6 +360,11 @@ impl Sessions {
             None if event.contains(EventFlags::OUT) => self.reached(key),
             None => return,
         };
+        self.after_dial(key, event);
+    }
+
+    /// Goes on with what has come of an attempt.
+    pub(super) fn after_dial(&mut self, key: Key, event: Option<Event>) {
         self.tell_if(key, event);
         if let Some(port) = self.records.get(key).and_then(|record| record.endpoint.as_ref()) {
             sockets::acknowledge(&port.socket);
@@ -417,6 +396,15 @@ impl Sessions {
             identity: record.tls.as_ref().and_then(|tls| tls.identity.as_ref()),
         };
         self.ledger.connected(&mut record.account, sockets);
+        // What was taken ahead, to be linked to a connect.
+        if let (Flight::Kept(first), 0) = (
+            &record.flights[Side::Client.index()],
+            record.account.bytes[Side::Client.index()],
+        ) {
+            record.account.look(Side::Client, &first.bytes);
+            self.ledger
+                .relayed(&mut record.account, Side::Client, first.bytes.len());
+        }
         // TLS with the endpoint has it before it already.
         if record.terms.proxy.is_some() && !record.is_sealed(Side::Endpoint) {
             self.lead(key);

@@ -1,35 +1,38 @@
-//! Connections that an io_uring carries: those of sessions that have exchanged a few messages and are likely to exchange
-//! more, on a thread that finds several of them ready at a time.
+//! Connections that an io_uring carries: those of sessions that have begun in a crowd, and of those that have exchanged a few
+//! messages on a thread that finds several of them ready at a time. Each is a *newcomer* until the end of the round, when it is
+//! given to the ring or, if it is none for it, to readiness events.
 //!
 //! Both sockets of such a session have a receive outstanding, which goes on by itself; what comes is sent to the other side
-//! with the next call into the ring, which brings the next messages. That is all that happens here: whatever is not a
-//! message that leaves at once (an end, a reset, a receiver without room, bulk, the end of the session by a timer or an
-//! order) sends the session back to readiness events, where it is dealt with. A session comes back when its receives have
-//! ended and everything that they brought has left or is kept in its flights; until then it is *departing*.
+//! with the next call into the ring, which brings the next messages, and an end is passed on after them. Whatever else happens
+//! (a reset, a receiver without room, bulk, a half that stays closed, the end of the session by a timer or an order) sends the
+//! session back to readiness events, where it is dealt with. A session comes back when its receives have ended and everything
+//! that they brought has left or is kept in its flights; until then it is *departing*.
 //!
 //! Of one half of a session, one message at most is handed over in a round: a second would overtake the rest of a first
 //! that found too little room.
 
 mod departure;
+mod dialing;
 
 use std::collections::VecDeque;
 
 use metrics::Gauge;
-use rustix::event::epoll;
 use rustix::io::Errno;
 
 use self::departure::Departure;
-use crate::core::session::{Half, Side, State};
+use crate::core::session::{Event, Half, Side, State};
 use crate::core::slab::Key;
 use crate::relay::record::{Port, Ready, Record};
 use crate::relay::sessions::Sessions;
 use crate::relay::token::Token;
-use crate::ring::{Completion, Ring};
+use crate::relay::watching::Watched;
+use crate::ring::{Completion, Connecting, Ring};
 
 /// Events of a round that make it worth while to hand things over together: a message alone costs less by system calls.
 const CROWD: usize = 4;
 /// Receives in a row that fill their buffers before bytes are taken for a bulk transfer.
 const BULK_RUN: u8 = 2;
+
 /// What a thread has in its ring for connections.
 #[derive(Debug)]
 pub(super) struct Streams {
@@ -37,22 +40,29 @@ pub(super) struct Streams {
     threshold: Option<u8>,
     /// So many things happened in this round that others are likely to leave together with a message.
     crowded: bool,
+    /// The clients that are taken in at this moment have come in a rush.
+    rushed: bool,
+    /// Of those, so many are to begin with readiness events nevertheless.
+    passed_over: u16,
     /// Which wait of the thread is the last.
     round: u32,
     /// What was handed over since the last wait.
     sends: Vec<Sending>,
     /// Messages that came while another of their half was leaving, the oldest first.
     early: VecDeque<Message>,
-    /// Sessions that are likely to exchange more.
-    newcomers: Vec<Key>,
+    /// Sides that have ended, until their last messages have left.
+    ends: VecDeque<(Key, Side)>,
+    /// Sessions that may be for the ring, the first first.
+    newcomers: VecDeque<Key>,
     /// Sessions that are to go back to readiness events.
     departing: Vec<Key>,
     /// Receives that ran out of buffers.
     starved: Vec<(Key, Side)>,
     /// Buffers that nobody looks at any more.
     spent: Vec<u16>,
-    /// Sessions in the ring.
-    count: usize,
+    /// Sessions in the ring, and how many the gauge has of this thread.
+    count: u32,
+    shown: u32,
     carried: Gauge,
 }
 
@@ -71,8 +81,9 @@ type Sending = Message;
 /// What a session has in the ring.
 #[derive(Debug, Default)]
 pub(super) struct Carried {
-    /// A receive from the side is outstanding.
+    /// A receive from the side is outstanding, or the connect to it.
     armed: [bool; 2],
+    connecting: Option<Connecting>,
     /// The last round in which a message of the half was handed over, or put off.
     busy: [u32; 2],
     /// Receives in a row that filled their buffers.
@@ -89,6 +100,8 @@ pub(super) struct Inclination {
     reluctance: u8,
     /// It is among the newcomers.
     asked: bool,
+    /// It began in the ring, and was never sent back.
+    is_native: bool,
 }
 
 impl Streams {
@@ -96,15 +109,37 @@ impl Streams {
         Streams {
             threshold,
             crowded: false,
+            rushed: false,
+            passed_over: 0,
             round: 0,
             sends: Vec::new(),
             early: VecDeque::new(),
-            newcomers: Vec::new(),
+            ends: VecDeque::new(),
+            newcomers: VecDeque::new(),
             departing: Vec::new(),
             starved: Vec::new(),
             spent: Vec::new(),
             count: 0,
+            shown: 0,
             carried,
+        }
+    }
+
+    /// The ring has got an operation for these sides of a session.
+    fn enter<'a>(&mut self, record: &'a mut Record, armed: [bool; 2]) -> &'a mut Carried {
+        self.count += 1;
+        record.carried.insert(Box::new(Carried {
+            armed,
+            busy: [self.round.wrapping_sub(1); 2],
+            ..Carried::default()
+        }))
+    }
+
+    /// Brings the gauge up to date, which all threads share.
+    fn show(&mut self) {
+        if self.count != self.shown {
+            self.carried.increment(f64::from(self.count) - f64::from(self.shown));
+            self.shown = self.count;
         }
     }
 }
@@ -115,9 +150,53 @@ impl Sessions {
         self.streams.count > 0
     }
 
+    /// Whether [`Sessions::hand_over`] may have something to do.
+    pub(super) fn concerns_ring(&self) -> bool {
+        !self.streams.departing.is_empty() || !self.streams.newcomers.is_empty()
+    }
+
     /// A round begins in which so many sockets are ready.
     pub(super) fn begin_round(&mut self, events: usize) {
-        self.streams.crowded = events >= CROWD;
+        self.streams.crowded = self.is_crowd(events);
+    }
+
+    /// Whether so many things at once are worth the ring.
+    pub(super) fn is_crowd(&self, count: usize) -> bool {
+        self.streams
+            .threshold
+            .is_some_and(|threshold| count >= CROWD || threshold == 0)
+    }
+
+    /// Says whether the clients that are taken in from here on have come in a rush.
+    pub(super) fn set_rushed(&mut self, rushed: bool) {
+        self.streams.rushed = rushed;
+    }
+
+    /// Makes a newcomer of a session that begins, if it is to begin in the ring.
+    pub(super) fn begins_in_ring(&mut self, key: Key) -> bool {
+        if !self.streams.rushed {
+            return false;
+        }
+        if self.streams.passed_over > 0 && self.streams.threshold != Some(0) {
+            self.streams.passed_over -= 1;
+            return false;
+        }
+        if let Some(record) = self.records.get_mut(key) {
+            // Who has waited in a crowd has likely spoken.
+            record.client.ready.set(Ready::READABLE);
+            record.inclination.is_native = true;
+        }
+        self.enlist(key);
+        true
+    }
+
+    /// Puts a session among the newcomers.
+    fn enlist(&mut self, key: Key) {
+        if let Some(record) = self.records.get_mut(key)
+            && !std::mem::replace(&mut record.inclination.asked, true)
+        {
+            self.streams.newcomers.push_back(key);
+        }
     }
 
     /// Whether there is something to do for the ring's sessions before anything new comes.
@@ -127,7 +206,10 @@ impl Sessions {
             let carried = self.records.get(*key).and_then(|record| record.carried.as_ref());
             carried.is_none_or(|carried| carried.armed == [false, false])
         };
-        !(streams.early.is_empty() && streams.starved.is_empty() && streams.newcomers.is_empty())
+        !(streams.early.is_empty()
+            && streams.ends.is_empty()
+            && streams.starved.is_empty()
+            && streams.newcomers.is_empty())
             || streams.departing.iter().any(is_back)
     }
 
@@ -136,7 +218,7 @@ impl Sessions {
         let Some(threshold) = self.streams.threshold else {
             return;
         };
-        if !self.streams.crowded && threshold > 0 {
+        if !self.streams.crowded {
             return;
         }
         let Some(record) = self.records.get_mut(key) else {
@@ -149,17 +231,18 @@ impl Sessions {
         }
         inclination.messages = inclination.messages.saturating_add(1);
         let wanted = threshold.saturating_mul(1 << inclination.reluctance);
-        if inclination.messages >= wanted && !inclination.asked {
-            inclination.asked = true;
-            self.streams.newcomers.push(key);
+        if inclination.messages >= wanted {
+            self.enlist(key);
         }
     }
 
     /// Hands to the ring what was decided in this round. The next wait has to be in the ring.
+    #[inline(never)]
     pub(super) fn hand_over(&mut self, ring: &mut Ring) {
-        while let Some(key) = self.streams.newcomers.pop() {
+        while let Some(key) = self.streams.newcomers.pop_front() {
             self.take_up(key, ring);
         }
+        self.streams.show();
         for place in 0..self.streams.departing.len() {
             let Some(key) = self.streams.departing.get(place).copied() else {
                 return;
@@ -170,9 +253,11 @@ impl Sessions {
             let Some(departure) = &mut carried.departing else {
                 continue;
             };
-            if departure.cancelled || ring.room() < 2 {
+            if departure.cancelled {
                 continue;
             }
+            // What it holds grows until then.
+            ring.make_room(2);
             let armed = Side::BOTH.into_iter().filter(|side| carried.armed[side.index()]);
             departure.cancelled = armed
                 .map(|side| ring.cancel(Token::Session(key, side).encode()))
@@ -181,11 +266,8 @@ impl Sessions {
     }
 
     /// Takes what the ring says of connections after a wait, in which everything handed over before was done.
+    #[inline(never)]
     pub(super) fn carry(&mut self, ring: &mut Ring, completions: &mut Vec<Completion>) {
-        if self.streams.count == 0 {
-            debug_assert!(completions.is_empty(), "the ring speaks of connections that it has not");
-            return;
-        }
         self.streams.round = self.streams.round.wrapping_add(1);
         for completion in &*completions {
             if let Token::Relayed(number) = Token::decode(completion.word) {
@@ -208,7 +290,13 @@ impl Sessions {
                 self.received(key, side, completion, ring);
             }
         }
+        for _ in 0..self.streams.ends.len() {
+            if let Some((key, side)) = self.streams.ends.pop_front() {
+                self.pass_end(key, side);
+            }
+        }
         self.let_go();
+        self.streams.show();
     }
 
     /// Gives a session to the ring, if it is still one for it.
@@ -216,28 +304,27 @@ impl Sessions {
         let Some(record) = self.records.get_mut(key) else {
             return;
         };
+        debug_assert!(record.carried.is_none(), "nobody enlists a session that the ring has");
         record.inclination.asked = false;
         record.inclination.messages = 0;
-        let carries = record.is_plain() && ring.room() >= 2;
+        if record.is_to_be_dialed() {
+            let event = self.dial(key, ring);
+            return self.tell_if(key, event);
+        }
+        // The ring receives whether or not the other side has room.
+        let carries = record.is_plain() && ring.room() >= 2 && !self.shared.buffers.is_spent();
         let (true, Some(endpoint)) = (carries, &mut record.endpoint) else {
-            return;
+            return self.watch(key, Watched::Arrivals);
         };
         let mut armed = [false; 2];
         for (side, port) in [(Side::Client, &mut record.client), (Side::Endpoint, endpoint)] {
-            port.before_send(usize::MAX, false);
             // Readiness events would only be in the way.
-            let deleted = epoll::delete(&*self.epoll, &port.socket);
+            let deleted = port.unwatch(&self.epoll);
             let asked = ring.receive_stream(&port.socket, Token::Session(key, side).encode());
             armed[side.index()] = deleted.is_ok() && asked.is_ok();
         }
-        debug_assert_eq!(armed, [true, true], "there is room, and the sockets were watched");
-        record.carried = Some(Box::new(Carried {
-            armed,
-            busy: [self.streams.round.wrapping_sub(1); 2],
-            ..Carried::default()
-        }));
-        self.streams.count += 1;
-        self.streams.carried.increment(1.0);
+        debug_assert_eq!(armed, [true, true], "there is room, and the sockets are open");
+        self.streams.enter(record, armed);
     }
 
     /// Asks again for what comes from a side.
@@ -257,7 +344,7 @@ impl Sessions {
         }
     }
 
-    /// A receive of the ring has something to say.
+    /// An operation of the ring has something to say of a side.
     fn received(&mut self, key: Key, from: Side, completion: Completion, ring: &mut Ring) {
         if let Some(buffer) = completion.buffer {
             let length = completion.result.unwrap_or(0);
@@ -275,6 +362,10 @@ impl Sessions {
             return;
         };
         let Some(carried) = &mut record.carried else { return };
+        if let Some(connecting) = carried.connecting.take() {
+            ring.end_connect(connecting);
+            return self.dialed_in_ring(key, completion);
+        }
         if completion.more {
             let full = &mut carried.full[from.index()];
             let fills = completion.result.is_ok_and(|length| length >= Ring::MESSAGE_BYTES);
@@ -293,9 +384,8 @@ impl Sessions {
             // Ended by itself after a message: it is asked for again.
             Ok(1..) => self.streams.starved.push((key, from)),
             Err(Errno::CANCELED) => {}
-            // An end, which a receive finds again.
-            Ok(0) => self.depart(key, None),
-            // A failure, which it does not.
+            Ok(0) => self.streams.ends.push_back((key, from)),
+            // A failure, which a receive does not find again.
             Err(_) => {
                 if let Some(port) = record.port(from) {
                     port.ready.set(Ready::BROKEN);
@@ -324,6 +414,7 @@ impl Sessions {
         if let Some(departure) = &mut carried.departing
             && is_next
         {
+            record.account.look(from, ring.stream(buffer, length));
             self.ledger.relayed(&mut record.account, from, length as usize);
             departure.held[from.index()].extend_from_slice(ring.stream(buffer, length));
             self.streams.spent.push(buffer);
@@ -332,34 +423,60 @@ impl Sessions {
         carried.busy[from.index()] = round;
         let number = u32::try_from(self.streams.sends.len()).unwrap_or(u32::MAX);
         let word = Token::Relayed(number).encode();
-        let receiver = record.port(from.other()).map(|port| &port.socket);
-        match receiver
-            .filter(|_| is_next)
-            .map(|socket| ring.send_stream(socket, buffer, length, word))
-        {
+        let is_first = record.account.bytes[from.index()] == 0 && record.account.led.is_none();
+        let sent = record.port(from.other()).filter(|_| is_next).map(|port| {
+            port.before_send(length as usize, is_first);
+            ring.send_stream(&port.socket, buffer, length, word)
+        });
+        match sent {
             Some(Ok(())) => {
+                record.account.look(from, ring.stream(buffer, length));
                 self.ledger.relayed(&mut record.account, from, length as usize);
                 self.streams.sends.push(message);
             }
             Some(Err(_)) | None => self.streams.early.push_back(message),
         }
     }
+
+    /// Passes the end of a side on, or keeps it until its messages have left. A session that departs finds it again.
+    fn pass_end(&mut self, key: Key, side: Side) {
+        let Some(record) = self.records.get_mut(key) else {
+            return;
+        };
+        let Some(carried) = record.carried.as_ref().filter(|carried| carried.departing.is_none()) else {
+            return;
+        };
+        if carried.busy[side.index()] == self.streams.round {
+            return self.streams.ends.push_back((key, side));
+        }
+        self.ledger.ended(&mut record.account, side);
+        let ops = record.machine.on(Event::Ended { side });
+        if record.machine.state() == State::Closed {
+            self.leave(key);
+        } else {
+            self.time_stay(key);
+        }
+        self.run(key, ops);
+    }
 }
 
 impl Record {
-    /// Whether nothing but messages is to be expected of the session: both sides may still send, what they have sent has
-    /// left, and it passes through unseen.
-    fn is_plain(&self) -> bool {
-        const BOTH_RECEIVE: [Half; 2] = [Half::Receiving; 2];
-        let is_quiet = |port: &Port| !port.ready.any(Ready::UNUSUAL);
+    /// Whether both sides may still send, and what they have sent has left.
+    pub(super) fn receives_both(&self) -> bool {
         matches!(
             self.machine.state(),
             State::Relaying {
-                halves: BOTH_RECEIVE,
+                halves: [Half::Receiving, Half::Receiving],
                 ..
             }
-        ) && self.is_spliceable()
-            && self.carried.is_none()
+        )
+    }
+
+    /// Whether nothing but messages is to be expected of the session, and they pass through unseen.
+    fn is_plain(&self) -> bool {
+        let is_quiet = |port: &Port| !port.ready.any(Ready::UNUSUAL);
+        self.receives_both()
+            && self.is_spliceable()
             && is_quiet(&self.client)
             && self.endpoint.as_ref().is_some_and(is_quiet)
     }

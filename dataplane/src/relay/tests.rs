@@ -103,6 +103,54 @@ fn connections_that_wait_at_a_listener_that_goes_are_served_by_its_last_route() 
     worker.join().expect("thread");
 }
 
+/// Three times as many begin in one round as a listener gives, which is more than the ring has room for connects.
+#[test]
+fn connects_beyond_the_room_of_the_ring_are_made_by_system_calls() {
+    let (shared, plan, _, endpoint) = ordered_to_listen();
+    rustix::net::listen(&endpoint, 1024).expect("a longer queue");
+    let door = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).expect("bind");
+    let pair = |number: u8| {
+        let mut client = TcpStream::connect(door.local_addr().expect("address")).expect("connect");
+        client.write_all(&[number]).expect("write");
+        let (socket, address) = door.accept().expect("accept");
+        socket.set_nonblocking(true).expect("O_NONBLOCK");
+        (client, (OwnedFd::from(socket), address))
+    };
+    let (_clients, accepted): (Vec<_>, Vec<_>) = (0..192).map(pair).unzip();
+    let seated = Arc::clone(&shared);
+    let worker = std::thread::spawn(move || {
+        let epoll = epoll::create(CreateFlags::CLOEXEC).expect("epoll");
+        let alarm = Alarm::new(&epoll).expect("alarm");
+        let service = service::Service::of(&plan, plan.listeners[0].socket, None, &seated).expect("a service");
+        let mut thread = RelayThread::new(seated, 0, Arc::new(epoll), alarm);
+        thread.sessions.set_rushed(thread.flows.ring().is_some());
+        for (socket, client) in accepted {
+            assert_eq!(thread.shared.session_begins(), crate::shared::Admission::Granted);
+            thread.sessions.take_in(&service, socket, client);
+        }
+        thread.run();
+    });
+    rustix::net::sockopt::set_socket_timeout(
+        &endpoint,
+        rustix::net::sockopt::Timeout::Recv,
+        Some(Duration::from_secs(30)),
+    )
+    .expect("timeout");
+    let mut heard = [0; 192];
+    for number in heard.chunks_mut(1) {
+        endpoint
+            .accept()
+            .expect("accept")
+            .0
+            .read_exact(number)
+            .expect("its first byte");
+    }
+    heard.sort_unstable();
+    assert!(heard.into_iter().eq(0..192));
+    shared.seats[0].order(Order::Finish);
+    worker.join().expect("thread");
+}
+
 #[test]
 fn a_change_touches_the_sockets_whose_listeners_differ() {
     let endpoint = SocketAddr::from((Ipv4Addr::LOCALHOST, 9));

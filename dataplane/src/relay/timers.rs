@@ -1,16 +1,20 @@
 //! Timers of the sessions of one thread: what is looked at when one fires, and when it fires next.
 
 use std::num::NonZeroU32;
+use std::time::Duration;
 
 use crate::core::expiry::{Expiry, Phase};
 use crate::core::reason::CloseReason;
-use crate::core::session::{Event, Side};
+use crate::core::session::{Event, Side, State};
 use crate::core::slab::Key;
 use crate::core::stall::{Queue, StallWatch};
 use crate::core::time::Micros;
 use crate::relay::record::{Heard, Record};
 use crate::relay::sessions::Sessions;
 use crate::sockets::insight;
+
+/// How long a session stays in the ring while nothing there would tell of the reset of a side.
+const STAY: Duration = Duration::from_millis(50);
 
 impl Sessions {
     /// When [`Sessions::expire`] has something to do.
@@ -51,9 +55,20 @@ impl Sessions {
         let deadline = record.look_at(Phase::Relaying, now);
         // The wheel may be early but never late, and it is armed for the end of the dialing.
         if deadline < armed {
-            self.wheel.disarm(&mut self.records, key.index);
-            self.wheel.arm(&mut self.records, key.index, deadline);
+            self.rearm(key, deadline);
         }
+    }
+
+    /// The timer of a session in the ring that dials, or of which one side has ended: if it still does so then, it departs.
+    pub(super) fn time_stay(&mut self, key: Key) {
+        let now = self.ledger.now;
+        let Some(record) = self.records.get(key) else { return };
+        let phase = if record.machine.state() == State::Dialing {
+            Phase::Dialing
+        } else {
+            Phase::Relaying
+        };
+        self.rearm(key, record.look_at(phase, now).min(now.after(STAY)));
     }
 
     fn time(&mut self, key: Key, phase: Phase) {
@@ -62,15 +77,24 @@ impl Sessions {
             return;
         };
         let deadline = record.look_at(phase, now);
+        self.rearm(key, deadline);
+    }
+
+    fn rearm(&mut self, key: Key, deadline: Micros) {
         self.wheel.disarm(&mut self.records, key.index);
         self.wheel.arm(&mut self.records, key.index, deadline);
     }
 
+    #[inline(never)]
     fn look(&mut self, key: Key) {
         let now = self.ledger.now;
         let Some(record) = self.records.get_mut(key) else {
             return;
         };
+        if record.carried.is_some() && !record.receives_both() {
+            self.depart(key, None);
+            return self.rearm(key, now);
+        }
         if record.is_stalled(now) {
             return self.tell(key, Event::Killed(CloseReason::WriteStall));
         }

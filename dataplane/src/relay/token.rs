@@ -12,6 +12,8 @@ pub(super) enum Token {
     Listener(u32),
     /// Orders are waiting, or datagrams of other threads.
     Wake,
+    /// A deadline may have come.
+    Alarm,
     /// The socket of a UDP flow.
     Flow(Key),
     /// A socket that clients send datagrams to: its place in the thread's list.
@@ -34,6 +36,7 @@ impl Token {
             Token::Session(key, Side::Endpoint) => (1, key.index, key.generation),
             Token::Listener(place) => (2, place, 0),
             Token::Wake => (3, 0, 0),
+            Token::Alarm => (3, 1, 0),
             Token::Flow(key) => (4, key.index, key.generation),
             Token::Door(place) => (5, place, 0),
             Token::Sent(number) => (6, number, 0),
@@ -52,6 +55,7 @@ impl Token {
             0 => Token::Session(key, Side::Client),
             1 => Token::Session(key, Side::Endpoint),
             2 => Token::Listener(place),
+            3 if place == 1 => Token::Alarm,
             4 => Token::Flow(key),
             5 => Token::Door(place),
             6 => Token::Sent(place),
@@ -87,6 +91,7 @@ mod tests {
             Token::Sent(79),
             Token::Relayed(80),
             Token::Wake,
+            Token::Alarm,
         ] {
             assert_eq!(Token::decode(token.encode()), token);
         }

@@ -91,6 +91,11 @@ impl Transfer {
                 let kept = (left > 0).then(|| self.keep(length - left, length));
                 (kept, outcome.map(|_| left))
             }
+            // They were linked to the connect.
+            Flight::Kept(kept) if kept.sent == kept.bytes.len() => {
+                self.shared.buffers.give(kept.sent);
+                (None, Ok(0))
+            }
             Flight::Kept(mut kept) => {
                 // What is kept can be all that there was to send so far, in front of it a PROXY header.
                 let first = kept.sent == 0 && received > 0 && received <= kept.bytes.len() as u64;

@@ -171,6 +171,7 @@ impl Flows {
     }
 
     /// A door has datagrams.
+    #[inline(never)]
     pub(super) fn receive(&mut self, place: u32) {
         let Some(key) = self.doors.key(place) else { return };
         for _ in 0..BATCHES {
@@ -230,6 +231,7 @@ impl Flows {
     }
 
     /// The socket of a flow is ready for something.
+    #[inline(never)]
     pub(super) fn reply(&mut self, key: Key, event: EventFlags) {
         self.take_replies(key, event);
         if let Some(record) = self.records.get_mut(key) {
@@ -320,6 +322,11 @@ impl Flows {
     /// Whether there is something to do at once.
     pub(super) fn has_waiting(&self) -> bool {
         self.sweep.is_some() || !self.returned.is_empty() || self.has_pending()
+    }
+
+    /// Whether nothing can happen until the next order.
+    pub(super) fn is_idle(&self) -> bool {
+        self.doors.is_empty() && self.descriptors() == 0 && !self.has_waiting() && self.next_deadline().is_none()
     }
 
     /// Whether completions are yet to be looked at.

@@ -1,6 +1,7 @@
 //! Connections in a ring: receives that go on by themselves, and sends of what they brought.
 
 use std::os::fd::{AsRawFd, OwnedFd};
+use std::time::Duration;
 
 use io_uring::squeue::Flags;
 use io_uring::{opcode, types};
@@ -11,7 +12,7 @@ use super::outgoing::Full;
 
 /// All bytes or a failure that tells how many: a send never waits for room, so that the kernel is done with its bytes when
 /// it has taken it.
-const WHOLE: i32 = libc::MSG_WAITALL | libc::MSG_DONTWAIT | libc::MSG_NOSIGNAL;
+pub(super) const WHOLE: i32 = libc::MSG_WAITALL | libc::MSG_DONTWAIT | libc::MSG_NOSIGNAL;
 
 impl Ring {
     /// As many bytes are no message any more, but likely a part of a bulk transfer: they fill a buffer.
@@ -21,6 +22,13 @@ impl Ring {
     pub(crate) fn room(&mut self) -> usize {
         let queue = self.io.submission();
         queue.capacity() - queue.len()
+    }
+
+    /// Hands over what was asked for, unless so many more can be. Completions stay until they are reaped.
+    pub(crate) fn make_room(&mut self, operations: usize) {
+        if self.room() < operations {
+            self.enter(Duration::ZERO);
+        }
     }
 
     /// Asks for whatever comes on a connection, each piece completed with `word`, until it ends, fails, is cancelled or runs

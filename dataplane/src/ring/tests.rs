@@ -250,3 +250,80 @@ fn a_send_that_finds_too_little_room_tells_how_much_has_left() {
     far.read_to_end(&mut arrived).expect("to the end");
     assert_eq!(arrived.len() as u64, sent);
 }
+
+fn listener(ip: &str) -> (std::net::TcpListener, SocketAddr) {
+    let listener = std::net::TcpListener::bind((ip, 0)).expect("bind");
+    let address = listener.local_addr().expect("address");
+    (listener, address)
+}
+
+fn next_accepted(ring: &mut Ring) -> openings::Accepted {
+    let mut others = Vec::new();
+    for _ in 0..30 {
+        ring.enter(Duration::from_secs(1));
+        ring.reap(&mut others);
+        assert_eq!(others, []);
+        if let Some(accepted) = ring.accepted().next() {
+            return accepted;
+        }
+    }
+    panic!("the accept says nothing");
+}
+
+#[test]
+fn one_accept_takes_every_client_even_one_that_is_gone() {
+    let Some(mut ring) = ring() else { return };
+    for ip in ["127.0.0.1", "::1"] {
+        let (listener, address) = listener(ip);
+        let listener = OwnedFd::from(listener);
+        ring.accept(&listener, 7).expect("room");
+        for _ in 0..3 {
+            let client = OwnedFd::from(std::net::TcpStream::connect(address).expect("connect"));
+            let from = crate::sockets::local_address(&client);
+            let accepted = next_accepted(&mut ring);
+            crate::sockets::reset_on_close(&client);
+            drop(client);
+            assert_eq!((accepted.word, accepted.more), (7, true));
+            assert_eq!(
+                crate::sockets::peer_address(&accepted.socket.expect("a socket")),
+                Ok(from)
+            );
+        }
+        ring.cancel(7).expect("room");
+        let last = next_accepted(&mut ring);
+        assert!(last.socket.is_none() && !last.more);
+    }
+}
+
+#[test]
+fn a_connect_and_its_first_bytes_complete_once() {
+    let Some(mut ring) = ring() else { return };
+    let (listener, open) = listener("127.0.0.1");
+    // Has its port, and does not listen.
+    let deaf = crate::sockets::stream(open).expect("socket");
+    rustix::net::bind(&deaf, &SocketAddr::new(open.ip(), 0)).expect("bind");
+    let closed = crate::sockets::local_address(&deaf);
+    let refused = (1, Err(Errno::CONNREFUSED));
+    for (address, first, expected) in [
+        (closed, "hello", refused),
+        (closed, "", refused),
+        (open, "hello", (2, Ok(5))),
+        (open, "", (1, Ok(0))),
+    ] {
+        let socket = crate::sockets::stream(address).expect("socket");
+        let connecting = ring
+            .connect(&socket, (address, 1), (first.as_bytes(), 2))
+            .expect("room");
+        let told: Vec<_> = completions(&mut ring, 1)
+            .iter()
+            .map(|told| (told.word, told.result))
+            .collect();
+        assert_eq!(told, [expected]);
+        ring.end_connect(connecting);
+        drop(socket);
+        if address == open {
+            let server = listener.accept().expect("accept").0;
+            assert_eq!(io::read_to_string(server).expect("read"), first);
+        }
+    }
+}

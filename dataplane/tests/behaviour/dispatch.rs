@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::io::{Read, Write};
-use std::net::{Ipv4Addr, SocketAddr, TcpStream};
+use std::net::{Ipv4Addr, Shutdown, SocketAddr, TcpStream};
 use std::time::{Duration, Instant};
 
 use guideway_dataplane::Config;
@@ -11,7 +11,7 @@ use rustix::net::{AddressFamily, SocketType, sockopt};
 
 use crate::bed::endpoint::{Blackhole, Endpoint};
 use crate::bed::{
-    Bed, DRIVERS, End, config, dial, plans, read_exactly, read_to_end, reset, reset_on_close, with_deadline,
+    Bed, DRIVERS, End, config, dial, pattern, plans, read_exactly, read_to_end, reset, reset_on_close, with_deadline,
 };
 
 /// The word that the endpoint says, or how the session ended without one.
@@ -53,6 +53,35 @@ fn a_refused_session_goes_to_the_next_endpoint() {
         ];
         let (bed, address) = Bed::with_pool(config(driver), &shares);
         assert_eq!(split(address, 60), BTreeMap::from([("a".to_owned(), 60)]));
+        bed.wait_sessions(0);
+    }
+}
+
+/// Of lengths around what a ring links to a connect, and what its buffers take.
+#[test]
+fn what_a_client_says_at_once_reaches_the_endpoint_that_accepts_and_then_its_end() {
+    for driver in DRIVERS {
+        let (blackhole, endpoint) = (Blackhole::open(), Endpoint::echo());
+        let shares = [plans::endpoint(plans::nobody()), blackhole.share(), endpoint.share()];
+        let connect_timeout = Duration::from_secs(2);
+        let (bed, address) = Bed::with_pool(
+            Config {
+                connect_timeout,
+                ..config(driver)
+            },
+            &shares,
+        );
+        let ask = |length: usize| {
+            let (mut client, bytes) = (dial(address), pattern(length as u64, length));
+            client.write_all(&bytes).expect("write");
+            client.shutdown(Shutdown::Write).expect("shutdown");
+            (client, bytes)
+        };
+        let lengths = [0, 1, 2047, 2048, 2049, 4096, 6145, 20_000].repeat(10);
+        for (client, bytes) in lengths.into_iter().map(ask).collect::<Vec<_>>() {
+            let length = bytes.len();
+            assert!(read_to_end(&client) == (bytes, End::Fin), "{driver:?}, {length} bytes");
+        }
         bed.wait_sessions(0);
     }
 }

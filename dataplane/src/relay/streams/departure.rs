@@ -1,19 +1,21 @@
 //! Sessions on their way back from the ring to readiness events.
 
-use rustix::event::epoll::{self, EventData};
 use rustix::io::Errno;
 
-use crate::core::reason::CloseReason;
 use crate::core::session::{Event, Side};
 use crate::core::slab::Key;
 use crate::relay::record::{Flight, Ready, Record};
-use crate::relay::sessions::{EVENTS, Sessions};
-use crate::relay::token::Token;
+use crate::relay::sessions::Sessions;
 use crate::ring::Ring;
 use crate::shared::Shared;
 
 /// A session that was sent back so many times has to exchange 2^this times as many messages before it is carried again.
 const MOST_RELUCTANT: u8 = 5;
+/// Sessions that do not begin in the ring after one that did was sent back. The way there and back costs more than the ring has
+/// saved, and the next are likely to be of the same kind: bulk, far from their endpoints, ended by a reset.
+const PASSED_OVER: u16 = 16;
+/// So many at most.
+const MOST_PASSED_OVER: u16 = 1024;
 
 /// A session on its way back.
 #[derive(Debug, Default)]
@@ -41,6 +43,9 @@ impl Sessions {
                     ..Departure::default()
                 });
                 self.streams.departing.push(key);
+                if std::mem::take(&mut record.inclination.is_native) {
+                    self.streams.passed_over = (self.streams.passed_over + PASSED_OVER).min(MOST_PASSED_OVER);
+                }
             }
         }
     }
@@ -94,33 +99,31 @@ impl Sessions {
         self.streams.departing = departing;
     }
 
+    /// The ring has nothing of a session any more; gives its departure, if it was on its way back.
+    pub(super) fn leave(&mut self, key: Key) -> Option<Departure> {
+        let carried = self.records.get_mut(key)?.carried.take()?;
+        self.streams.count -= 1;
+        self.streams.starved.retain(|(other, _)| *other != key);
+        carried.departing
+    }
+
     fn come_back(&mut self, key: Key) {
+        let departure = self.leave(key).unwrap_or_default();
         let Some(record) = self.records.get_mut(key) else {
             return;
         };
-        let Some(carried) = record.carried.take() else { return };
-        self.streams.count -= 1;
-        self.streams.starved.retain(|(other, _)| *other != key);
-        self.streams.carried.decrement(1.0);
         let reluctance = &mut record.inclination.reluctance;
         *reluctance = (*reluctance + 1).min(MOST_RELUCTANT);
-        let departure = carried.departing.unwrap_or_default();
         for (side, held) in Side::BOTH.into_iter().zip(departure.held) {
             record.hold(side, held, &self.shared);
         }
-        let mut watched = true;
         for side in Side::BOTH {
-            let token = EventData::new_u64(Token::Session(key, side).encode());
             if let Some(port) = record.port(side) {
                 port.ready.set(Ready::READABLE);
                 port.ready.set(Ready::WRITABLE);
-                port.tells_room = true;
-                watched &= epoll::add(&*self.epoll, &port.socket, token, EVENTS).is_ok();
             }
         }
-        if !watched {
-            return self.tell(key, Event::Killed(CloseReason::Overload));
-        }
+        self.watch_room(key);
         for side in Side::BOTH {
             if let Some(record) = self.records.get(key) {
                 let ops = record.machine.outstanding(side);

@@ -196,7 +196,10 @@ impl Flows {
             carrier.watch = Watch::Asked;
         }
         // The ring may have been entered in the middle of the round, and have told of something then.
-        let has_come = carrier.watch == Watch::Ready || carrier.has_pending() || !carrier.streams.is_empty();
+        let has_come = carrier.watch == Watch::Ready
+            || carrier.has_pending()
+            || !carrier.streams.is_empty()
+            || carrier.ring.has_accepted();
         carrier.enter_for(if has_come { Duration::ZERO } else { longest });
         self.settled(true);
         let Some(carrier) = &mut self.carrier else { return true };
@@ -208,6 +211,7 @@ impl Flows {
     }
 
     /// Takes what has come, and gathers what is to leave.
+    #[inline(never)]
     pub(in crate::relay) fn collect(&mut self) {
         let Some(carrier) = &mut self.carrier else { return };
         if carrier.pending.is_empty() {

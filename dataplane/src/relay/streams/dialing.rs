@@ -1,0 +1,102 @@
+//! Endpoints that the ring dials, with what the client has said by then linked to the connect.
+//!
+//! The connect has the word of the endpoint's side, and the send that of the client's, whose bytes they are. When either has
+//! completed the session is out of the ring, goes on as any other does, and is a newcomer again.
+
+use rustix::io::Errno;
+
+use crate::core::session::{Event, Side, State};
+use crate::core::slab::Key;
+use crate::relay::record::{Flight, Ready, Record};
+use crate::relay::sessions::Sessions;
+use crate::relay::token::Token;
+use crate::relay::transfer::{Pulled, pull};
+use crate::relay::watching::Watched;
+use crate::ring::{Completion, Ring};
+use crate::sockets;
+
+impl Sessions {
+    /// Connects the socket of an attempt: in the ring, or by a system call if that has no room.
+    pub(super) fn dial(&mut self, key: Key, ring: &mut Ring) -> Option<Event> {
+        if self.hear_first(key)? == Pulled::Lost {
+            return Some(Event::Reset { side: Side::Client });
+        }
+        let record = self.records.get_mut(key)?;
+        let (port, address) = (record.endpoint.as_mut()?, record.account.endpoint.as_ref()?.address);
+        let first: &[u8] = match &record.flights[Side::Client.index()] {
+            // A PROXY header goes before them, and is made when the endpoint has accepted.
+            Flight::Kept(kept) if record.terms.proxy.is_none() && kept.bytes.len() <= Ring::FIRST_BYTES => &kept.bytes,
+            _ => &[],
+        };
+        port.before_send(first.len(), true);
+        let [sent, word] = Side::BOTH.map(|side| Token::Session(key, side).encode());
+        if let Ok(connecting) = ring.connect(&port.socket, (address, word), (first, sent)) {
+            self.streams.enter(record, [false, true]).connecting = Some(connecting);
+            self.time_stay(key);
+            return None;
+        }
+        self.shared.metrics.ring_connects_declined.increment(1);
+        let dialed = sockets::connect(&port.socket, address);
+        self.watch(key, Watched::Arrivals);
+        self.dial_failed(key, dialed.err()?)
+    }
+
+    /// Keeps what the client has said, unless there is something already. It counts when the endpoint has accepted.
+    fn hear_first(&mut self, key: Key) -> Option<Pulled> {
+        let record = self.records.get_mut(key)?;
+        let flight = &mut record.flights[Side::Client.index()];
+        if !matches!(flight, Flight::Empty) || record.terms.proxy.is_some() {
+            return Some(Pulled::Nothing);
+        }
+        let scratch = &mut self.transfer.scratch[..Ring::FIRST_BYTES];
+        let pulled = pull(&mut record.client, scratch);
+        if let Pulled::Bytes(bytes) = pulled {
+            self.shared.buffers.take(bytes);
+            *flight = Flight::keep(Box::from(&scratch[..bytes]));
+        }
+        Some(pulled)
+    }
+
+    /// The connect has completed, or the send that was linked to it.
+    pub(super) fn dialed_in_ring(&mut self, key: Key, completion: Completion) {
+        let departure = self.leave(key).unwrap_or_default();
+        match completion.result {
+            // The kernel dials on.
+            Err(Errno::CANCELED | Errno::INPROGRESS | Errno::ALREADY | Errno::AGAIN) => {
+                self.watch(key, Watched::Arrivals)
+            }
+            result => {
+                self.enlist(key);
+                let event = self.conclude(key, result);
+                self.after_dial(key, event);
+            }
+        }
+        self.tell_if(key, departure.then);
+    }
+
+    /// What has come of an attempt, after which so many bytes were sent.
+    fn conclude(&mut self, key: Key, result: Result<u32, Errno>) -> Option<Event> {
+        let record = self.records.get_mut(key)?;
+        let port = record.endpoint.as_mut()?;
+        port.ready.set(Ready::WRITABLE);
+        match (result, &mut record.flights[Side::Client.index()]) {
+            (Ok(sent), Flight::Kept(kept)) => kept.sent = sent as usize,
+            (Ok(_), _) => record.client.ready.set(Ready::READABLE),
+            // Accepted, and reset since: what it sent first is still relayed.
+            (Err(Errno::CONNRESET | Errno::PIPE), _) => {
+                port.ready.set(Ready::BROKEN);
+                port.ready.set(Ready::READABLE);
+            }
+            (Err(errno), _) => return self.dial_failed(key, errno),
+        }
+        self.reached(key)
+    }
+}
+
+impl Record {
+    /// Whether a newcomer has a socket toward an endpoint that is yet to be connected.
+    pub(super) fn is_to_be_dialed(&self) -> bool {
+        let is_new = self.endpoint.as_ref().is_some_and(|port| port.watched == Watched::Not);
+        is_new && self.machine.state() == State::Dialing
+    }
+}
