@@ -21,7 +21,8 @@ use std::time::{Duration, Instant};
 use guideway_dataplane::{Config, DataPlane, Driver, Observer};
 use guideway_model::Plan;
 use guideway_model::node::{BindFailure, BindResult, SocketKey};
-use rustix::net::{AddressFamily, SocketType, sockopt};
+use rustix::event::{PollFd, PollFlags, Timespec, poll};
+use rustix::net::{AddressFamily, SocketFlags, SocketType, sockopt};
 
 /// Every driver; each behaviour is asked of all of them.
 pub(crate) const DRIVERS: [Driver; 2] = [Driver::Epoll, Driver::IoUring];
@@ -243,7 +244,28 @@ impl Port {
 
 /// A client with a deadline on every read and write.
 pub(crate) fn dial(address: SocketAddr) -> TcpStream {
-    let stream = TcpStream::connect(address).expect("connect");
+    let family = if address.is_ipv4() {
+        AddressFamily::INET
+    } else {
+        AddressFamily::INET6
+    };
+    let socket = rustix::net::socket_with(family, SocketType::STREAM, SocketFlags::CLOEXEC, None);
+    dial_by(socket.expect("socket"), address)
+}
+
+/// The same by this socket. If it is turned away its first read or write tells, however soon that happens: a connect that blocks
+/// would tell of a reset that comes before it returns.
+pub(crate) fn dial_by(socket: OwnedFd, address: SocketAddr) -> TcpStream {
+    let stream = TcpStream::from(socket);
+    stream.set_nonblocking(true).expect("not blocking");
+    assert_eq!(
+        rustix::net::connect(&stream, &address),
+        Err(rustix::io::Errno::INPROGRESS)
+    );
+    let patience = Timespec::try_from(PATIENCE).expect("seconds");
+    let answered = || poll(&mut [PollFd::new(&stream, PollFlags::OUT)], Some(&patience));
+    assert_eq!(rustix::io::retry_on_intr(answered), Ok(1), "{address} does not answer");
+    stream.set_nonblocking(false).expect("blocking");
     with_deadline(stream)
 }
 

@@ -9,7 +9,7 @@ use rustix::net::{AddressFamily, SocketType};
 
 use crate::bed::plans::{self, Share};
 use crate::bed::recorder::kept;
-use crate::bed::{PATIENCE, eventually, with_deadline};
+use crate::bed::{PATIENCE, dial_by, eventually};
 use guideway_model::node::SocketKey;
 
 /// What became of a client that has sent a byte.
@@ -28,8 +28,7 @@ pub(crate) fn source(third: u8, fourth: u8) -> Ipv4Addr {
 pub(crate) fn dial_from(source: Ipv4Addr, to: SocketAddr) -> TcpStream {
     let socket = rustix::net::socket(AddressFamily::INET, SocketType::STREAM, None).expect("socket");
     rustix::net::bind(&socket, &SocketAddr::from((source, 0))).expect("bind");
-    rustix::net::connect(&socket, &to).expect("the kernel accepts it");
-    with_deadline(TcpStream::from(socket))
+    dial_by(socket, to)
 }
 
 /// Sends a byte to an endpoint that echoes, and waits for what comes of it.
