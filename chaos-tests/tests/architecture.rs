@@ -8,7 +8,7 @@ use std::path::PathBuf;
 use guideway_chaos_tests::repository::{self, Graph};
 
 /// Our crates that each of our crates may need directly.
-const MAY_SEE: [(&str, &[&str]); 13] = [
+const MAY_SEE: [(&str, &[&str]); 14] = [
     ("maglev", &[]),
     ("model", &["maglev"]),
     ("identity", &[]),
@@ -34,6 +34,7 @@ const MAY_SEE: [(&str, &[&str]); 13] = [
     ("mutant", &["model", "node"]),
     ("fuzz", &["api", "consensus", "dataplane", "model"]),
     ("simulation", &["dataplane", "duties", "health", "maglev", "model"]),
+    ("bench", &[]),
 ];
 
 /// What a crate never reaches, through however many dependencies.

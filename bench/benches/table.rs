@@ -1,10 +1,10 @@
-//! Time to build a table and to look a hash up: `cargo bench -p guideway-maglev`.
+//! Time to build a table and to look a hash up: `cargo bench -p guideway-bench`.
 //!
 //! A plain program: one figure each, the median of several rounds, is all that is asked. Without `--bench` (as in
 //! `cargo test --all-targets`) it runs one round of each, which shows that it works.
 #![expect(clippy::print_stdout, reason = "a program whose output is its result")]
 
-#[path = "../../bench/times.rs"]
+#[path = "../times.rs"]
 mod times;
 
 use std::hint::black_box;

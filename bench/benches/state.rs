@@ -1,10 +1,10 @@
-//! Time to apply a change and to compile a plan, as the number of routes grows: `cargo bench -p guideway-model`.
+//! Time to apply a change and to compile a plan, as the number of routes grows: `cargo bench -p guideway-bench`.
 //!
 //! A plain program like that of `maglev`: one figure each, the median of several rounds. Without `--bench` (as in
 //! `cargo test --all-targets`) it runs one round of the smallest size, which shows that it works.
 #![expect(clippy::print_stdout, reason = "a program whose output is its result")]
 
-#[path = "../../bench/times.rs"]
+#[path = "../times.rs"]
 mod times;
 
 use std::hint::black_box;
