@@ -4,7 +4,7 @@
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
-cargo bench --package guideway-bench
+cargo bench --package guideway-bench -- --warm-up-time 0.3 --measurement-time 1 --sample-size 10
 
 if [[ -z ${BENCH:-} ]]; then
   printf '\nBENCH=/path/to/bench.py make bench  also sets a node beside HAProxy, nginx and sozu\n'

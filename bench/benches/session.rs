@@ -1,14 +1,8 @@
-//! Time that the session machine itself takes, and a session's timer: `cargo bench -p guideway-bench`.
-//!
-//! A plain program like that of `maglev`: one figure each, the median of several rounds. Without `--bench` (as in
-//! `cargo test --all-targets`) it runs one round, which shows that it works.
-#![expect(clippy::print_stdout, reason = "a program whose output is its result")]
-
-#[path = "../times.rs"]
-mod times;
+//! Time that the session machine itself takes, and a session's timer: `cargo bench -p guideway-bench --bench session`.
 
 use std::hint::black_box;
 
+use criterion::{Criterion, criterion_main};
 use guideway_dataplane::CloseReason;
 use guideway_dataplane::core::selection::Attempt;
 use guideway_dataplane::core::session::{Event, Op, Ops, Session, Side, State};
@@ -16,9 +10,7 @@ use guideway_dataplane::core::slab::{Key, Slab};
 use guideway_dataplane::core::time::Micros;
 use guideway_dataplane::core::wheel::{Link, Links, Wheel};
 use guideway_model::plan::Why;
-use times::measure;
 
-const SESSIONS: u32 = 100_000;
 const TIMERS: u32 = 100_000;
 const FIRST: Attempt = Attempt {
     entry: 0,
@@ -29,29 +21,25 @@ const FIRST: Attempt = Attempt {
     why: Why::Table,
 };
 
-fn main() {
-    let full = std::env::args().any(|argument| argument == "--bench");
-    let rounds = if full { 25 } else { 1 };
-    println!("the session machine                     median      least");
-    let whole = measure(rounds, SESSIONS, || {
-        for _ in 0..SESSIONS {
-            black_box(one_exchange());
-        }
+criterion_main!(all);
+
+fn all() {
+    let mut criterion = Criterion::default().configure_from_args();
+    let mut group = criterion.benchmark_group("session");
+    group.bench_function("a byte each way, from start to close", |bencher| {
+        bencher.iter(one_exchange);
     });
-    println!("a byte each way, from start to close   {}", whole);
-    let mut relaying = connected();
-    let message = measure(rounds, SESSIONS, || {
-        for _ in 0..SESSIONS {
-            black_box(pass_on(black_box(&mut relaying), Side::Client));
-        }
+    group.bench_function("a message received and sent", |bencher| {
+        let mut relaying = connected();
+        bencher.iter(|| pass_on(black_box(&mut relaying), Side::Client));
+        assert!(
+            matches!(relaying.state(), State::Relaying { .. }),
+            "messages end nothing"
+        );
     });
-    assert!(
-        matches!(relaying.state(), State::Relaying { .. }),
-        "messages end nothing"
-    );
-    println!("a message received and sent            {}", message);
-    let timers = measure(rounds, TIMERS, || timers(TIMERS));
-    println!("a timer armed and taken, of 100 000    {}", timers);
+    group.bench_function(format!("{TIMERS} timers armed and taken"), |bencher| {
+        bencher.iter(|| timers(TIMERS));
+    });
 }
 
 fn connected() -> Session {

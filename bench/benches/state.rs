@@ -1,16 +1,9 @@
-//! Time to apply a change and to compile a plan, as the number of routes grows: `cargo bench -p guideway-bench`.
-//!
-//! A plain program like that of `maglev`: one figure each, the median of several rounds. Without `--bench` (as in
-//! `cargo test --all-targets`) it runs one round of the smallest size, which shows that it works.
-#![expect(clippy::print_stdout, reason = "a program whose output is its result")]
+//! Time to apply a change and to compile a plan, as the number of routes grows: `cargo bench -p guideway-bench --bench state`.
 
-#[path = "../times.rs"]
-mod times;
-
-use std::hint::black_box;
+use std::cell::LazyCell;
 use std::net::Ipv4Addr;
-use std::time::Instant;
 
+use criterion::{BatchSize, BenchmarkId, Criterion, criterion_main};
 use guideway_model::command::Part;
 use guideway_model::meta::{Uid, UnixMillis};
 use guideway_model::node::NodeFacts;
@@ -18,49 +11,54 @@ use guideway_model::object::FieldValidation;
 use guideway_model::plan::{self, ListenerService, Plan};
 use guideway_model::{Command, Kind, Object, Outcome, Proposal, State};
 use serde_json::{Value, json};
-use times::{Times, measure};
 
 /// Listeners of one Gateway; the Gateway API allows 64.
 const LISTENERS: usize = 50;
 const ENDPOINTS: usize = 10;
 
-fn main() {
-    let full = std::env::args().any(|argument| argument == "--bench");
-    let (sizes, rounds): (&[usize], usize) = if full { (&[10, 1_000, 10_000], 15) } else { (&[10], 1) };
-    println!("routes of {ENDPOINTS} endpoints each                      median      least");
-    for routes in sizes {
-        let mut cluster = Cluster::with_routes(*routes);
-        let plan = plan::compile(&cluster.state, None);
-        assert_eq!(plan.listeners.len(), *routes, "every route has its listener");
-        if *routes <= 1_000 {
-            let whole = measure(rounds.min(5), 1, || {
-                black_box(plan::compile(&cluster.state, None));
-            });
-            println!("{routes:>6} compile, nothing there yet            {whole}");
-        }
-        let mut number = 0;
-        let apply = measure(rounds, 1, || {
-            number += 1;
-            cluster.reweigh(number);
-        });
-        println!("{routes:>6} apply another weight of an endpoint   {apply}");
-        let mut newest = plan;
-        let mut times = Vec::new();
-        for number in 0..rounds {
-            cluster.reweigh(100 + number);
-            let start = Instant::now();
-            let next: Plan = plan::compile(black_box(&cluster.state), Some(&newest));
-            times.push(start.elapsed());
-            newest = next;
-        }
-        println!("{routes:>6} compile after it                      {}", Times::of(times));
+criterion_main!(all);
+
+fn all() {
+    let mut criterion = Criterion::default().sample_size(10).configure_from_args();
+    for count in [10, 1_000, 10_000] {
+        routes(&mut criterion, count);
     }
-    sources(rounds);
+    sources(&mut criterion);
 }
 
-/// A policy with 100 000 networks: what its filter costs to make, to ask, and to take over.
-fn sources(rounds: usize) {
-    const LOOK_UPS: u32 = 10_000;
+fn routes(criterion: &mut Criterion, count: usize) {
+    // Takes many seconds, and the command line may ask for other benchmarks alone.
+    let scene = LazyCell::new(|| {
+        let cluster = Cluster::with_routes(count);
+        let plan = plan::compile(&cluster.state, None);
+        assert_eq!(plan.listeners.len(), count, "every route has its listener");
+        (cluster, plan)
+    });
+    let mut group = criterion.benchmark_group("routes");
+    if count <= 1_000 {
+        group.bench_function(BenchmarkId::new("compile anew", count), |bencher| {
+            let state = &scene.0.state;
+            bencher.iter(|| plan::compile(state, None));
+        });
+    }
+    group.bench_function(BenchmarkId::new("apply another weight", count), |bencher| {
+        let (mut cluster, mut weights) = (scene.0.clone(), (2..200).cycle());
+        bencher.iter_batched(
+            || reweighing(weights.next().expect("a cycle")),
+            |command| cluster.apply(command),
+            BatchSize::SmallInput,
+        );
+    });
+    group.bench_function(BenchmarkId::new("compile after it", count), |bencher| {
+        let (mut cluster, before): (Cluster, &Plan) = (scene.0.clone(), &scene.1);
+        cluster.apply(reweighing(2));
+        assert_eq!(plan::compile(&cluster.state, Some(before)).tables_built(Some(before)), 1);
+        bencher.iter(|| plan::compile(&cluster.state, Some(before)));
+    });
+}
+
+/// A policy with 100 000 networks: what its filter costs to make, to take over, and to ask.
+fn sources(criterion: &mut Criterion) {
     let mut cluster = Cluster::with_routes(10);
     let networks: Vec<String> = (0..100_000_u32)
         .map(|number| format!("{}/24", Ipv4Addr::from_bits(0x0a00_0000 + (number << 9))))
@@ -74,45 +72,31 @@ fn sources(rounds: usize) {
             "spec": {"targetRefs": [target], "authorization": {"defaultAction": "Allow", "rules": [rule]}},
         }),
     );
-    let first = measure(rounds, 1, || {
-        black_box(plan::compile(&cluster.state, None));
+    let mut group = criterion.benchmark_group("100 000 networks");
+    group.bench_function("compile anew", |bencher| {
+        bencher.iter(|| plan::compile(&cluster.state, None));
     });
-    println!("10 routes, 100 000 networks: compile anew      {first}");
     let plan = plan::compile(&cluster.state, None);
-    let mut weight = 0;
-    let mut newest = plan.clone();
-    let mut times = Vec::new();
-    for _ in 0..rounds {
-        weight += 1;
-        // Another listener, so that listeners are put together again.
-        let name = format!("more-{weight}");
-        let listeners = json!([{"name": "l", "protocol": "TCP", "port": 20_000 + weight}]);
-        cluster.create(
-            Kind::Gateway,
-            json!({
-                "apiVersion": "gateway.networking.k8s.io/v1", "kind": "Gateway", "metadata": metadata(&name),
-                "spec": {"gatewayClassName": "guideway", "listeners": listeners},
-            }),
-        );
-        let start = Instant::now();
-        newest = plan::compile(black_box(&cluster.state), Some(&newest));
-        times.push(start.elapsed());
-    }
-    println!("10 routes, 100 000 networks: a listener more   {}", Times::of(times));
+    let listeners = json!([{"name": "l", "protocol": "TCP", "port": 20_000}]);
+    cluster.create(Kind::Gateway, gateway("one-more", &listeners));
+    group.bench_function("compile with a listener more", |bencher| {
+        bencher.iter(|| plan::compile(&cluster.state, Some(&plan)));
+    });
     let ListenerService::Opaque(listener) = &plan.listeners[0].service else {
         unreachable!("the routes are TCP routes");
     };
     let filter = listener.settings.guard.sources.as_ref();
     let filter = filter.expect("the policy is for this listener");
-    let look_up = measure(rounds, LOOK_UPS, || {
-        for number in 0..LOOK_UPS {
-            let client = Ipv4Addr::from_bits(number.wrapping_mul(0x9e37_79b9));
-            black_box(filter.admits(client.into()));
-        }
+    let mut client = 0_u32;
+    group.bench_function("look up", |bencher| {
+        bencher.iter(|| {
+            client = client.wrapping_add(0x9e37_79b9);
+            filter.admits(Ipv4Addr::from_bits(client).into())
+        });
     });
-    println!("a look-up among 100 000 networks               {look_up}");
 }
 
+#[derive(Clone)]
 struct Cluster {
     state: State,
     uids: u64,
@@ -144,17 +128,11 @@ impl Cluster {
                 .clone()
                 .map(|number| json!({"name": format!("l{number}"), "protocol": "TCP", "port": 1024 + number}))
                 .collect();
-            let gateway = format!("gateway-{first}");
-            cluster.create(
-                Kind::Gateway,
-                json!({
-                    "apiVersion": "gateway.networking.k8s.io/v1", "kind": "Gateway", "metadata": metadata(&gateway),
-                    "spec": {"gatewayClassName": "guideway", "listeners": listeners},
-                }),
-            );
+            let name = format!("gateway-{first}");
+            cluster.create(Kind::Gateway, gateway(&name, &listeners.into()));
             for number in numbers {
                 cluster.create(Kind::Backend, backend(number, 1));
-                cluster.create(Kind::TcpRoute, route(number, &gateway));
+                cluster.create(Kind::TcpRoute, route(number, &name));
             }
         }
         cluster
@@ -167,23 +145,22 @@ impl Cluster {
         self.apply(Command::Create { object, uid });
     }
 
-    /// Gives the first endpoint of the first Backend another weight.
-    fn reweigh(&mut self, number: usize) {
-        let object = decode(Kind::Backend, backend(0, 1 + number % 200));
-        self.apply(Command::Replace {
-            object,
-            part: Part::Main,
-            expected: None,
-            uid: None,
-        });
-    }
-
     fn apply(&mut self, command: Command) {
         let outcome = self.state.apply(Proposal {
             time: UnixMillis(1_800_000_000_000),
             command,
         });
         assert!(!matches!(outcome, Outcome::Refused(_)), "{outcome:?}");
+    }
+}
+
+/// Gives the first endpoint of the first Backend another weight.
+fn reweighing(weight: usize) -> Command {
+    Command::Replace {
+        object: decode(Kind::Backend, backend(0, weight)),
+        part: Part::Main,
+        expected: None,
+        uid: None,
     }
 }
 
@@ -194,6 +171,13 @@ fn decode(kind: Kind, json: Value) -> Object {
 
 fn metadata(name: &str) -> Value {
     json!({"namespace": "default", "name": name})
+}
+
+fn gateway(name: &str, listeners: &Value) -> Value {
+    json!({
+        "apiVersion": "gateway.networking.k8s.io/v1", "kind": "Gateway", "metadata": metadata(name),
+        "spec": {"gatewayClassName": "guideway", "listeners": listeners},
+    })
 }
 
 fn backend(number: usize, weight: usize) -> Value {

@@ -1,33 +1,23 @@
-//! Time to build a table and to look a hash up: `cargo bench -p guideway-bench`.
-//!
-//! A plain program: one figure each, the median of several rounds, is all that is asked. Without `--bench` (as in
-//! `cargo test --all-targets`) it runs one round of each, which shows that it works.
-#![expect(clippy::print_stdout, reason = "a program whose output is its result")]
-
-#[path = "../times.rs"]
-mod times;
+//! Time to build a table and to look a hash up: `cargo bench -p guideway-bench --bench table`.
 
 use std::hint::black_box;
 use std::net::{Ipv4Addr, SocketAddr};
 
+use criterion::{BenchmarkId, Criterion, criterion_main};
 use guideway_maglev::{Seed, Table, TableSize, Target, Weighted, hash};
-use times::measure;
 
 const SEED: Seed = Seed(*b"guideway's bench");
-const LOOKUPS: u32 = 1_000_000;
 
-fn main() {
-    let rounds = if std::env::args().any(|argument| argument == "--bench") {
-        25
-    } else {
-        1
-    };
-    build_times(rounds);
-    lookup_times(rounds);
+criterion_main!(all);
+
+fn all() {
+    let mut criterion = Criterion::default().configure_from_args();
+    build(&mut criterion);
+    look_up(&mut criterion);
 }
 
-fn build_times(rounds: usize) {
-    println!("building a table                        median      least");
+fn build(criterion: &mut Criterion) {
+    let mut group = criterion.benchmark_group("build");
     for size in [
         TableSize::SMALLEST,
         TableSize::SMALL,
@@ -44,39 +34,30 @@ fn build_times(rounds: usize) {
             (1_000, "1 to 1000", |index| u64::from(index) + 1),
         ] {
             let input = endpoints(targets, weight);
-            let times = measure(rounds, 1, || {
-                black_box(Table::build(size, SEED, black_box(&input)).expect("distinct targets"));
+            let name = BenchmarkId::new(format!("{} rows", size.rows()), format!("{targets} x {weights}"));
+            group.bench_function(name, |bencher| {
+                bencher.iter(|| Table::build(size, SEED, black_box(&input)).expect("distinct targets"));
             });
-            println!("{:>7} rows {targets:>5} x {weights:<21} {times}", size.rows());
         }
     }
 }
 
-fn lookup_times(rounds: usize) {
-    println!("\none lookup                              median      least");
+fn look_up(criterion: &mut Criterion) {
     let table = Table::build(TableSize::DEFAULT, SEED, &endpoints(10, |_| 1)).expect("distinct targets");
-    let key = [7_u8; 21];
-    let hashes: Vec<u64> = (0..LOOKUPS).map(|number| hash(SEED, &number.to_be_bytes())).collect();
-    let mut keyed = key;
-    let hashing = measure(rounds, LOOKUPS, || {
-        for number in 0..LOOKUPS {
-            keyed[17..21].copy_from_slice(&number.to_be_bytes());
-            black_box(hash(SEED, black_box(&keyed)));
-        }
+    // Rows far apart, as those of clients are.
+    let mut last = 0_u64;
+    let mut next_hash = || {
+        last = last.wrapping_add(0x9e37_79b9_7f4a_7c15);
+        last
+    };
+    let mut group = criterion.benchmark_group("look up");
+    group.bench_function("hash of a flow key of 21 bytes", |bencher| {
+        bencher.iter(|| hash(SEED, black_box(&[7_u8; 21])));
     });
-    println!("hash of a flow key of 21 bytes         {}", hashing);
-    let choosing = measure(rounds, LOOKUPS, || {
-        for hash in &hashes {
-            black_box(table.choose(black_box(*hash)));
-        }
+    group.bench_function("choose", |bencher| bencher.iter(|| table.choose(next_hash())));
+    group.bench_function("second candidate", |bencher| {
+        bencher.iter(|| table.candidates(next_hash()).nth(1));
     });
-    println!("choose                                 {}", choosing);
-    let redispatch = measure(rounds, LOOKUPS, || {
-        for hash in &hashes {
-            black_box(table.candidates(black_box(*hash)).nth(1));
-        }
-    });
-    println!("second candidate                       {}", redispatch);
 }
 
 fn endpoints(count: u32, weight: fn(u32) -> u64) -> Vec<Weighted> {
