@@ -52,7 +52,10 @@ fn routes(criterion: &mut Criterion, count: usize) {
     group.bench_function(BenchmarkId::new("compile after it", count), |bencher| {
         let (mut cluster, before): (Cluster, &Plan) = (scene.0.clone(), &scene.1);
         cluster.apply(reweighing(2));
-        assert_eq!(plan::compile(&cluster.state, Some(before)).tables_built(Some(before)), 1);
+        assert_eq!(
+            plan::compile(&cluster.state, Some(before)).tables_built(Some(before)),
+            1
+        );
         bencher.iter(|| plan::compile(&cluster.state, Some(before)));
     });
 }

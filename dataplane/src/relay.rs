@@ -22,6 +22,7 @@ mod places;
 mod record;
 mod renewal;
 mod reserve;
+mod rest;
 mod rows;
 mod sealed;
 mod securing;
@@ -55,6 +56,7 @@ use crate::core::time::Micros;
 use crate::relay::acceptor::Acceptors;
 use crate::relay::alarm::Alarm;
 use crate::relay::inspection::Inspections;
+use crate::relay::rest::Rest;
 use crate::relay::sessions::Sessions;
 use crate::relay::token::Token;
 use crate::relay::udp::Flows;
@@ -97,6 +99,7 @@ struct RelayThread {
     /// little code as it can, and what it seldom needs is not inlined into it.
     has_flows: bool,
     inspections: Inspections,
+    rest: Rest,
     quiescing: bool,
     finished: bool,
 }
@@ -110,6 +113,7 @@ impl RelayThread {
             flows: Flows::new(&shared, Arc::clone(&epoll), seat, ring),
             has_flows: false,
             inspections: Inspections::default(),
+            rest: Rest::default(),
             shared,
             seat,
             epoll,
@@ -127,6 +131,11 @@ impl RelayThread {
             self.sessions.ledger.now = self.shared.clock.now();
             self.flows.begin_round(self.sessions.ledger.now);
             self.seat().beat();
+            let is_traffic =
+                |event: &epoll::Event| !matches!(Token::decode(event.data.u64()), Token::Wake | Token::Alarm);
+            if ready.iter().any(is_traffic) || self.flows.has_completions() {
+                self.rest.put_off(self.sessions.ledger.now);
+            }
             self.carry(ready.len());
             let mut woken = false;
             for event in ready {
@@ -222,11 +231,12 @@ impl RelayThread {
     /// How long to wait for events.
     fn longest_wait(&self) -> Duration {
         let now = self.sessions.ledger.now;
-        let deadlines: [Option<Micros>; 5] = [
+        let deadlines: [Option<Micros>; 6] = [
             Some(now.after(IDLE_BEAT)),
             self.sessions.next_deadline(),
             self.sessions.ledger.flush_deadline(),
             self.acceptors.next_resume(),
+            self.rest.deadline(),
             self.has_flows.then(|| self.flows.next_deadline()).flatten(),
         ];
         let waiting = self.sessions.has_waiting()
@@ -301,13 +311,16 @@ impl RelayThread {
         self.has_flows = !self.flows.is_idle();
     }
 
-    /// The end of a round: counters and log lines, and word to whoever waits for the last session.
+    /// The end of a round: counters, memory and log lines, and word to whoever waits for the last session.
     fn settle(&mut self) {
         self.seat().holds(self.sessions.descriptors());
         let now = self.sessions.ledger.now;
         self.sessions.records.tidy(now);
         let flows = self.flows.tidy(now);
         self.seat().keeps(self.sessions.records.bytes() + flows);
+        if self.rest.begins(now) {
+            self.release_buffers();
+        }
         if self
             .sessions
             .ledger

@@ -64,6 +64,8 @@ pub(crate) struct Ring {
     io: IoUring,
     buffers: Buffers,
     streams: Buffers,
+    /// Buffers of either group that were reaped and not given back.
+    lent: usize,
     outgoing: Outgoing,
     openings: Openings,
     templates: Box<[libc::msghdr; 2]>,
@@ -117,6 +119,7 @@ impl Ring {
             io,
             buffers,
             streams,
+            lent: 0,
             outgoing: Outgoing::new(),
             openings: Openings::new(),
             templates: Box::new([template(NAME_ROOM), template(0)]),
@@ -203,10 +206,12 @@ impl Ring {
             if entry.user_data() == NOTHING || self.openings.take(&entry) {
                 continue;
             }
+            let buffer = cqueue::buffer_select(entry.flags());
+            self.lent += usize::from(buffer.is_some());
             taken.push(Completion {
                 word: entry.user_data(),
                 result: u32::try_from(entry.result()).map_err(|_| Errno::from_raw_os_error(-entry.result())),
-                buffer: cqueue::buffer_select(entry.flags()),
+                buffer,
                 more: cqueue::more(entry.flags()),
             });
         }
@@ -238,10 +243,18 @@ impl Ring {
     /// Gives buffers back to the kernel. Only when nothing is queued.
     pub(crate) fn give_back(&mut self, buffers: &mut Vec<u16>) {
         debug_assert_eq!(self.queued(), 0, "the kernel has yet to read what is given back");
-        for buffer in buffers.drain(..) {
-            self.buffers.give(buffer);
+        self.lent -= buffers.len();
+        self.buffers.give_all(buffers.drain(..));
+    }
+
+    /// Gives the memory of all buffers back to the system, unless any of them holds something.
+    pub(crate) fn release(&mut self) {
+        let has_unreaped = !self.io.completion().is_empty() || self.io.submission().cq_overflow();
+        if self.lent == 0 && !has_unreaped {
+            self.buffers.release();
+            self.streams.release();
         }
-        self.buffers.publish();
+        self.openings.release();
     }
 
     /// # Safety

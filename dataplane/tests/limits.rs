@@ -189,9 +189,7 @@ fn pipes_and_buffers_show_in_the_gauges(driver: usize) {
             used > 0.0 && used <= metrics[capacity]
         });
         drop(client);
-        if part == "copying" {
-            node.expect("nothing in flight", |metrics| !metrics.contains_key(used));
-        }
+        node.expect("nothing in flight, or kept", |metrics| !metrics.contains_key(used));
     }
 }
 

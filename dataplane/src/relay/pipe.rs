@@ -10,7 +10,7 @@ use crate::shared::Shared;
 
 /// Room in a pipe. Smaller ones make splicing dearer than copying.
 pub(super) const PIPE_BYTES: usize = 1 << 20;
-/// Empty pipes that a thread keeps; more are closed.
+/// Empty pipes that a thread keeps until it rests; more are closed.
 const KEPT: usize = 8;
 /// After the kernel has refused a pipe, none is asked for until this much later.
 const REFUSAL_PAUSE: std::time::Duration = std::time::Duration::from_secs(1);
@@ -65,6 +65,11 @@ impl Pipes {
         } else {
             self.discard(pipe);
         }
+    }
+
+    /// Closes those that are kept.
+    pub(super) fn release(&mut self) {
+        self.shared.pipes.give(self.kept.drain(..).count());
     }
 
     /// Closes a pipe that may hold bytes.

@@ -276,7 +276,7 @@ impl Sessions {
         }
         let Streams { sends, spent, .. } = &mut self.streams;
         spent.extend(sends.drain(..).map(|sending| sending.buffer));
-        ring.give_back_streams(&mut self.streams.spent);
+        self.give_back_spent(ring);
         for (key, side) in std::mem::take(&mut self.streams.starved) {
             self.receive_on(key, side, ring);
         }
@@ -297,6 +297,11 @@ impl Sessions {
         }
         self.let_go();
         self.streams.show();
+    }
+
+    /// Gives the ring those of its buffers that nobody looks at any more.
+    pub(super) fn give_back_spent(&mut self, ring: &mut Ring) {
+        ring.give_back_streams(&mut self.streams.spent);
     }
 
     /// Gives a session to the ring, if it is still one for it.

@@ -11,6 +11,7 @@ use rustix::pipe::SpliceFlags;
 
 use crate::account::Ledger;
 use crate::core::session::{Event, Side};
+use crate::memory;
 use crate::relay::pipe::{PIPE_BYTES, Pipes};
 use crate::relay::record::{Flight, Port, Ready, Record};
 use crate::shared::Shared;
@@ -208,6 +209,12 @@ impl Transfer {
             Flight::Sealed(length) => self.shared.buffers.give(length),
             Flight::Piped(pipe, _) => self.pipes.discard(pipe),
         }
+    }
+
+    /// Gives back the scratch buffer's memory, and the pipes that nobody has leased.
+    pub(super) fn release(&mut self) {
+        memory::release(&mut self.scratch);
+        self.pipes.release();
     }
 
     fn keep(&self, sent: usize, length: usize) -> Flight {

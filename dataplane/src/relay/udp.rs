@@ -164,6 +164,13 @@ impl Flows {
         self.records.bytes()
     }
 
+    /// Gives back the memory of buffers, and to the ring those of its own. Only between rounds.
+    pub(super) fn release(&mut self) {
+        self.intake.release();
+        self.outbox.release();
+        self.settle(true);
+    }
+
     /// A round of events begins.
     pub(super) fn begin_round(&mut self, now: Micros) {
         self.ledger.now = now;

@@ -10,6 +10,7 @@ use std::sync::atomic::{AtomicU16, Ordering};
 use io_uring::IoUring;
 use io_uring::types::BufRingEntry;
 
+use crate::memory;
 use crate::udp::intake::LONGEST;
 use crate::udp::wire::{Control, Name};
 
@@ -94,10 +95,7 @@ impl Buffers {
             list,
             tail: 0,
         };
-        for buffer in 0..group.count {
-            buffers.give(buffer);
-        }
-        buffers.publish();
+        buffers.give_all(0..group.count);
         buffers
     }
 
@@ -112,8 +110,19 @@ impl Buffers {
         }
     }
 
+    /// Lets the kernel have these buffers.
+    pub(super) fn give_all(&mut self, buffers: impl IntoIterator<Item = u16>) {
+        buffers.into_iter().for_each(|buffer| self.give(buffer));
+        self.publish();
+    }
+
+    /// Forgets what they hold, and gives their memory back.
+    pub(super) fn release(&mut self) {
+        memory::release(&mut self.bytes);
+    }
+
     /// Puts a buffer at the end of the list; the kernel sees it with [`Buffers::publish`].
-    pub(super) fn give(&mut self, buffer: u16) {
+    fn give(&mut self, buffer: u16) {
         let Group { count, length, .. } = self.group;
         let start = usize::from(buffer) * self.group.stride();
         let Some(bytes) = self.bytes.get_mut(start..start + length as usize) else {
@@ -130,7 +139,7 @@ impl Buffers {
     }
 
     /// Lets the kernel have what was given.
-    pub(super) fn publish(&self) {
+    fn publish(&self) {
         // SAFETY: the first entry is initialised, and the field that its padding serves as is an aligned `u16` that is only
         // ever used as an atomic after the ring exists; it lives as long as `self`.
         let tail = unsafe { AtomicU16::from_ptr(BufRingEntry::tail(self.list.as_ptr()).cast_mut()) };

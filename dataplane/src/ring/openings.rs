@@ -10,6 +10,7 @@ use io_uring::{cqueue, opcode, types};
 use super::outgoing::Full;
 use super::streams::WHOLE;
 use super::{COMPLETIONS, Ring};
+use crate::memory;
 use crate::udp::wire::Name;
 
 /// Connects that are under way at most.
@@ -49,6 +50,13 @@ impl Openings {
             names: vec![Name::EMPTY; CONNECTS.into()].into(),
             first: vec![0; usize::from(CONNECTS) * Ring::FIRST_BYTES].into(),
             free: (0..CONNECTS).rev().map(Connecting).collect(),
+        }
+    }
+
+    /// Gives the memory of first bytes back, unless a connect is under way.
+    pub(super) fn release(&mut self) {
+        if self.free.len() == usize::from(CONNECTS) {
+            memory::release(&mut self.first);
         }
     }
 

@@ -65,9 +65,7 @@ impl Ring {
 
     /// Gives buffers back to the kernel. Only after the ring has been entered since the last send of their bytes.
     pub(crate) fn give_back_streams(&mut self, buffers: &mut Vec<u16>) {
-        for buffer in buffers.drain(..) {
-            self.streams.give(buffer);
-        }
-        self.streams.publish();
+        self.lent -= buffers.len();
+        self.streams.give_all(buffers.drain(..));
     }
 }

@@ -116,6 +116,29 @@ fn without_buffers_datagrams_wait_and_none_is_lost() {
 }
 
 #[test]
+fn buffers_are_released_only_when_none_holds_anything() {
+    let Some(mut ring) = ring() else { return };
+    let (door, address) = door();
+    let client = UdpSocket::bind("127.0.0.1:0").expect("client");
+    ring.receive(&door, Telling::Sender, DOOR).expect("room");
+    for _ in 0..2 {
+        client.send_to(&[7; 60_000], address).expect("send");
+        ring.enter(Duration::from_secs(30));
+        // Before it is reaped, and after.
+        ring.release();
+        let completion = completions(&mut ring, 1)[0];
+        ring.release();
+        let buffer = completion.buffer.expect("a buffer");
+        let place = ring.received(buffer, completion.result.expect("bytes"), Telling::Sender);
+        let place = place.expect("a datagram").bytes;
+        assert!(ring.bytes()[place.clone()] == [7; 60_000]);
+        ring.give_back(&mut vec![buffer]);
+        ring.release();
+        assert!(ring.bytes()[place].contains(&0));
+    }
+}
+
+#[test]
 fn only_a_message_that_does_not_go_is_told_of() {
     let Some(mut ring) = ring() else { return };
     let (door, _) = door();

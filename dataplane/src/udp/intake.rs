@@ -7,6 +7,7 @@ use std::ptr::null_mut;
 
 use rustix::io::Errno;
 
+use crate::memory;
 use crate::udp::sockets::last_error;
 use crate::udp::wire::{Control, Name};
 
@@ -100,6 +101,11 @@ impl Intake {
     /// The bytes of the pieces.
     pub(crate) fn bytes(&self) -> &[u8] {
         &self.bytes
+    }
+
+    /// Forgets them, and gives their memory back.
+    pub(crate) fn release(&mut self) {
+        memory::release(&mut self.bytes);
     }
 }
 

@@ -113,6 +113,10 @@ impl Carrier {
         !self.pending.is_empty() || !self.ended.is_empty()
     }
 
+    fn has_completions(&self) -> bool {
+        self.has_pending() || !self.streams.is_empty() || self.ring.has_accepted()
+    }
+
     /// Hands over what was asked for, and takes the completions that are there.
     fn enter(&mut self) {
         self.enter_for(Duration::ZERO);
@@ -178,6 +182,11 @@ impl Flows {
         carrier.is_some_and(|carrier| !(self.doors.is_empty() && self.records.is_empty() && is_idle(carrier)))
     }
 
+    /// Whether the ring has said something of flows or of connections that is yet to be looked at.
+    pub(in crate::relay) fn has_completions(&self) -> bool {
+        self.carrier.as_ref().is_some_and(Carrier::has_completions)
+    }
+
     /// The thread's ring, and what it has said of connections.
     pub(in crate::relay) fn ring(&mut self) -> Option<(&mut Ring, &mut Vec<Completion>)> {
         let carrier = self.carrier.as_mut()?;
@@ -196,10 +205,7 @@ impl Flows {
             carrier.watch = Watch::Asked;
         }
         // The ring may have been entered in the middle of the round, and have told of something then.
-        let has_come = carrier.watch == Watch::Ready
-            || carrier.has_pending()
-            || !carrier.streams.is_empty()
-            || carrier.ring.has_accepted();
+        let has_come = carrier.watch == Watch::Ready || carrier.has_completions();
         carrier.enter_for(if has_come { Duration::ZERO } else { longest });
         self.settled(true);
         let Some(carrier) = &mut self.carrier else { return true };
@@ -361,7 +367,7 @@ impl Flows {
 
     /// Hands over what was asked for; with `recycle` everything that was received has been looked at, and its buffers may
     /// be used again.
-    fn settle(&mut self, recycle: bool) {
+    pub(super) fn settle(&mut self, recycle: bool) {
         if let Some(carrier) = &mut self.carrier {
             carrier.enter();
             self.settled(recycle);

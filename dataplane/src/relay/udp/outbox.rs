@@ -8,6 +8,7 @@ use rustix::net::RecvFlags;
 
 use crate::core::flow_id::FlowId;
 use crate::core::slab::Key;
+use crate::memory;
 use crate::udp::dispatch::{self, Envelope, Post};
 use crate::udp::intake::{LONGEST, receive_one};
 
@@ -126,6 +127,13 @@ impl Outbox {
 
     pub(super) fn bytes(&self) -> &[u8] {
         &self.bytes
+    }
+
+    /// Gives the memory of the replies back, unless some are yet to be sent.
+    pub(super) fn release(&mut self) {
+        if self.replies.is_empty() {
+            memory::release(&mut self.bytes);
+        }
     }
 
     /// Forgets all: it is sent.

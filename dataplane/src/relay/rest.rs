@@ -1,0 +1,45 @@
+//! A thread whose sockets have been silent for a while rests: it gives back what a peak has left in its buffers and pools.
+
+use std::time::Duration;
+
+use crate::core::time::Micros;
+use crate::relay::RelayThread;
+
+/// After so long the caches are cold anyway, and the next bytes pay little more for the fault of a page.
+const SILENCE: Duration = Duration::from_millis(500);
+
+/// When a thread rests next.
+#[derive(Debug, Default)]
+pub(super) struct Rest {
+    due: Option<Micros>,
+}
+
+impl Rest {
+    /// A socket had something to say.
+    pub(super) fn put_off(&mut self, now: Micros) {
+        self.due = Some(now.after(SILENCE));
+    }
+
+    /// `None` while it rests.
+    pub(super) fn deadline(&self) -> Option<Micros> {
+        self.due
+    }
+
+    /// Whether the time has come; says so once.
+    pub(super) fn begins(&mut self, now: Micros) -> bool {
+        self.due.take_if(|due| *due <= now).is_some()
+    }
+}
+
+impl RelayThread {
+    /// Between two rounds, when no bytes lie in the thread's own buffers.
+    #[cold]
+    pub(super) fn release_buffers(&mut self) {
+        self.sessions.transfer.release();
+        self.flows.release();
+        if let Some((ring, _)) = self.flows.ring() {
+            self.sessions.give_back_spent(ring);
+            ring.release();
+        }
+    }
+}

@@ -1,0 +1,65 @@
+//! What a peak has filled of a thread's buffers goes back to the system. Resident memory is the process's, so this has one test.
+
+#[path = "bed/bed.rs"]
+mod bed;
+
+use std::io::Write;
+use std::num::NonZeroUsize;
+
+use bed::datagrams::{self, Gate, Server, ask, client};
+use bed::endpoint::Endpoint;
+use bed::{Bed, config, dial, eventually, pattern, read_exactly};
+use guideway_dataplane::{Config, Driver};
+use guideway_model::plan::UdpSettings;
+
+const MIB: usize = 1 << 20;
+
+#[test]
+fn buffers_go_back_after_a_peak_and_serve_the_next() {
+    // As a node does; without it the allocator may hand out buffers that are in memory already.
+    guideway_dataplane::memory::give_back();
+    let settings = || Config {
+        threads: NonZeroUsize::MIN,
+        ..config(Driver::IoUring)
+    };
+
+    let endpoint = Endpoint::echo();
+    let (_bed, address) = Bed::with_pool(settings(), &[endpoint.share()]);
+    let (connection, message) = (dial(address), pattern(1, 4000));
+    comes_and_goes(3 * MIB / 2, || {
+        (&connection).write_all(&message).expect("write");
+        assert!(read_exactly(&connection, message.len()) == message);
+    });
+
+    let (server, gate) = (Server::echo(), Gate::reserve());
+    let _bed = datagrams::bed(settings(), &gate, &[server.share()], &UdpSettings::default());
+    let (socket, datagram) = (client(), pattern(2, 60_000));
+    comes_and_goes(5 * MIB, || assert!(ask(&socket, gate.address(), &datagram) == datagram));
+}
+
+/// Many exchanges make the process larger by so many bytes, and silence smaller again; twice.
+fn comes_and_goes(bytes: usize, exchange: impl Fn()) {
+    for _ in 0..2 {
+        let before = resident();
+        let peak = eventually("a peak", || {
+            (0..300).for_each(|_| exchange());
+            let found = resident();
+            (found >= before + bytes)
+                .then_some(found)
+                .ok_or(format!("{found} bytes after {before}"))
+        });
+        eventually("its end", || {
+            let found = resident();
+            (found + bytes <= peak)
+                .then_some(())
+                .ok_or(format!("{found} bytes after {peak}"))
+        });
+    }
+}
+
+fn resident() -> usize {
+    let memory = std::fs::read_to_string("/proc/self/smaps_rollup").expect("smaps_rollup");
+    let line = memory.lines().find_map(|line| line.strip_prefix("Anonymous:"));
+    let kib = line.and_then(|line| line.trim().strip_suffix(" kB")?.parse::<usize>().ok());
+    kib.expect("a number of KiB") << 10
+}
