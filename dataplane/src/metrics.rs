@@ -410,12 +410,28 @@ metric!(
     "Relay threads that have no io_uring although the driver is io_uring, and carry everything by system calls."
 );
 metric!(
+    RING_ACCEPTS_RECALLED,
+    "ring_accepts_recalled_total",
+    Counter,
+    Count,
+    &[],
+    "Times that an io_uring was told to stop accepting since it had brought more clients than their thread took in (64 in a round, fewer at a limit); they wait in their order, and the next in the kernel's queue."
+);
+metric!(
     RING_BUFFERS_EXHAUSTED,
     "ring_buffers_exhausted_total",
     Counter,
     Count,
     &[],
     "Receives of an io_uring that stopped because all buffers of their thread were in use (128 for datagrams, 512 for messages on connections); what comes waits in its socket until they go on."
+);
+metric!(
+    RING_CLIENTS_PASSED_OVER,
+    "ring_clients_passed_over_total",
+    Counter,
+    Count,
+    &[],
+    "Clients of a crowd that were served by system calls since sessions before them had to leave the io_uring (16 for each, 1024 in a row at most): bulk, resets, endpoints that are far away."
 );
 metric!(
     RING_CONNECTS_DECLINED,
@@ -522,7 +538,9 @@ pub const ALL: &[Metric] = &[
     SOURCES_CAPACITY,
     SOURCES_SHED,
     RINGS_MISSING,
+    RING_ACCEPTS_RECALLED,
     RING_BUFFERS_EXHAUSTED,
+    RING_CLIENTS_PASSED_OVER,
     RING_CONNECTS_DECLINED,
     RING_LISTENERS,
     RING_SESSIONS,

@@ -143,7 +143,7 @@ impl RelayThread {
                     Token::Session(key, side) => self.sessions.ready(key, side, event.flags),
                     Token::Listener(place) => self.acceptors.accept(place, &mut self.sessions),
                     Token::Wake => woken = true,
-                    Token::Alarm => self.alarm.has_rung(),
+                    Token::Alarm => self.alarm.note_ringing(),
                     Token::Flow(key) => self.flows.reply(key, event.flags),
                     Token::Door(place) => self.flows.receive(place),
                     Token::Sent(_) | Token::Relayed(_) => {}

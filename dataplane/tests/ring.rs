@@ -157,6 +157,26 @@ fn the_ring_accepts_and_dials_for_a_crowd_until_it_is_calm() {
     bed.wait_sessions(0);
 }
 
+#[test]
+fn clients_are_passed_over_where_sessions_do_not_stay_in_the_ring() {
+    let _alone = alone();
+    let endpoint = Endpoint::echo();
+    let (bed, address) = Bed::with_pool(as_a_node(), &[endpoint.share()]);
+    let before = value("ring_clients_passed_over_total");
+    eventually("a client to be passed over", || {
+        let clients: Vec<TcpStream> = (0..100).map(|_| dial(address)).collect();
+        for mut client in clients {
+            client.write_all(b"!").expect("write");
+            assert_eq!(read_exactly(&client, 1), b"!");
+            reset(client);
+        }
+        (value("ring_clients_passed_over_total") > before)
+            .then_some(())
+            .ok_or("none was")
+    });
+    bed.wait_sessions(0);
+}
+
 /// More sessions than the ring has room for operations or buffers, each with several messages under way.
 #[test]
 fn many_sessions_at_once_keep_their_bytes_in_order() {

@@ -278,14 +278,18 @@ impl Session {
         }
     }
 
-    /// What the timer means at `now`.
-    pub fn expiry(&self, timeouts: &Timeouts, moments: &Moments, now: Micros) -> Expiry {
-        let phase = match self.state {
+    /// Which of its timeouts count.
+    pub fn phase(&self) -> Phase {
+        match self.state {
             State::Greeting => Phase::Greeting,
             State::Dialing => Phase::Dialing,
             State::Relaying { .. } | State::Closed => Phase::Relaying,
-        };
-        timeouts.expiry(phase, moments, now)
+        }
+    }
+
+    /// What the timer means at `now`.
+    pub fn expiry(&self, timeouts: &Timeouts, moments: &Moments, now: Micros) -> Expiry {
+        timeouts.expiry(self.phase(), moments, now)
     }
 
     fn on_greeting(&mut self, event: Event) -> Ops {

@@ -48,7 +48,8 @@ impl Alarm {
         self.due = Some(deadline);
     }
 
-    pub(super) fn has_rung(&mut self) {
+    /// Its event has come: the next wait has to set it again.
+    pub(super) fn note_ringing(&mut self) {
         self.due = None;
     }
 }

@@ -351,16 +351,23 @@ impl Sessions {
         let Some(port) = &mut record.endpoint else { return };
         let lost = event.intersects(EventFlags::ERR | EventFlags::HUP);
         let event = match lost.then(|| sockets::take_error(&port.socket)).flatten() {
-            // Accepted, and reset since (before, it would be a refusal): what it sent first is still relayed.
-            Some(Errno::CONNRESET | Errno::PIPE) => {
-                port.ready.set(Ready::BROKEN);
-                self.reached(key)
-            }
-            Some(errno) => self.dial_failed(key, errno),
+            Some(errno) => self.dial_met(key, errno),
             None if event.contains(EventFlags::OUT) => self.reached(key),
             None => return,
         };
         self.after_dial(key, event);
+    }
+
+    /// The socket of an attempt has told of an error.
+    pub(super) fn dial_met(&mut self, key: Key, errno: Errno) -> Option<Event> {
+        if !matches!(errno, Errno::CONNRESET | Errno::PIPE) {
+            return self.dial_failed(key, errno);
+        }
+        // Accepted, and reset since (before, it would be a refusal): what it sent first is still relayed.
+        let port = self.records.get_mut(key)?.endpoint.as_mut()?;
+        port.ready.set(Ready::BROKEN);
+        port.ready.set(Ready::READABLE);
+        self.reached(key)
     }
 
     /// Goes on with what has come of an attempt.

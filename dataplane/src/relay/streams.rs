@@ -162,14 +162,20 @@ impl Sessions {
 
     /// Whether so many things at once are worth the ring.
     pub(super) fn is_crowd(&self, count: usize) -> bool {
-        self.streams
-            .threshold
-            .is_some_and(|threshold| count >= CROWD || threshold == 0)
+        self.streams.threshold.is_some() && count >= CROWD || self.is_all_for_ring()
     }
 
-    /// Says whether the clients that are taken in from here on have come in a rush.
-    pub(super) fn set_rushed(&mut self, rushed: bool) {
-        self.streams.rushed = rushed;
+    /// Whether the ring is to have whatever it can carry, crowd or not.
+    pub(super) fn is_all_for_ring(&self) -> bool {
+        self.streams.threshold == Some(0)
+    }
+
+    /// Has clients taken in that have come in a rush: their sessions begin in the ring.
+    pub(super) fn in_rush<T>(&mut self, take_in: impl FnOnce(&mut Sessions) -> T) -> T {
+        self.streams.rushed = true;
+        let taken = take_in(self);
+        self.streams.rushed = false;
+        taken
     }
 
     /// Makes a newcomer of a session that begins, if it is to begin in the ring.
@@ -177,8 +183,9 @@ impl Sessions {
         if !self.streams.rushed {
             return false;
         }
-        if self.streams.passed_over > 0 && self.streams.threshold != Some(0) {
+        if self.streams.passed_over > 0 && !self.is_all_for_ring() {
             self.streams.passed_over -= 1;
+            self.shared.metrics.ring_clients_passed_over.increment(1);
             return false;
         }
         if let Some(record) = self.records.get_mut(key) {

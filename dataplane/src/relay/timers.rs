@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use crate::core::expiry::{Expiry, Phase};
 use crate::core::reason::CloseReason;
-use crate::core::session::{Event, Side, State};
+use crate::core::session::{Event, Side};
 use crate::core::slab::Key;
 use crate::core::stall::{Queue, StallWatch};
 use crate::core::time::Micros;
@@ -63,12 +63,8 @@ impl Sessions {
     pub(super) fn time_stay(&mut self, key: Key) {
         let now = self.ledger.now;
         let Some(record) = self.records.get(key) else { return };
-        let phase = if record.machine.state() == State::Dialing {
-            Phase::Dialing
-        } else {
-            Phase::Relaying
-        };
-        self.rearm(key, record.look_at(phase, now).min(now.after(STAY)));
+        let deadline = record.look_at(record.machine.phase(), now);
+        self.rearm(key, deadline.min(now.after(STAY)));
     }
 
     fn time(&mut self, key: Key, phase: Phase) {

@@ -6,6 +6,7 @@ use std::os::fd::{AsRawFd, FromRawFd, OwnedFd};
 
 use io_uring::squeue::Flags;
 use io_uring::{cqueue, opcode, types};
+use rustix::io::Errno;
 
 use super::outgoing::Full;
 use super::streams::WHOLE;
@@ -21,8 +22,8 @@ const CONNECTS: u8 = 128;
 pub(crate) struct Accepted {
     /// The word that the accept was asked for with.
     pub(crate) word: u64,
-    /// `None` if the accept has failed, or was cancelled.
-    pub(crate) socket: Option<OwnedFd>,
+    /// Or why the accept has failed; `ECANCELED` if it was cancelled.
+    pub(crate) socket: Result<OwnedFd, Errno>,
     /// The accept goes on.
     pub(crate) more: bool,
 }
@@ -69,8 +70,11 @@ impl Openings {
         if !more {
             self.accepting.remove(&word);
         }
-        // SAFETY: an accept completes with a new descriptor that nobody else knows of, and each completion is reaped once.
-        let socket = (entry.result() >= 0).then(|| unsafe { OwnedFd::from_raw_fd(entry.result()) });
+        let socket = match entry.result() {
+            // SAFETY: an accept completes with a new descriptor that nobody else knows of, and each completion is reaped once.
+            descriptor @ 0.. => Ok(unsafe { OwnedFd::from_raw_fd(descriptor) }),
+            failure => Err(Errno::from_raw_os_error(-failure)),
+        };
         self.accepted.push(Accepted { word, socket, more });
         true
     }

@@ -314,7 +314,7 @@ fn one_accept_takes_every_client_even_one_that_is_gone() {
         }
         ring.cancel(7).expect("room");
         let last = next_accepted(&mut ring);
-        assert!(last.socket.is_none() && !last.more);
+        assert!(matches!(last.socket, Err(Errno::CANCELED)) && !last.more);
     }
 }
 

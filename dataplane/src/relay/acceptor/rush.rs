@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use guideway_model::node::SocketKey;
 use rustix::event::epoll::EventFlags;
+use rustix::io::Errno;
 
 use super::{Acceptors, BATCH, take};
 use crate::core::time::Micros;
@@ -47,7 +48,7 @@ impl Rush {
     }
 
     fn goes_on(&self, sessions: &Sessions) -> bool {
-        let is_recent = |crowded| sessions.ledger.now.since(crowded) < CALM || sessions.is_crowd(0);
+        let is_recent = |crowded| sessions.ledger.now.since(crowded) < CALM || sessions.is_all_for_ring();
         self.crowded.is_some_and(is_recent)
     }
 }
@@ -103,8 +104,12 @@ impl Acceptors {
                 && let Some(Some(acceptor)) = self.places.get_mut(place as usize)
                 && let Some(rush) = &mut acceptor.rush
             {
-                rush.waiting.extend(accepted.socket);
-                // A failure that lasts is met again by a system call, and dealt with there.
+                match accepted.socket {
+                    Ok(socket) => rush.waiting.push_back(socket),
+                    Err(Errno::CANCELED) => {}
+                    // A failure that lasts is met again by a system call, and dealt with there.
+                    Err(errno) => self.shared.metrics.accept_error(errno),
+                }
                 if !accepted.more {
                     rush.stage = Stage::Over;
                     self.shared.metrics.ring_listeners.decrement(1.0);
@@ -179,11 +184,17 @@ impl Acceptors {
         let Some(Some(acceptor)) = self.places.get_mut(place as usize) else {
             return;
         };
-        sessions.set_rushed(acceptor.rush.as_ref().is_some_and(|rush| rush.goes_on(sessions)));
-        let (taken, _) = take(&self.shared, acceptor, due, sessions);
-        sessions.set_rushed(false);
+        let (taken, _) = if acceptor.rush.as_ref().is_some_and(|rush| rush.goes_on(sessions)) {
+            sessions.in_rush(|sessions| take(&self.shared, acceptor, due, sessions))
+        } else {
+            take(&self.shared, acceptor, due, sessions)
+        };
         match &mut acceptor.rush {
-            Some(rush) if !rush.waiting.is_empty() => rush.crowded = None,
+            Some(rush) if !rush.waiting.is_empty() => {
+                if rush.crowded.take().is_some() {
+                    self.shared.metrics.ring_accepts_recalled.increment(1);
+                }
+            }
             Some(rush) if sessions.is_crowd(due) => rush.crowded = rush.crowded.and(Some(sessions.ledger.now)),
             Some(_) | None => {}
         }

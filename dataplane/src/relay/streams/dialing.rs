@@ -82,12 +82,7 @@ impl Sessions {
         match (result, &mut record.flights[Side::Client.index()]) {
             (Ok(sent), Flight::Kept(kept)) => kept.sent = sent as usize,
             (Ok(_), _) => record.client.ready.set(Ready::READABLE),
-            // Accepted, and reset since: what it sent first is still relayed.
-            (Err(Errno::CONNRESET | Errno::PIPE), _) => {
-                port.ready.set(Ready::BROKEN);
-                port.ready.set(Ready::READABLE);
-            }
-            (Err(errno), _) => return self.dial_failed(key, errno),
+            (Err(errno), _) => return self.dial_met(key, errno),
         }
         self.reached(key)
     }
