@@ -51,6 +51,17 @@ impl Table {
     /// Each target with weight owns its share of the rows rounded up or down, and one row at least. Order of input
     /// never matters. No target with weight: every lookup gives `None`. Duplicates are refused whatever their weight.
     pub fn build(size: TableSize, seed: Seed, targets: &[Weighted]) -> Result<Table, BuildError> {
+        Table::build_with_pauses(size, seed, targets, &|| ())
+    }
+
+    /// As [`Table::build`], which takes milliseconds: `pause` is called between parts of the work, each a few thousand rows at most,
+    /// so that the caller can let others have the processor.
+    pub fn build_with_pauses(
+        size: TableSize,
+        seed: Seed,
+        targets: &[Weighted],
+        pause: &dyn Fn(),
+    ) -> Result<Table, BuildError> {
         let mut weights = BTreeMap::new();
         for weighted in targets {
             let target = weighted.target.canonical();
@@ -83,7 +94,7 @@ impl Table {
         Ok(Table {
             size,
             targets: weights.into_keys().collect(),
-            rows: fill::rows(size, claims),
+            rows: fill::rows(size, claims, pause),
         })
     }
 

@@ -24,7 +24,7 @@ mod workers;
 
 pub use choice::{Affinity, AffinityKind, Choice, KeyKind, NoChoice, Phase, Replication, Why};
 pub(crate) use compile::compile_after;
-pub use compile::{compile, compile_on, compile_opened, compile_with};
+pub use compile::{Means, compile, compile_on, compile_opened, compile_with};
 pub use guard::{Amplification, ClientPrefix, DatagramBounds, GuardSettings, Rate, Refusal};
 pub(crate) use pool::undrained;
 pub use pool::{Entry, Pool, PoolId, Standing, Upstream};

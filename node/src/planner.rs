@@ -5,6 +5,8 @@
 //! the watch: only the newest is compiled. It ends when the stop signal fires; a plan that is then being
 //! compiled is still handed over.
 
+mod courtesy;
+
 use std::num::NonZeroUsize;
 use std::sync::Arc;
 use std::thread::available_parallelism;
@@ -13,12 +15,13 @@ use std::time::Instant;
 use guideway_consensus::Sealing;
 use guideway_dataplane::DataPlane;
 use guideway_model::Plan;
-use guideway_model::plan;
+use guideway_model::plan::{self, Means};
 use guideway_model::sealing::{Sealer, SealerFault};
 use guideway_model::state::Applied;
 use tokio::sync::watch;
 use tokio::task::JoinError;
 
+use self::courtesy::Courtesy;
 use crate::metrics::NodeMetrics;
 use crate::node::Slot;
 use crate::own_sockets::{OwnSockets, Refused};
@@ -81,10 +84,15 @@ impl Planner {
         let (own, was_clear, threads) = (self.own.clone(), self.is_clear, self.threads);
         let work = move || {
             let started = Instant::now();
+            let courtesy = Courtesy::default();
+            let means = Means {
+                threads,
+                pause: &|| courtesy.give_way(),
+            };
             let plan = Arc::new(plan::compile_opened(
                 &applied.state,
                 previous.as_deref(),
-                threads,
+                means,
                 &sealing,
             ));
             metrics.plan_compile_seconds.record(started.elapsed());

@@ -12,6 +12,9 @@ use std::collections::binary_heap::PeekMut;
 use super::walk::Walk;
 use crate::size::TableSize;
 
+/// At most.
+const ROWS_BETWEEN_PAUSES: usize = 4096;
+
 /// One target that takes rows.
 #[derive(Debug)]
 pub(super) struct Claim {
@@ -25,7 +28,7 @@ pub(super) struct Claim {
 
 /// Fills the rows. `claims` are ordered by falling weight; their quotas sum to the size, so that each claim finds a
 /// free row at each turn. No claims, no rows.
-pub(super) fn rows(size: TableSize, mut claims: Vec<Claim>) -> Box<[u16]> {
+pub(super) fn rows(size: TableSize, mut claims: Vec<Claim>, pause: &dyn Fn()) -> Box<[u16]> {
     match claims.as_slice() {
         [] => return Box::new([]),
         // Whichever way it walks.
@@ -42,12 +45,17 @@ pub(super) fn rows(size: TableSize, mut claims: Vec<Claim>) -> Box<[u16]> {
         .enumerate()
         .map(|(group, claims)| Turn::first(group, claims[0].weight))
         .collect();
+    let mut free = size.rows();
     while let Some(mut turn) = queue.peek_mut() {
         let mut more = false;
         for claim in groups[turn.group].iter_mut().filter(|claim| turn.number < claim.quota) {
             let row = claim.walk.next_free(&taken);
             taken[row as usize] = true;
             rows[row as usize] = claim.index;
+            free -= 1;
+            if is_pause_due(free) {
+                pause();
+            }
             more |= turn.number + 1 < claim.quota;
         }
         if more {
@@ -57,6 +65,11 @@ pub(super) fn rows(size: TableSize, mut claims: Vec<Claim>) -> Box<[u16]> {
         }
     }
     rows.into_boxed_slice()
+}
+
+/// Each halving of the free rows takes as many looks as the one before, so toward the end fewer rows lie between two pauses.
+fn is_pause_due(free: usize) -> bool {
+    free.is_multiple_of(ROWS_BETWEEN_PAUSES) || free.is_power_of_two()
 }
 
 /// The next turn of all targets of one weight; the greatest is the one due first.

@@ -18,6 +18,23 @@ use crate::sealing::Sealer;
 use crate::state::State;
 use crate::state::index::Name;
 
+/// What a compilation works with. The plan does not depend on it.
+#[derive(Clone, Copy)]
+pub struct Means<'a> {
+    /// That build tables, at most.
+    pub threads: NonZeroUsize,
+    /// Called by each of them between parts of a table; see [`guideway_maglev::Table::build_with_pauses`].
+    pub pause: &'a (dyn Fn() + Sync),
+}
+
+impl Means<'_> {
+    /// The calling thread, without a pause.
+    pub const ALONE: Means<'static> = Means {
+        threads: NonZeroUsize::MIN,
+        pause: &|| (),
+    };
+}
+
 /// Compiles the plan of `state` on this thread; see [`compile_on`].
 pub fn compile(state: &State, previous: Option<&Plan>) -> Plan {
     compile_on(state, previous, NonZeroUsize::MIN)
@@ -27,12 +44,16 @@ pub fn compile(state: &State, previous: Option<&Plan>) -> Plan {
 /// from it, and every table whose inputs are the same, so a change costs what it touches; the result does not otherwise
 /// depend on `previous`, and not at all on `threads`.
 pub fn compile_on(state: &State, previous: Option<&Plan>, threads: NonZeroUsize) -> Plan {
-    compile_sized(state, previous, (threads, None), TableSize::DEFAULT)
+    let means = Means {
+        threads,
+        ..Means::ALONE
+    };
+    compile_sized(state, previous, (means, None), TableSize::DEFAULT)
 }
 
 /// As [`compile`], with tables of another size than [`TableSize::DEFAULT`]: all nodes must use the same.
 pub fn compile_with(state: &State, previous: Option<&Plan>, size: TableSize) -> Plan {
-    compile_sized(state, previous, (NonZeroUsize::MIN, None), size)
+    compile_sized(state, previous, (Means::ALONE, None), size)
 }
 
 /// As [`compile`], with tables of the size that `previous` has.
@@ -47,14 +68,14 @@ pub(crate) fn compile_after(state: &State, previous: &Plan) -> Plan {
 /// As [`compile_on`], with the Secrets opened: the plan that traffic is served by. The other functions give one that is the
 /// same but for certificates and authorities of sealed Secrets, which are empty in it unless `previous` has them. A
 /// certificate that does not open is left out, and so is the traffic that needs it.
-pub fn compile_opened(state: &State, previous: Option<&Plan>, threads: NonZeroUsize, sealer: &dyn Sealer) -> Plan {
-    compile_sized(state, previous, (threads, Some(sealer)), TableSize::DEFAULT)
+pub fn compile_opened(state: &State, previous: Option<&Plan>, means: Means<'_>, sealer: &dyn Sealer) -> Plan {
+    compile_sized(state, previous, (means, Some(sealer)), TableSize::DEFAULT)
 }
 
 pub(super) fn compile_sized(
     state: &State,
     previous: Option<&Plan>,
-    (threads, sealer): (NonZeroUsize, Option<&dyn Sealer>),
+    (means, sealer): (Means<'_>, Option<&dyn Sealer>),
     size: TableSize,
 ) -> Plan {
     let seed = state.seed();
@@ -63,7 +84,7 @@ pub(super) fn compile_sized(
     let touched = usable.map(|(_, memory)| memory.touched(state)).unwrap_or_default();
     let mut compilation = Compilation {
         state,
-        threads,
+        means,
         sealer,
         before: usable.map(|(_, memory)| memory),
         touched,
@@ -87,7 +108,7 @@ pub(super) fn compile_sized(
 /// The plan that is being compiled.
 struct Compilation<'a> {
     state: &'a State,
-    threads: NonZeroUsize,
+    means: Means<'a>,
     sealer: Option<&'a dyn Sealer>,
     before: Option<&'a Memory>,
     touched: Touched,
@@ -236,7 +257,9 @@ impl Compilation<'_> {
                 None => stale.push((key, terminates)),
             }
         }
-        let made = spread(self.threads, &stale, |(key, terminates)| self.make(key, *terminates));
+        let made = spread(self.means.threads, &stale, |(key, terminates)| {
+            self.make(key, *terminates)
+        });
         for ((key, _), made) in stale.into_iter().zip(made) {
             if let Some(made) = made {
                 self.now.made.insert(key.clone(), made);
@@ -257,6 +280,7 @@ impl Compilation<'_> {
             terminates,
             before,
             sealer: self.sealer,
+            pause: self.means.pause,
         };
         making.make(&route, key, id)
     }

@@ -1,12 +1,13 @@
 //! Plans: what is served, and what is shared with the plan before.
 
 use std::num::NonZeroUsize;
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 use guideway_maglev::TableSize;
 use proptest::prelude::*;
 use serde_json::{Value, json};
 
-use super::compile::compile_sized;
+use super::compile::{Means, compile_sized};
 use super::{Entry, Listener, ListenerService, Plan, Pool, Route, Standing, compile};
 use crate::fixture::{World, backend, gateway, route, service, slice, socket, socket_at, tcp};
 use crate::kind::Kind;
@@ -19,7 +20,7 @@ mod policies;
 
 /// A plan with small tables.
 pub(crate) fn compile_small(state: &State, previous: Option<&Plan>) -> Plan {
-    compile_sized(state, previous, (NonZeroUsize::MIN, None), TableSize::SMALLEST)
+    compile_sized(state, previous, (Means::ALONE, None), TableSize::SMALLEST)
 }
 
 /// The one route of an opaque listener.
@@ -368,7 +369,7 @@ fn tables_survive_a_snapshot() {
 }
 
 #[test]
-fn threads_make_no_difference() {
+fn threads_and_pauses_make_no_difference() {
     let mut world = World::new();
     for number in 0_u16..12 {
         let name = format!("n{number}");
@@ -380,10 +381,14 @@ fn threads_make_no_difference() {
     let alone = compile_small(&world.state, None);
     for threads in [2, 5, 64] {
         let threads = NonZeroUsize::new(threads).expect("not zero");
+        let pauses = AtomicUsize::new(0);
+        let pause = &|| _ = pauses.fetch_add(1, Ordering::Relaxed);
+        let means = Means { threads, pause };
         assert_eq!(
-            compile_sized(&world.state, None, (threads, None), TableSize::SMALLEST),
+            compile_sized(&world.state, None, (means, None), TableSize::SMALLEST),
             alone
         );
+        assert!(pauses.into_inner() >= 12 * 10, "many for each table");
     }
 }
 

@@ -6,7 +6,7 @@ use crate::fixture::{World, condition, gateway, key, object, secret as tls_secre
 use crate::kind::Kind;
 use crate::object::Object;
 use crate::outcome::{Outcome, Refusal};
-use crate::plan::{TlsHandling, compile, compile_opened};
+use crate::plan::{Means, TlsHandling, compile, compile_opened};
 use crate::state::State;
 
 /// Turns bytes over and puts a number and the place before them; another number each time, as a nonce is.
@@ -178,7 +178,7 @@ fn status_needs_no_key_and_a_plan_to_serve_by_does() {
     };
     let shut = compile(&world.state, None);
     assert_eq!(served(&shut), (0, Vec::new()));
-    let opened = compile_opened(&world.state, None, std::num::NonZeroUsize::MIN, &sealer);
+    let opened = compile_opened(&world.state, None, Means::ALONE, &sealer);
     assert_eq!(served(&opened), (1, written.data["tls.key"].0.clone()));
     assert_eq!(served(&compile(&world.state, Some(&opened))).0, 1, "taken over");
 

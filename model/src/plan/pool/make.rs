@@ -26,6 +26,8 @@ pub(in crate::plan) struct Making<'a> {
     pub(in crate::plan) before: Option<&'a Made>,
     /// Opens Secrets; without it the pool trusts nobody that a Secret names.
     pub(in crate::plan) sealer: Option<&'a dyn Sealer>,
+    /// Called between parts of a table.
+    pub(in crate::plan) pause: &'a dyn Fn(),
 }
 
 impl Making<'_> {
@@ -81,6 +83,7 @@ impl Making<'_> {
 struct Tables<'a> {
     size: TableSize,
     seed: Seed,
+    pause: &'a dyn Fn(),
     before: &'a [(WeightedList, Arc<Table>)],
     made: Vec<(WeightedList, Arc<Table>)>,
 }
@@ -90,6 +93,7 @@ impl<'a> Tables<'a> {
         Tables {
             size: making.size,
             seed: making.state.seed(),
+            pause: making.pause,
             before: making.before.map_or(&[], |before| &before.tables),
             made: Vec::new(),
         }
@@ -100,7 +104,7 @@ impl<'a> Tables<'a> {
         let same = known.find(|(other, _)| other == list);
         let table = match same {
             Some((_, table)) => Arc::clone(table),
-            None => Arc::new(build(self.size, self.seed, list)?),
+            None => Arc::new(build(self.size, self.seed, list, self.pause)?),
         };
         if self.made.iter().all(|(other, _)| other != list) {
             self.made.push((Arc::clone(list), Arc::clone(&table)));
@@ -111,12 +115,12 @@ impl<'a> Tables<'a> {
 
 /// The table. Of more targets than it can name it takes the first in canonical order: serving with those that fit
 /// beats serving with none.
-fn build(size: TableSize, seed: Seed, weighted: &[Weighted]) -> Option<Table> {
-    match Table::build(size, seed, weighted) {
+fn build(size: TableSize, seed: Seed, weighted: &[Weighted], pause: &dyn Fn()) -> Option<Table> {
+    match Table::build_with_pauses(size, seed, weighted, pause) {
         Ok(table) => Some(table),
         Err(BuildError::TooMany { limit, .. }) => {
             let fitting = weighted.get(..limit)?;
-            Table::build(size, seed, fitting).ok()
+            Table::build_with_pauses(size, seed, fitting, pause).ok()
         }
         // Flattening names each target once.
         Err(BuildError::Duplicate(_)) => None,
