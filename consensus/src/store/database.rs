@@ -84,14 +84,8 @@ impl Database {
 
     /// Returns when all that was written before is on the disk.
     pub(crate) fn sync(&self) -> io::Result<()> {
-        self.write_out()?;
-        self.file.sync_data()
-    }
-
-    /// Hands what was written before to the disk, which may still lose it.
-    pub(crate) fn write_out(&self) -> io::Result<()> {
         self.trees()?.database.flush()?;
-        Ok(())
+        self.file.sync_data()
     }
 
     /// Lets go of the files. Calls that are under way finish, later ones fail.

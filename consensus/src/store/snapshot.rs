@@ -20,8 +20,7 @@ pub(crate) const CHUNK_LIMIT: usize = 512 << 10;
 
 const CHECKSUM: usize = 4;
 
-/// Bytes of a snapshot that is made here which go to the file together. A thread that writes mebibytes at once keeps a relay
-/// thread from its core for milliseconds.
+/// Bytes in a chunk of a snapshot that is made here: whoever makes it can give way to others only between two of them.
 const CHUNK_BODY: usize = (96 << 10) - CHECKSUM;
 
 /// What the store knows about its current snapshot; written after all of its chunks are on the disk.
@@ -195,8 +194,7 @@ impl SnapshotWriter {
     fn flush_buffer(&mut self) -> io::Result<()> {
         let chunk = [&crc32fast::hash(&self.buffer).to_be_bytes(), self.buffer.as_slice()].concat();
         self.buffer.clear();
-        self.push_chunk(&chunk)?;
-        self.stored.snapshots.database.write_out()
+        self.push_chunk(&chunk)
     }
 }
 
