@@ -2,7 +2,10 @@
 
 use std::io::Write;
 use std::net::Shutdown;
+use std::num::NonZeroUsize;
 use std::time::Duration;
+
+use guideway_dataplane::Config;
 
 use crate::bed::endpoint::{Blackhole, Endpoint};
 use crate::bed::{
@@ -126,7 +129,7 @@ fn a_reset_while_the_other_side_does_not_read_ends_the_session() {
         for pipes in [0, 8] {
             let (endpoint, connections) = Endpoint::handing_over();
             let (bed, address) = Bed::with_pool(
-                guideway_dataplane::Config {
+                Config {
                     max_pipes: pipes,
                     ..config(driver)
                 },
@@ -178,7 +181,7 @@ fn an_idle_session_is_reset_and_a_busy_one_is_not() {
     for driver in DRIVERS {
         let endpoint = Endpoint::echo();
         let idle_timeout = Duration::from_millis(400);
-        let config = guideway_dataplane::Config {
+        let config = Config {
             idle_timeout,
             ..config(driver)
         };
@@ -251,6 +254,67 @@ fn shutdown_waits_for_sessions_and_resets_those_that_stay() {
         assert_eq!(report.closed, 1);
         assert!(report.ended >= 1);
         assert_eq!(read_to_end(&stays), (Vec::new(), End::Reset));
+    }
+}
+
+#[test]
+fn the_node_aborts_a_session_in_every_state() {
+    for driver in DRIVERS {
+        let blackhole = Blackhole::open();
+        let (bed, address) = Bed::with_pool(config(driver), &[blackhole.share()]);
+        let dialing = dial(address);
+        bed.wait_sessions(1);
+        assert_eq!(bed.plane.shutdown(Duration::ZERO).closed, 1);
+        assert_eq!(read_to_end(&dialing), (Vec::new(), End::Reset));
+
+        // What waits for a reader is kept in a buffer, or in a pipe.
+        for max_pipes in [0, 8] {
+            let (endpoint, connections) = Endpoint::handing_over();
+            let (bed, address) = Bed::with_pool(
+                Config {
+                    max_pipes,
+                    ..config(driver)
+                },
+                &[endpoint.share()],
+            );
+            let [silent, full_up, full_down, ended_up, ended_down] =
+                [(); 5].map(|()| (dial(address), connections.next()));
+            fill(&full_up.0);
+            fill(&full_down.1);
+            for (from, to) in [(&ended_up.0, &ended_up.1), (&ended_down.1, &ended_down.0)] {
+                from.shutdown(Shutdown::Write).expect("shutdown");
+                assert_eq!(read_to_end(to), (Vec::new(), End::Fin));
+            }
+            assert_eq!(bed.plane.shutdown(Duration::ZERO).closed, 5);
+            let open = [&silent, &full_up, &full_down].map(|(client, server)| [client, server]);
+            for side in open.into_iter().flatten().chain([&ended_up.0, &ended_down.1]) {
+                assert_eq!(read_to_end(side).1, End::Reset);
+            }
+        }
+    }
+}
+
+/// With two receives each they are more than a ring has room for completions, and all are cancelled in one round.
+#[test]
+fn thousands_of_sessions_of_one_thread_are_aborted_at_once() {
+    const SESSIONS: usize = 2200;
+    for driver in DRIVERS {
+        let (endpoint, connections) = Endpoint::handing_over();
+        let settings = Config {
+            threads: NonZeroUsize::MIN,
+            max_sessions: Some(SESSIONS),
+            ..config(driver)
+        };
+        let (bed, address) = Bed::with_pool(settings, &[endpoint.share()]);
+        let sessions: Vec<_> = (0..SESSIONS).map(|_| [dial(address), connections.next()]).collect();
+        for [client, server] in &sessions {
+            (&*client).write_all(b"!").expect("write");
+            assert_eq!(read_exactly(server, 1), b"!");
+        }
+        assert_eq!(bed.plane.shutdown(Duration::ZERO).closed, SESSIONS as u64);
+        for side in sessions.iter().flatten() {
+            assert_eq!(read_to_end(side), (Vec::new(), End::Reset));
+        }
     }
 }
 

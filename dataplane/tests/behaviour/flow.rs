@@ -2,6 +2,7 @@
 
 use std::io::{Read, Write};
 use std::net::{Shutdown, TcpStream};
+use std::num::NonZeroUsize;
 
 use guideway_dataplane::Config;
 
@@ -117,6 +118,37 @@ fn a_slow_reader_gets_every_byte_and_holds_its_sender_back() {
             drop((client, server));
             bed.wait_sessions(0);
         }
+    }
+}
+
+/// Its pauses are as long as it takes another session to move mebibytes, and it falls from bulk to a few bytes and back.
+#[test]
+fn a_slow_writer_gets_each_piece_through_and_holds_nobody_up() {
+    for driver in DRIVERS {
+        let (endpoint, connections) = Endpoint::handing_over();
+        let settings = Config {
+            threads: NonZeroUsize::MIN,
+            max_pipes: 1,
+            ..config(driver)
+        };
+        let (_bed, address) = Bed::with_pool(settings, &[endpoint.share()]);
+        let (client, server) = (dial(address), connections.next());
+        for size in [1, 1 << 20, 3, 5000, 1 << 20, 1] {
+            let piece = pattern(size as u64, size);
+            for (mut from, to) in [(&client, &server), (&server, &client)] {
+                std::thread::scope(|scope| {
+                    scope.spawn(|| from.write_all(&piece).expect("write"));
+                    assert!(read_exactly(to, size) == piece, "{size} bytes");
+                });
+            }
+            exchange(
+                &dial(address),
+                &connections.next(),
+                &pattern(1, 2 << 20),
+                &pattern(2, 2 << 20),
+            );
+        }
+        exchange(&client, &server, b"last", b"words");
     }
 }
 
