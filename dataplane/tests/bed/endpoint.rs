@@ -23,6 +23,8 @@ impl Endpoint {
 
     pub(crate) fn serve_on(ip: IpAddr, behaviour: impl Fn(TcpStream) + Send + Sync + 'static) -> Endpoint {
         let listener = TcpListener::bind((ip, 0)).expect("bind");
+        // With a full queue the kernel answers by SYN cookies, and resets a connection of which it has dropped the first bytes.
+        rustix::net::listen(&listener, 4096).expect("a longer queue");
         let address = listener.local_addr().expect("address");
         let stopping = Arc::new(AtomicBool::new(false));
         let behaviour = Arc::new(behaviour);
