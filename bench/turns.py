@@ -23,10 +23,12 @@ from ratios import digits
 
 SYSCTLS = ["net.ipv4.ip_local_port_range=20000 65535", "net.core.somaxconn=16384", "net.ipv4.tcp_congestion_control=reno"]
 
-# The benchmark's client, its options, and what is made of its answer: µs of latency, s of CPU a GB, µs of CPU a handshake.
+# The benchmark's client, its options, and what is made of its answer: µs of latency, s of CPU a GB, µs of CPU for each of the rest.
 FIGURES = {
     "latency": ("rr", {"conns": 1}, lambda found: found["p50_us"]),
     "bulk": ("bulk", {"conns": 16}, lambda found: found["cpu_proxy_s"] * 1e9 / found["bytes"]),
+    "connections": ("crr", {"conc": 64}, lambda found: found["cpu_proxy_s"] * 1e6 / found["ok"]),
+    "messages": ("rr", {"conns": 100}, lambda found: found["cpu_proxy_s"] * 1e6 / found["n"]),
     "sni": ("sni", {"conc": 32}, lambda found: found["cpu_proxy_s"] * 1e6 / found["n"]),
 }
 
