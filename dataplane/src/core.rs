@@ -5,6 +5,7 @@ pub mod affinity;
 pub mod amplification;
 pub mod bookings;
 pub mod bucket;
+pub mod bulk;
 pub mod drops;
 pub mod ejection;
 pub mod expiry;

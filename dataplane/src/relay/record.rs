@@ -8,6 +8,7 @@ use rustix::event::epoll::EventFlags;
 
 use crate::account::{Account, Sockets};
 use crate::affinity::Held;
+use crate::core::bulk::ShortSplices;
 use crate::core::selection::Attempt;
 use crate::core::session::{Session, Side};
 use crate::core::slab::Slab;
@@ -174,6 +175,8 @@ pub(super) struct Port {
     pub(super) socket: OwnedFd,
     pub(super) ready: Ready,
     pub(super) watched: Watched,
+    /// Of what it receives.
+    pub(super) short_splices: ShortSplices,
 }
 
 impl Port {
@@ -183,6 +186,7 @@ impl Port {
             socket,
             ready: Ready(Ready::PROMPT.0 | Ready::WRITABLE.0),
             watched: Watched::Not,
+            short_splices: ShortSplices::default(),
         }
     }
 
@@ -192,6 +196,7 @@ impl Port {
             socket,
             ready: Ready(0),
             watched: Watched::Not,
+            short_splices: ShortSplices::default(),
         }
     }
 

@@ -10,6 +10,7 @@ use rustix::net::{RecvFlags, SendFlags};
 use rustix::pipe::SpliceFlags;
 
 use crate::account::Ledger;
+use crate::core::bulk;
 use crate::core::session::{Event, Side};
 use crate::memory;
 use crate::relay::pipe::{PIPE_BYTES, Pipes};
@@ -21,11 +22,6 @@ use crate::sockets;
 pub(super) const SCRATCH_BYTES: usize = 256 << 10;
 /// The most that one receive takes when the buffers for slow receivers are used up.
 pub(super) const SCARCE_BYTES: usize = 4 << 10;
-/// As many bytes in one receive make a transfer bulk: splicing is cheaper from here on.
-const BULK_BYTES: usize = 64 << 10;
-/// As many bytes in one splice keep it bulk. Fewer than it takes to begin, or the gaps of a busy machine would send a
-/// transfer back to copying again and again.
-const STILL_BULK_BYTES: usize = 16 << 10;
 
 const SPLICE: SpliceFlags = SpliceFlags::MOVE.union(SpliceFlags::NONBLOCK);
 
@@ -63,7 +59,7 @@ impl Transfer {
                 record.flights[from.index()] = Flight::Scratch(bytes);
                 Some(Event::Received {
                     from,
-                    bulk: bytes >= BULK_BYTES && record.is_spliceable(),
+                    bulk: bulk::begins(bytes) && record.is_spliceable(),
                 })
             }
             Pulled::Nothing => None,
@@ -140,12 +136,10 @@ impl Transfer {
         match filled.map(|bytes| NonZeroU32::new(u32::try_from(bytes).unwrap_or(0))) {
             Ok(Some(bytes)) => {
                 let length = bytes.get() as usize;
+                let bulk = port.short_splices.goes_on_after(length);
                 ledger.relayed(&mut record.account, from, length);
                 record.flights[from.index()] = Flight::Piped(pipe, bytes);
-                Some(Event::Filled {
-                    from,
-                    bulk: length >= STILL_BULK_BYTES,
-                })
+                Some(Event::Filled { from, bulk })
             }
             // An end, a reset, or urgent data in the way.
             Ok(None) => {
