@@ -1,5 +1,7 @@
 //! Time that the session machine itself takes, and a session's timer: `cargo bench -p guideway-bench --bench session`.
 
+#![forbid(unsafe_code)]
+
 use std::hint::black_box;
 
 use criterion::{Criterion, criterion_main};

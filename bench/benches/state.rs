@@ -1,5 +1,7 @@
 //! Time to apply a change and to compile a plan, as the number of routes grows: `cargo bench -p guideway-bench --bench state`.
 
+#![forbid(unsafe_code)]
+
 use std::cell::LazyCell;
 use std::net::Ipv4Addr;
 

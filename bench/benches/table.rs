@@ -1,5 +1,7 @@
 //! Time to build a table and to look a hash up: `cargo bench -p guideway-bench --bench table`.
 
+#![forbid(unsafe_code)]
+
 use std::hint::black_box;
 use std::net::{Ipv4Addr, SocketAddr};
 

@@ -58,8 +58,8 @@ pub struct Graph {
 pub struct Package {
     /// Name.
     pub name: String,
-    /// Where its manifest is.
-    pub folder: PathBuf,
+    /// The first file of its library, and of each of its binaries and benchmarks.
+    pub roots: Vec<PathBuf>,
     /// SPDX expression; empty if there is none.
     pub license: String,
     /// Where it comes from; empty for our own.
@@ -150,7 +150,10 @@ impl Package {
     fn from_json(package: &Value) -> Package {
         Package {
             name: text(&package["name"]),
-            folder: Path::new(&text(&package["manifest_path"])).with_file_name(""),
+            roots: entries(&package["targets"])
+                .filter(|target| matches!(target["kind"][0].as_str(), Some("lib" | "bin" | "bench")))
+                .map(|target| text(&target["src_path"]).into())
+                .collect(),
             license: text(&package["license"]),
             source: text(&package["source"]),
             needs: BTreeSet::new(),

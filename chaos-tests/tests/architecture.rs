@@ -245,14 +245,14 @@ fn only_the_data_plane_may_be_unsafe() {
         if member.name == "guideway-dataplane" {
             continue;
         }
-        let roots = ["src/lib.rs", "src/main.rs"].map(|root| member.folder.join(root));
-        let path = roots.iter().find(|root| root.exists()).expect("a crate has a root");
-        let text = repository::read(path);
-        assert!(
-            text.contains("#![forbid(unsafe_code)]"),
-            "{} lacks #![forbid(unsafe_code)]",
-            path.display()
-        );
+        assert!(!member.roots.is_empty(), "{} has no root", member.name);
+        for root in &member.roots {
+            assert!(
+                repository::read(root).contains("#![forbid(unsafe_code)]"),
+                "{} lacks #![forbid(unsafe_code)]",
+                root.display()
+            );
+        }
     }
 }
 

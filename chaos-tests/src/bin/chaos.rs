@@ -3,6 +3,8 @@
 //!
 //! Usage: `chaos SEED MINUTES [CONTROL [NODES [FAULTS [LOAD]]]]`; an argument that is empty is as if it were not there.
 
+#![forbid(unsafe_code)]
+
 use std::io::Write;
 use std::process::ExitCode;
 use std::time::Duration;

@@ -2,6 +2,8 @@
 //!
 //! Usage: `endpoint LABEL ADDRESS:PORT`
 
+#![forbid(unsafe_code)]
+
 use std::io::Write;
 use std::process::ExitCode;
 

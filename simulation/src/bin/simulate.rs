@@ -1,6 +1,8 @@
 //! `simulate FIRST COUNT [CONTROL]`: runs so many seeds from the first on, and shows the first one that breaks an invariant, cut
 //! as short as it goes. `make simulate` calls it.
 
+#![forbid(unsafe_code)]
+
 use std::io::{self, Write};
 use std::process::ExitCode;
 use std::time::Instant;
