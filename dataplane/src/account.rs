@@ -1,6 +1,6 @@
 //! What is known and counted of each session, whatever carries it.
 
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::num::{NonZeroU16, NonZeroU64};
 use std::os::fd::OwnedFd;
 use std::rc::Rc;
@@ -146,6 +146,8 @@ pub(crate) struct Ledger {
     tallies: Tallies,
     log: Option<Batch>,
     open_lines: bool,
+    /// Of listeners without an address of their own.
+    data_address: Option<IpAddr>,
     flushed: Micros,
     ejections: Arc<Ejections>,
 }
@@ -161,6 +163,7 @@ impl Ledger {
                 .as_ref()
                 .map(|log| log.batch(shared.metrics.lines_dropped.clone())),
             open_lines: shared.config.access_log.open_lines,
+            data_address: shared.config.data_address,
             flushed: Micros(0),
             ejections: Arc::clone(&shared.ejections),
         }
@@ -392,13 +395,19 @@ impl Ledger {
 
     fn write(&mut self, account: &Account, sockets: Sockets<'_>, closing: Option<Closing>) {
         let Some(log) = &mut self.log else { return };
+        let socket = account.listener.names.socket;
+        // Only where a listener has all addresses must the kernel be asked which one was dialed.
+        let local = match socket.address.resolve(self.data_address) {
+            Some(address) if !address.is_unspecified() => SocketAddr::new(address, socket.port),
+            Some(_) | None => sockets::local_address(sockets.client),
+        };
         log.push(Line {
             time: Clock::time_of_day(),
             protocol: Protocol::Tcp,
             names: Arc::clone(&account.listener.names),
             client: account.client,
             peer: sockets.peer,
-            local: sockets::local_address(sockets.client),
+            local,
             source: sockets.endpoint.map(sockets::local_address),
             endpoint: account.endpoint.as_ref().map(|endpoint| endpoint.address),
             tries: account.tries,

@@ -5,7 +5,7 @@ mod bed;
 
 use std::cell::Cell;
 use std::io::Write;
-use std::net::Shutdown;
+use std::net::{IpAddr, Ipv4Addr, Shutdown, SocketAddr};
 use std::path::Path;
 use std::time::Duration;
 
@@ -15,6 +15,7 @@ use bed::watched::Watched;
 use bed::{Bed, DRIVERS, config, eventually, read_exactly, read_to_end, reset};
 use guideway_dataplane::{AccessLogTarget, Config, Driver};
 use guideway_maglev::Target;
+use guideway_model::node::{BindAddress, SocketKey};
 
 fn connected(driver: Driver, change: impl FnOnce(&mut Config)) -> (Watched, Endpoint, Connections) {
     let (endpoint, connections) = Endpoint::handing_over();
@@ -306,6 +307,32 @@ fn a_log_that_is_moved_away_or_deleted_is_opened_anew() {
         });
         std::fs::remove_file(&path).expect("remove");
         until_written(&path);
+    }
+}
+
+#[test]
+fn a_line_has_the_address_that_was_dialed_however_the_listener_is_bound() {
+    let dialed = IpAddr::from([127, 0, 0, 7]);
+    let other = IpAddr::from([127, 0, 0, 8]);
+    for (address, data_address) in [
+        (BindAddress::Exactly(dialed), Some(other)),
+        (BindAddress::NodeDefault, Some(dialed)),
+        (BindAddress::NodeDefault, Some(Ipv4Addr::UNSPECIFIED.into())),
+        (BindAddress::NodeDefault, None),
+    ] {
+        let endpoint = Endpoint::echo();
+        let watched = Watched::with_listener(
+            Driver::Auto,
+            |config| config.data_address = data_address,
+            |key| plans::listener(SocketKey { address, ..key }, Some(&[endpoint.share()])),
+        );
+        let local = SocketAddr::new(dialed, watched.port.number());
+        drop(bed::dial(local));
+        assert_eq!(
+            watched.line(1)["local"],
+            local.to_string(),
+            "{address:?} on {data_address:?}"
+        );
     }
 }
 

@@ -87,6 +87,16 @@ pub enum BindAddress {
     Exactly(IpAddr),
 }
 
+impl BindAddress {
+    /// What it is on a node with this data address; `None` for all addresses.
+    pub fn resolve(self, data_address: Option<IpAddr>) -> Option<IpAddr> {
+        match self {
+            BindAddress::NodeDefault => data_address,
+            BindAddress::Exactly(address) => Some(address),
+        }
+    }
+}
+
 /// Identity of a group of listening sockets: one per (protocol, address, port) on each node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct SocketKey {

@@ -101,9 +101,9 @@ fn open_address(
 }
 
 fn addresses(key: SocketKey, config: &Config) -> Vec<IpAddr> {
-    match (key.address, config.data_address) {
-        (BindAddress::Exactly(address), _) | (BindAddress::NodeDefault, Some(address)) => vec![address],
-        (BindAddress::NodeDefault, None) => sockets::WILDCARDS.to_vec(),
+    match key.address.resolve(config.data_address) {
+        Some(address) => vec![address],
+        None => sockets::WILDCARDS.to_vec(),
     }
 }
 
