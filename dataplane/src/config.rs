@@ -24,6 +24,7 @@ pub struct Config {
     /// How long one endpoint may take to accept a connection, unless its policy says otherwise.
     pub connect_timeout: Duration,
     /// How long a client of a TLS port may take for its ClientHello, and where TLS ends here for the whole handshake.
+    /// It counts from the accept, which is when the client first speaks, or has been silent for a second.
     pub handshake_timeout: Duration,
     /// A session without a byte either way for this long is closed (`idle_timeout`), unless the policy of its endpoint or
     /// listener says otherwise. TCP keepalive moves no byte. A session that is closed though its client was sending probes

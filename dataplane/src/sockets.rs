@@ -60,6 +60,13 @@ fn bound(listen: Listen, shared: bool) -> Result<OwnedFd, Errno> {
     Ok(socket)
 }
 
+/// Has the kernel keep a client out of the accept queue until it has said something, or has been silent for a second; or no
+/// longer (tcp(7), `TCP_DEFER_ACCEPT`).
+pub(crate) fn defer_accept(listener: &OwnedFd, defer: bool) -> Result<(), Errno> {
+    let seconds = libc::c_int::from(defer);
+    set_option(listener, libc::IPPROTO_TCP, libc::TCP_DEFER_ACCEPT, seconds)
+}
+
 /// Takes one connection from the accept queue.
 pub(crate) fn accept(listener: &OwnedFd) -> Result<(OwnedFd, SocketAddr), Errno> {
     let (socket, peer) = rustix::net::acceptfrom_with(listener, FLAGS)?;
@@ -161,7 +168,7 @@ pub(crate) fn refuse(socket: &OwnedFd, refusal: Refusal) {
 /// Makes the coming close tell the peer nothing (`TCP_REPAIR`, which is there to move connections: one that is taken over
 /// elsewhere must not be ended here). Needs `CAP_NET_ADMIN`.
 fn forget(socket: &OwnedFd) -> Result<(), Errno> {
-    set_option(socket, libc::IPPROTO_TCP, libc::TCP_REPAIR)
+    set_option(socket, libc::IPPROTO_TCP, libc::TCP_REPAIR, 1)
 }
 
 /// Sends FIN after what is queued.
@@ -203,13 +210,12 @@ pub(crate) fn is_shortage(errno: Errno) -> bool {
 /// Lets `connect` choose the local port, so that one port serves many endpoints; bound without it, a port is spent for
 /// all of them (ip(7), `IP_BIND_ADDRESS_NO_PORT`).
 fn set_bind_address_no_port(socket: &OwnedFd) -> Result<(), Errno> {
-    set_option(socket, libc::IPPROTO_IP, libc::IP_BIND_ADDRESS_NO_PORT)
+    set_option(socket, libc::IPPROTO_IP, libc::IP_BIND_ADDRESS_NO_PORT, 1)
 }
 
-/// Turns a socket option on.
-fn set_option(socket: &OwnedFd, level: libc::c_int, option: libc::c_int) -> Result<(), Errno> {
-    let on: libc::c_int = 1;
-    let length = libc::socklen_t::try_from(size_of_val(&on)).map_err(|_| Errno::INVAL)?;
+/// Sets a socket option that rustix does not know.
+fn set_option(socket: &OwnedFd, level: libc::c_int, option: libc::c_int, value: libc::c_int) -> Result<(), Errno> {
+    let length = libc::socklen_t::try_from(size_of_val(&value)).map_err(|_| Errno::INVAL)?;
     // SAFETY: the descriptor is open for the duration of the call, and the kernel reads `length` bytes from the pointer,
     // which points at a live integer of that size.
     let result = unsafe {
@@ -217,7 +223,7 @@ fn set_option(socket: &OwnedFd, level: libc::c_int, option: libc::c_int) -> Resu
             socket.as_raw_fd(),
             level,
             option,
-            std::ptr::from_ref(&on).cast(),
+            std::ptr::from_ref(&value).cast(),
             length,
         )
     };

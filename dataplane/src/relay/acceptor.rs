@@ -20,7 +20,6 @@ use crate::relay::sessions::Sessions;
 use crate::relay::token::Token;
 use crate::shared::{Admission, Shared};
 use crate::sockets;
-use crate::sockets::tuning::Tuning;
 
 /// Connections taken from one socket before others have their turn.
 const BATCH: usize = 64;
@@ -64,13 +63,20 @@ impl Acceptor {
         }
     }
 
-    /// Gives the socket what its clients are to inherit, if that is something else than `previous`.
-    fn tune(&self, previous: Tuning) {
+    /// Sets on the socket what its service asks for, where the one before it has asked for something else.
+    fn tune(&self, previous: Option<&Service>) {
         let tuning = self.service.client_tuning();
-        if tuning != previous
+        if tuning != previous.map(Service::client_tuning).unwrap_or_default()
             && let Err(errno) = tuning.retune(&self.socket, sockets::local_address(&self.socket))
         {
             tracing::error!(%errno, "keepalive and user timeout cannot be set; new clients of this listener go without");
+        }
+        // The thread then wakes once for a client and its first words.
+        let defer = self.service.hears_first();
+        if defer != previous.is_some_and(Service::hears_first)
+            && let Err(errno) = sockets::defer_accept(&self.socket, defer)
+        {
+            tracing::error!(%errno, defer, "TCP_DEFER_ACCEPT cannot be set; silent clients are accepted as before");
         }
     }
 }
@@ -164,9 +170,8 @@ impl Acceptors {
             }
             match Service::of(plan, acceptor.key, Some(&acceptor.service), &self.shared) {
                 Some(service) => {
-                    let previous = acceptor.service.client_tuning();
-                    acceptor.service = service;
-                    acceptor.tune(previous);
+                    let previous = std::mem::replace(&mut acceptor.service, service);
+                    acceptor.tune(Some(&previous));
                 }
                 None => self.close(place, sessions),
             }
@@ -200,7 +205,7 @@ impl Acceptors {
                 left_over_in: None,
                 rush: None,
             };
-            acceptor.tune(Tuning::default());
+            acceptor.tune(None);
             match self.places.get_mut(free) {
                 Some(place) => *place = Some(acceptor),
                 None => self.places.push(Some(acceptor)),

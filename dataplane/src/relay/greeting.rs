@@ -18,7 +18,7 @@ use crate::core::reason::CloseReason;
 use crate::core::session::{Event, Session, Side};
 use crate::core::slab::Key;
 use crate::lane::{First, Lane};
-use crate::relay::record::{Dial, Flight, Record};
+use crate::relay::record::{Dial, Flight, Ready, Record};
 use crate::relay::sealed::{Flushed, flush};
 use crate::relay::sessions::Sessions;
 use crate::relay::tls::{Stage, Tls};
@@ -51,6 +51,8 @@ impl Sessions {
         let mut record = Record::new(machine, account, &door.terms, socket);
         record.pass = pass;
         record.tls = Some(Box::new(Tls::new(door, self.ledger.now)));
+        // The kernel has held it back until it spoke.
+        record.client.ready.set(Ready::READABLE);
         self.begin(record, ops);
     }
 

@@ -53,6 +53,11 @@ impl Service {
         }
     }
 
+    /// Whether nothing can be done for a client before it has spoken.
+    pub(super) fn hears_first(&self) -> bool {
+        matches!(self, Service::Tls(_))
+    }
+
     /// What clients are to inherit from the listening socket. Those of a TLS port are tuned when their listener is known.
     pub(super) fn client_tuning(&self) -> Tuning {
         match self {

@@ -2,20 +2,28 @@
 
 use std::io::Write;
 use std::net::{Shutdown, TcpStream};
+use std::num::NonZeroUsize;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
-use guideway_dataplane::Config;
+use guideway_dataplane::{Config, Driver};
 use guideway_model::plan::{ClientSettings, TlsHandling};
 
 use crate::bed::endpoint::Endpoint;
 use crate::bed::tls::{Authority, TlsBed, VERSIONS, client_hello, listener, route};
-use crate::bed::{DRIVERS, End, config, read_exactly, read_to_end};
+use crate::bed::{DRIVERS, End, PATIENCE, config, plans, read_exactly, read_to_end};
 
 /// A port that knows `a.test` and nothing else.
 fn only_a(config: Config, endpoint: &Endpoint) -> TlsBed {
     let route = route("a.test", &[endpoint.share()], None);
     TlsBed::start(config, &[listener("", TlsHandling::Passthrough, &[route])])
+}
+
+fn with_one_queue(driver: Driver) -> Config {
+    Config {
+        threads: NonZeroUsize::MIN,
+        ..config(driver)
+    }
 }
 
 fn said(mut client: TcpStream, bytes: &[u8]) -> (Vec<u8>, End) {
@@ -125,6 +133,45 @@ fn a_hello_that_drips_is_cut_off() {
 }
 
 #[test]
+fn a_client_that_says_nothing_is_accepted_after_a_second_and_served_when_it_speaks() {
+    let hello = client_hello("a.test", &Authority::new().client(&VERSIONS));
+    for driver in DRIVERS {
+        let endpoint = Endpoint::echo();
+        let patient = Config {
+            handshake_timeout: PATIENCE,
+            ..with_one_queue(driver)
+        };
+        let bed = only_a(patient, &endpoint);
+        let passes = |mut client: TcpStream| {
+            client.write_all(&hello).expect("write");
+            assert_eq!(read_exactly(&client, hello.len()), hello);
+        };
+        // The relay thread has its socket once it has served someone.
+        passes(bed.dial());
+        bed.bed.wait_sessions(0);
+        let began = Instant::now();
+        let late = bed.dial();
+        bed.bed.wait_sessions(1);
+        assert!(began.elapsed() >= Duration::from_millis(900), "{:?}", began.elapsed());
+        passes(late);
+    }
+}
+
+#[test]
+fn a_port_that_is_for_tls_no_more_accepts_clients_that_say_nothing() {
+    for driver in DRIVERS {
+        let endpoint = Endpoint::echo();
+        let bed = only_a(with_one_queue(driver), &endpoint);
+        let opaque = plans::listener(bed.port.loopback_key(), Some(&[endpoint.share()]));
+        bed.bed.activate(plans::plan(2, &[opaque]));
+        let (_silent, mut next) = (bed.dial(), bed.dial());
+        next.write_all(b"x").expect("write");
+        assert_eq!(read_exactly(&next, 1), b"x");
+        assert_eq!(bed.bed.plane.figures().sessions, 2, "who came first was taken first");
+    }
+}
+
+#[test]
 fn the_most_patient_listener_of_a_port_decides() {
     for driver in DRIVERS {
         let endpoint = Endpoint::echo();
@@ -139,8 +186,9 @@ fn the_most_patient_listener_of_a_port_decides() {
             listeners.push(listener);
         }
         let bed = TlsBed::start(config(driver), &listeners);
-        let began = std::time::Instant::now();
-        assert_eq!(read_to_end(&bed.dial()), (Vec::new(), End::Reset));
+        let began = Instant::now();
+        // One byte, or its time would begin a second later.
+        assert_eq!(said(bed.dial(), &[22]), (Vec::new(), End::Reset));
         assert!(began.elapsed() >= Duration::from_millis(300), "{:?}", began.elapsed());
     }
 }
