@@ -37,12 +37,10 @@ fn routes(criterion: &mut Criterion, count: usize) {
         (cluster, plan)
     });
     let mut group = criterion.benchmark_group("routes");
-    if count <= 1_000 {
-        group.bench_function(BenchmarkId::new("compile anew", count), |bencher| {
-            let state = &scene.0.state;
-            bencher.iter(|| plan::compile(state, None));
-        });
-    }
+    group.bench_function(BenchmarkId::new("compile anew", count), |bencher| {
+        let state = &scene.0.state;
+        bencher.iter(|| plan::compile(state, None));
+    });
     group.bench_function(BenchmarkId::new("apply another weight", count), |bencher| {
         let (mut cluster, mut weights) = (scene.0.clone(), (2..200).cycle());
         bencher.iter_batched(
