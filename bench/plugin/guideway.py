@@ -61,7 +61,13 @@ def guard(gateway, mode):
     return policies
 
 
-def manifests(number, mode, listen, backends, sni=None, everywhere=False, guarded=False):
+def health_check(inter_ms, fall, rise):
+    """Probes as the benchmark asks for them, and like nginx a node leaves out what has failed one session."""
+    return {"active": {"type": "TCP", "interval": f"{inter_ms}ms", "unhealthyThreshold": fall, "healthyThreshold": rise},
+            "passive": {"consecutiveLocalOriginFailures": 1}}
+
+
+def manifests(number, mode, listen, backends, sni=None, everywhere=False, guarded=False, health=None):
     """The objects of one listener. It listens `everywhere`: on each node's own address."""
     name = f"route-{number}"
     host, port = split(listen)
@@ -70,6 +76,8 @@ def manifests(number, mode, listen, backends, sni=None, everywhere=False, guarde
                    for o in backend_and_route(f"{name}-{place}", mode, to, name, hostname)]
     else:
         objects = backend_and_route(name, mode, backends, name)
+        if health:
+            objects[0]["spec"]["healthCheck"] = health_check(**health)
     listener = {"name": "main", "protocol": PROTOCOLS[mode], "port": port}
     if mode == "sni":
         listener["tls"] = {"mode": "Passthrough"}
@@ -160,7 +168,6 @@ class Guideway:
     modes = ("tcp", "udp", "sni")
     can_reload = True
     can_failover = True
-    no_redispatch_option = True
 
     def __init__(self, name, nodes=1, driver="auto", guarded=False, logged=True):
         self.name, self.nodes, self.driver, self.guarded, self.logged = name, nodes, driver, guarded, logged
@@ -178,7 +185,7 @@ class Guideway:
             "[api]", f'listen = "{address}:{API_PORT}"',
             "[metrics]", f'listen = "{address}:{API_PORT + 2}"',
             "[data]", f'address = "{address}"', f"threads = {s.threads}", f'driver = "{self.driver}"',
-            'connect_timeout = "3s"', 'idle_timeout = "300s"',
+            'connect_timeout = "3s"', 'idle_timeout = "300s"', *([] if s.redispatch else ["max_tries = 1"]),
             "[access_log]", f'to = "{log}"',
             "[log]", 'level = "warn"',
         ]
@@ -186,7 +193,7 @@ class Guideway:
 
     def files(self, s):
         routes = [{"mode": s.mode, "listen": r.listen, "backends": r.backends, "sni": r.sni, "everywhere": self.nodes > 1,
-                   "guarded": self.guarded}
+                   "guarded": self.guarded, "health": s.health}
                   for r in s.routes]
         configs = {f"node-{number}.toml": self.config(s, number) for number in range(1, self.nodes + 1)}
         return {**configs, "routes.json": json.dumps(routes)}
@@ -212,7 +219,7 @@ class Guideway:
             wait(f"the route on node {node}", lambda node=node: answers(f"127.0.0.{node}", port))
 
     def add_backend(self, s, run, addr):
-        Api.of(s.work).apply(manifests(0, s.mode, s.routes[0].listen, [*s.routes[0].backends, addr])[:1])
+        Api.of(s.work).apply(manifests(0, s.mode, s.routes[0].listen, [*s.routes[0].backends, addr], health=s.health)[:1])
 
 
 if __name__ == "__main__":

@@ -67,6 +67,8 @@ pub struct Data {
     pub source_addresses: Vec<IpAddr>,
     /// How long one attempt to reach an endpoint may take.
     pub connect_timeout: Duration,
+    /// Endpoints that one session tries at most, the first included.
+    pub max_tries: u8,
     /// How long a TCP session may be silent.
     pub idle_timeout: Duration,
     /// How long a TLS handshake may take.
@@ -278,6 +280,7 @@ fn read_data(reader: &mut Reader<'_>) -> Option<Data> {
     let threads = reader.read(&keys::DATA_THREADS, value::threads);
     let source_addresses = reader.read(&keys::DATA_SOURCE_ADDRESSES, value::source_addresses);
     let connect_timeout = reader.read(&keys::DATA_CONNECT_TIMEOUT, value::connect_timeout);
+    let max_tries = reader.read(&keys::DATA_MAX_TRIES, value::tries);
     let idle_timeout = reader.read(&keys::DATA_IDLE_TIMEOUT, value::idle_timeout);
     let handshake_timeout = reader.read(&keys::DATA_HANDSHAKE_TIMEOUT, value::connect_timeout);
     let udp_idle_timeout = reader.read(&keys::DATA_UDP_IDLE_TIMEOUT, value::idle_timeout);
@@ -290,6 +293,7 @@ fn read_data(reader: &mut Reader<'_>) -> Option<Data> {
         threads: threads?,
         source_addresses: source_addresses?,
         connect_timeout: connect_timeout?,
+        max_tries: max_tries?,
         idle_timeout: idle_timeout?,
         handshake_timeout: handshake_timeout?,
         udp_idle_timeout: udp_idle_timeout?,

@@ -130,6 +130,13 @@ pub(crate) const DATA_CONNECT_TIMEOUT: Key = Key {
     meaning: "How long one attempt to reach an endpoint may take before the next endpoint is tried. Three endpoints that do not answer end the session; one that refuses costs no time.",
 };
 
+pub(crate) const DATA_MAX_TRIES: Key = Key {
+    name: "data.max_tries",
+    default: Some("16"),
+    rule: "a number from 1 to 255",
+    meaning: "How many endpoints a session tries at most, the first included. With 1 there is no redispatch: a client fails whose endpoint is gone and not yet known to be.",
+};
+
 pub(crate) const DATA_IDLE_TIMEOUT: Key = Key {
     name: "data.idle_timeout",
     default: Some("\"1h\""),
@@ -141,7 +148,7 @@ pub(crate) const DATA_HANDSHAKE_TIMEOUT: Key = Key {
     name: "data.handshake_timeout",
     default: Some("\"5s\""),
     rule: "a duration such as \"500ms\" or \"5s\", from 1ms to 10m",
-    meaning: "How long a client of a TLS listener may take for its ClientHello, and where TLS ends here for the whole handshake, unless a policy says otherwise.",
+    meaning: "How long a client of a TLS listener may take for its ClientHello, and where TLS ends here for the whole handshake, unless a policy says otherwise. It counts from the client's first byte, or from when it has been silent for a second.",
 };
 
 pub(crate) const DATA_UDP_IDLE_TIMEOUT: Key = Key {
@@ -262,6 +269,7 @@ pub(crate) const ALL: &[&Key] = &[
     &DATA_THREADS,
     &DATA_SOURCE_ADDRESSES,
     &DATA_CONNECT_TIMEOUT,
+    &DATA_MAX_TRIES,
     &DATA_IDLE_TIMEOUT,
     &DATA_HANDSHAKE_TIMEOUT,
     &DATA_UDP_IDLE_TIMEOUT,

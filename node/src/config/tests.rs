@@ -100,6 +100,10 @@ fn each_rule_names_its_place_and_key() {
             "3:19: data.connect_timeout: found 5; must be a duration such as \"500ms\" or \"5s\", from 1ms to 10m",
         ),
         (
+            "name = \"a\"\n[data]\nmax_tries = 0",
+            "3:13: data.max_tries: found 0; must be a number from 1 to 255",
+        ),
+        (
             "name = \"a\"\n[data]\nidle_timeout = \"8d\"",
             "3:16: data.idle_timeout: found \"8d\"; must be a duration such as \"30s\" or \"1h\", from 1s to 7d",
         ),

@@ -152,6 +152,10 @@ pub(super) fn flows(value: &DeValue<'_>) -> Option<u32> {
     number(value, 1, MOST_FLOWS)
 }
 
+pub(super) fn tries(value: &DeValue<'_>) -> Option<u8> {
+    u8::try_from(number(value, 1, u8::MAX.into())?).ok()
+}
+
 fn number(value: &DeValue<'_>, least: u32, most: u32) -> Option<u32> {
     let number = value.as_integer()?;
     let count = u32::from_str_radix(number.as_str(), number.radix()).ok()?;

@@ -239,6 +239,7 @@ fn data_plane_config(config: &Config, identity: (NodeId, Incarnation)) -> guidew
         data_address: config.data.address,
         source_addresses: config.data.source_addresses.clone(),
         connect_timeout: config.data.connect_timeout,
+        max_tries: config.data.max_tries,
         idle_timeout: config.data.idle_timeout,
         handshake_timeout: config.data.handshake_timeout,
         udp_idle_timeout: config.data.udp_idle_timeout,

@@ -1,0 +1,43 @@
+//! Promise: with `data.max_tries = 1` no session is sent on from an endpoint that refuses it, and a passive check keeps
+//! those after the first from failing.
+
+use guideway_chaos_tests::traffic::{self, Answer};
+use guideway_chaos_tests::{Cluster, Endpoint, manifest, wait};
+use serde_json::json;
+
+/// Each goes to the endpoint that is gone with a chance of a half.
+const CONNECTIONS: usize = 100;
+
+#[test]
+fn the_one_client_fails_that_finds_an_endpoint_gone() {
+    let cluster = Cluster::start_with(&["data.max_tries=1"]);
+    let addresses = cluster.addresses();
+    let [stays, goes] = ["stays", "goes"].map(|label| Endpoint::start(label, addresses.endpoint(0)));
+    let port = cluster.free_port();
+    let mut backend = manifest::backend("pair", &[stays.address(), goes.address()]);
+    backend["spec"]["healthCheck"] =
+        json!({"passive": {"consecutiveLocalOriginFailures": 1, "baseEjectionTime": "300s"}});
+    cluster.api(0).apply_all(&[
+        backend,
+        manifest::gateway("edge", &[("pair", port)]),
+        manifest::tcp_route_to_backend("pair", "edge", "pair", "pair"),
+    ]);
+    cluster.wait_traffic(&[0], port, "the endpoint that is to go", |answer| {
+        *answer == Answer::Label("goes".into())
+    });
+
+    let gone = goes.address();
+    drop(goes);
+    wait::until("the endpoint refuses", || {
+        match traffic::ask(gone, addresses.client(0)) {
+            Ok(Answer::Refused) => Ok(()),
+            other => Err(format!("{other:?}")),
+        }
+    });
+    let ask = |_| traffic::ask(cluster.listener(0, port), addresses.client(0)).expect("an answer or an end");
+    let others: Vec<Answer> = (0..CONNECTIONS)
+        .map(ask)
+        .filter(|answer| *answer != Answer::Label("stays".into()))
+        .collect();
+    assert_eq!(others, [Answer::Rejected]);
+}
