@@ -11,7 +11,7 @@ use crate::bed::endpoint::Endpoint;
 use crate::bed::recorder::kept;
 use crate::bed::tls::{Authority, TlsBed, VERSIONS, client_hello, listener, route};
 use crate::bed::{DRIVERS, PATIENCE, config, eventually, read_exactly};
-use crate::visitor::{at_once, dial_from, expect_reset, expect_silence, filter, is_reset, settings, source};
+use crate::visitor::{at_once, dial_from, expect_reset, filter, is_reset, settings, source};
 
 /// Passes a name through to an endpoint.
 fn guarded(name: &str, endpoint: &Endpoint, guard: &GuardSettings) -> TlsListener {
@@ -67,9 +67,11 @@ fn a_client_that_no_listener_serves_is_refused_before_it_says_anything() {
         let bed = TlsBed::start(patient(driver), &listeners);
         let dial = |third| dial_from(source(third, 1), bed.address());
         expect_reset(&mut dial(3));
+        bed.bed.wait_sessions(0);
         // It may say for whom it is.
-        expect_silence(&mut dial(1));
-        assert!(says(&dial(1), "a.test") && says(&dial(2), "b.test"));
+        let silent = dial(1);
+        bed.bed.wait_sessions(1);
+        assert!(says(&silent, "a.test") && says(&dial(2), "b.test"));
         assert!(!says(&dial(1), "b.test") && !says(&dial(2), "a.test"));
     }
 }
