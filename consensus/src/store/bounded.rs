@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
-use openraft::storage::{RaftLogStorage, RaftLogStorageExt};
+use openraft::storage::{IOFlushed, RaftLogStorage, RaftLogStorageExt};
 
 use super::Store;
 use crate::raft_types::{Entry, EntryPayload, LeaderId, LogId, Payload, SnapshotMeta};
@@ -76,7 +76,7 @@ async fn what_is_purged_is_used_again() {
         }
     }
     let log = Arc::clone(&store.log.shared);
-    // The last purge is done when it is closed.
+    // The last purge may be under way when it is closed; those before it are done.
     tokio::task::spawn_blocking(move || store.close())
         .await
         .expect("no panic");
@@ -85,6 +85,29 @@ async fn what_is_purged_is_used_again() {
     eprintln!("{entries} entries written and purged: {} MiB at most", largest >> 20);
     assert!(largest < LIMIT, "the store has grown to {largest} bytes");
     let store = Store::open(folder.path(), false).expect("whole");
+    tokio::task::spawn_blocking(move || store.close())
+        .await
+        .expect("no panic");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_writer_that_is_never_idle_removes_what_is_purged() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let mut store = Store::open(folder.path(), true).expect("a new store");
+    let log = &mut store.log;
+    log.blocking_append((0..ROUND).map(entry)).await.expect("appended");
+    let one_round = log.bytes();
+    log.purge(entry(ROUND - 1).log_id).await.expect("purged");
+    for start in (ROUND..2 * ROUND).step_by(usize::try_from(BATCH).expect("small")) {
+        let entries = (start..start + BATCH).map(entry);
+        log.append(entries, IOFlushed::noop()).await.expect("queued");
+    }
+    // The first may be written together with the others; the second only after what they are owed.
+    for index in [2 * ROUND, 2 * ROUND + 1] {
+        log.blocking_append([entry(index)]).await.expect("appended");
+    }
+    let bytes = log.bytes();
+    assert!(bytes < one_round + one_round / 20, "{bytes} bytes, {one_round} a round");
     tokio::task::spawn_blocking(move || store.close())
         .await
         .expect("no panic");

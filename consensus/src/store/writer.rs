@@ -2,7 +2,8 @@
 //!
 //! Who lives here: one thread, which owns the mark. It takes what is waiting, writes all of it, syncs once, moves the
 //! mark and acknowledges all of it. It ends when it is told to stop or the last handle is gone; nothing that was
-//! acknowledged depends on how it ends. Purged entries are removed in slices between other work.
+//! acknowledged depends on how it ends. Purged entries are removed in slices between other work, and no more slowly than new
+//! ones are written.
 
 use std::io;
 use std::sync::Arc;
@@ -91,6 +92,7 @@ pub(super) fn start(
         last,
         vote,
         purge: None,
+        appended: 0,
         failed: None,
     };
     // Entries that an earlier start had purged and not yet removed.
@@ -115,6 +117,8 @@ struct Writer {
     vote: Option<Vote>,
     /// Purged entries that are still there: the next to remove and the last.
     purge: Option<(u64, u64)>,
+    /// Entries written since the writer last asked for work.
+    appended: u64,
     failed: Option<(io::ErrorKind, String)>,
 }
 
@@ -150,16 +154,17 @@ impl Writer {
         }
     }
 
-    /// The next command; removes purged entries while there is none.
+    /// The next command; removes purged entries while there is none, and first as many as were just written: the queue of a
+    /// writer that does not keep up is never empty.
     fn next(&mut self, queue: &mut mpsc::Receiver<Command>) -> Option<Command> {
+        for _ in 0..std::mem::take(&mut self.appended).div_ceil(PURGE_SLICE) {
+            self.purge_on();
+        }
         while self.purge.is_some() && self.failed.is_none() {
             match queue.try_recv() {
                 Ok(command) => return Some(command),
                 Err(TryRecvError::Disconnected) => return None,
-                Err(TryRecvError::Empty) => {
-                    let outcome = self.purge_slice();
-                    self.note(outcome);
-                }
+                Err(TryRecvError::Empty) => self.purge_on(),
             }
         }
         queue.blocking_recv()
@@ -197,6 +202,7 @@ impl Writer {
             self.shared.database.put_entry(entry.log_id.index, &bytes)?;
             self.shared.bytes.fetch_add(bytes.len() as u64, Ordering::Relaxed);
         }
+        self.appended += entries.len() as u64;
         if let Some(last) = entries.last() {
             self.last = Some(last.log_id);
             self.shared.wrote(last.log_id.index);
@@ -232,6 +238,11 @@ impl Writer {
             Ok(first) => self.purge = first.filter(|first| *first <= upto).map(|first| (first, upto)),
             Err(error) => self.note(Err(error)),
         }
+    }
+
+    fn purge_on(&mut self) {
+        let outcome = self.unless_failed(Writer::purge_slice);
+        self.note(outcome);
     }
 
     fn purge_slice(&mut self) -> io::Result<()> {
