@@ -3,7 +3,8 @@
 and during each kind of work, in turns.
 
   changes    an endpoint of one route after the other is swapped, --changes-a-minute times
-  snapshots  so much is written that the node makes a snapshot about every second
+  snapshots  the node makes a snapshot every second; all but a fiftieth of what causes it is written between these seconds
+  writes     so much is written that the node makes a snapshot about every second
   listings   a sorted page of all sessions is asked for, ten times a second
   scrapes    the metrics are read, ten times a second
 
@@ -28,8 +29,16 @@ CONFIG_MAP = "/api/v1/namespaces/default/configmaps"
 SESSIONS = "/apis/guideway.dev/v1alpha1/sessions?sortBy=-bytes&limit=100"
 MERGE = "application/merge-patch+json"
 SNAPSHOT_LOG_MIB = 2
-FILLINGS = [json.dumps({"data": {"filling": letter * ((SNAPSHOT_LOG_MIB << 20) // 10)}}).encode() for letter in "xy"]
-KINDS = ["rest", "changes", "snapshots", "listings", "scrapes"]
+SNAPSHOTS = "guideway_consensus_snapshot_seconds_count"
+KINDS = ["rest", "changes", "snapshots", "writes", "listings", "scrapes"]
+
+
+def fillings(share):
+    """Two patches, each of which is this share of the log between two snapshots."""
+    return [json.dumps({"data": {"filling": letter * int((SNAPSHOT_LOG_MIB << 20) * share)}}).encode() for letter in "xy"]
+
+
+TENTHS, NEARLY_TENTHS, FIFTIETHS = fillings(0.1), fillings(0.0985), fillings(0.02)
 
 
 class Work:
@@ -51,7 +60,12 @@ class Work:
         self.api.call("PATCH", f"{BACKEND}/b{port}", {"spec": backend(port, endpoints)["spec"]}, MERGE)
 
     def snapshots(self, count):
-        self.api.send("PATCH", f"{CONFIG_MAP}/filling", FILLINGS[count % 2], MERGE)
+        # Until the ping-pong has begun.
+        time.sleep(0.1)
+        self.writes(count, FIFTIETHS)
+
+    def writes(self, count, patches=TENTHS):
+        self.api.send("PATCH", f"{CONFIG_MAP}/filling", patches[count % 2], MERGE)
 
     def listings(self, _):
         self.api.send("GET", SESSIONS)
@@ -141,20 +155,42 @@ def set_up(node, o):
     wait("the sessions are open", held.is_set)
 
 
+def full_logs(node, count):
+    """Yields so many times, each when a small write is all that the node lacks for a snapshot."""
+    work, before, written = Work(node, 0), counter(node, SNAPSHOTS), 0
+    # Where the log stands is known only right after a snapshot.
+    while counter(node, SNAPSHOTS) == before:
+        work.writes(written)
+        written += 1
+        time.sleep(0.5)
+    for _ in range(count):
+        for written in range(10):
+            work.writes(written, NEARLY_TENTHS)
+        yield
+
+
+def turns(node, o):
+    """Each kind in each round, with how long it is measured and how often a minute its work is done."""
+    for kind in o.kinds * o.rounds:
+        if kind == "snapshots":
+            yield from ((kind, 1, 1) for _ in full_logs(node, round(o.seconds)))
+        else:
+            yield kind, o.seconds, o.changes_a_minute if kind == "changes" else 600
+
+
 def measure(node, o):
     trips, snapshots = {kind: [] for kind in o.kinds}, dict.fromkeys(o.kinds, 0)
     done = {kind: multiprocessing.Value("q", 0) for kind in o.kinds}
-    for kind in o.kinds * o.rounds:
+    for kind, seconds, a_minute in turns(node, o):
         # Until what came before is over.
         time.sleep(1)
-        before, stop = counter(node, "guideway_consensus_snapshot_seconds_count"), multiprocessing.Event()
-        a_minute = o.changes_a_minute if kind == "changes" else 600
+        before, stop = counter(node, SNAPSHOTS), multiprocessing.Event()
         worker = start(repeat, getattr(Work(node, o.routes), kind), a_minute, stop, done[kind])
-        trips[kind] += ping((node["address"], ECHO_PORT), o.seconds, o.pause_us / 1e6)
+        trips[kind] += ping((node["address"], ECHO_PORT), seconds, o.pause_us / 1e6)
         stop.set()
         worker.join()
         assert worker.exitcode == 0, f"{kind}: the work has failed"
-        snapshots[kind] += round(counter(node, "guideway_consensus_snapshot_seconds_count") - before)
+        snapshots[kind] += round(counter(node, SNAPSHOTS) - before)
     return {kind: percentiles(trips[kind]) | {"done": done[kind].value, "snapshots": snapshots[kind]} for kind in o.kinds}
 
 
