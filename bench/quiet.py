@@ -157,12 +157,15 @@ def set_up(node, o):
 
 def full_logs(node, count):
     """Yields so many times, each when a small write is all that the node lacks for a snapshot."""
-    work, before, written = Work(node, 0), counter(node, SNAPSHOTS), 0
+    work, before = Work(node, 0), counter(node, SNAPSHOTS)
     # Where the log stands is known only right after a snapshot.
-    while counter(node, SNAPSHOTS) == before:
+    for written in range(30):
         work.writes(written)
-        written += 1
         time.sleep(0.5)
+        if counter(node, SNAPSHOTS) > before:
+            break
+    else:
+        raise RuntimeError(f"the node makes no snapshot, though three times {SNAPSHOT_LOG_MIB} MiB were written")
     for _ in range(count):
         for written in range(10):
             work.writes(written, NEARLY_TENTHS)
