@@ -67,6 +67,16 @@ pub(crate) struct Account {
 }
 
 impl Account {
+    /// This end of the connection `client`, on a node with `data_address`. Only where the listener has all addresses must the
+    /// kernel be asked which one was dialed.
+    pub(crate) fn local_address(&self, data_address: Option<IpAddr>, client: &OwnedFd) -> SocketAddr {
+        let socket = self.listener.names.socket;
+        match socket.address.resolve(data_address) {
+            Some(address) if !address.is_unspecified() => SocketAddr::new(address, socket.port),
+            Some(_) | None => sockets::local_address(client),
+        }
+    }
+
     /// Looks at bytes that a side has sent, before they are counted.
     pub(crate) fn look(&mut self, from: Side, bytes: &[u8]) {
         let is_first = self.bytes[from.index()] == 0;
@@ -395,19 +405,13 @@ impl Ledger {
 
     fn write(&mut self, account: &Account, sockets: Sockets<'_>, closing: Option<Closing>) {
         let Some(log) = &mut self.log else { return };
-        let socket = account.listener.names.socket;
-        // Only where a listener has all addresses must the kernel be asked which one was dialed.
-        let local = match socket.address.resolve(self.data_address) {
-            Some(address) if !address.is_unspecified() => SocketAddr::new(address, socket.port),
-            Some(_) | None => sockets::local_address(sockets.client),
-        };
         log.push(Line {
             time: Clock::time_of_day(),
             protocol: Protocol::Tcp,
             names: Arc::clone(&account.listener.names),
             client: account.client,
             peer: sockets.peer,
-            local,
+            local: account.local_address(self.data_address, sockets.client),
             source: sockets.endpoint.map(sockets::local_address),
             endpoint: account.endpoint.as_ref().map(|endpoint| endpoint.address),
             tries: account.tries,

@@ -3,6 +3,7 @@
 //! It is made when the endpoint has accepted, so that each endpoint that is tried gets its own, and leaves together with what
 //! the client has sent by then.
 
+use std::net::IpAddr;
 use std::num::NonZeroU64;
 
 use guideway_model::plan::{ProxyOut, ProxyVersion};
@@ -18,7 +19,6 @@ use crate::relay::rows::{first, local_id};
 use crate::relay::sessions::Sessions;
 use crate::relay::transfer::{Pulled, pull, retry};
 use crate::shared::Shared;
-use crate::sockets;
 
 /// Bytes of the client that are taken to leave together with the header.
 const TOGETHER: usize = 16 << 10;
@@ -67,7 +67,7 @@ impl Sessions {
         let id = local_id(guideway_model::node::Protocol::Tcp, self.seat, key);
         let name = session_name(&self.shared, id);
         let mut bytes = Vec::with_capacity(256);
-        write(record, out, &name, &mut bytes);
+        write(record, self.shared.config.data_address, out, &name, &mut bytes);
         Some(bytes)
     }
 }
@@ -102,11 +102,11 @@ fn certificate(record: &Record) -> Option<ClientCertificate<'_>> {
     })
 }
 
-fn write(record: &Record, out: ProxyOut, name: &str, bytes: &mut Vec<u8>) {
+fn write(record: &Record, data_address: Option<IpAddr>, out: ProxyOut, name: &str, bytes: &mut Vec<u8>) {
     let conveyed = record.conveyed();
     let dialled = match conveyed {
         Some(conveyed) => conveyed.dialled,
-        None => sockets::local_address(&record.client.socket),
+        None => record.account.local_address(data_address, &record.client.socket),
     };
     let hello = record.tls.as_ref().and_then(|tls| tls.hello.as_deref());
     let protocol = hello.and_then(|hello| first(hello.protocols.as_ref()?));

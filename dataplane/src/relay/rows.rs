@@ -76,9 +76,10 @@ impl Sessions {
         if matches!(record.machine.state(), State::Relaying { .. }) {
             tcp[Side::Endpoint.index()] = endpoint.and_then(insight::facts);
         }
+        let data_address = self.shared.config.data_address;
         Some(SessionDetail {
             row,
-            local: Some(sockets::local_address(&record.client.socket)),
+            local: Some(record.account.local_address(data_address, &record.client.socket)),
             source: endpoint.map(sockets::local_address),
             tcp,
             place: record.account.why.map(|_| record.account.place),

@@ -98,11 +98,8 @@ fn is_usable(ip: IpAddr) -> bool {
 /// The address that reaches a socket of a node. A node that listens on all its addresses is reached where the other
 /// nodes reach it, as far as that is an address.
 fn reached_at(address: BindAddress, node: &NodeRecord) -> Option<IpAddr> {
-    match address {
-        BindAddress::Exactly(address) => Some(address),
-        BindAddress::NodeDefault => node.facts.data_address.or_else(|| {
-            let peer: std::net::SocketAddr = node.facts.peer_address.parse().ok()?;
-            Some(peer.ip())
-        }),
-    }
+    address.resolve(node.facts.data_address).or_else(|| {
+        let peer: std::net::SocketAddr = node.facts.peer_address.parse().ok()?;
+        Some(peer.ip())
+    })
 }
