@@ -392,3 +392,21 @@ fn audit(config: &Config) -> Result<AuditLog, StartError> {
         node: config.name.clone(),
     })?)
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The data plane's tests and examples run with its own defaults, and speak for a node only if those are the node's.
+    #[test]
+    fn the_defaults_of_the_keys_are_those_of_the_data_plane() {
+        let (config, _) = Config::parse("node.toml".as_ref(), "name = \"a\"").expect("valid");
+        let own = guideway_dataplane::Config::default();
+        let from_keys = guideway_dataplane::Config {
+            // A library writes nothing unless it is told to.
+            access_log: own.access_log.clone(),
+            ..data_plane_config(&config, own.identity)
+        };
+        assert_eq!(format!("{from_keys:#?}"), format!("{own:#?}"));
+    }
+}
