@@ -7,6 +7,8 @@
 //!   therefore split into pieces, so that a page full of them stays below that.
 //! - It gives the space of removed pages back to itself, not to the file system: the file stays as large as it has been.
 //!   1 000 000 entries of 400 bytes, written and purged, leave 21 MiB when 10 000 are kept and 408 MiB (peak: 200 000).
+//! - Unless it is flushed it writes a whole segment with one call, which keeps a core from relay threads for milliseconds.
+//!   The log is synced as it is written; a snapshot is flushed bit by bit, while it is written and while it is removed.
 //! - It may panic when its files are damaged; [`Database::open`] turns that into an error.
 
 use std::collections::BTreeSet;
@@ -26,6 +28,9 @@ const SEGMENT: usize = 2 << 20;
 /// must fit into a page.
 const PIECE: usize = 16 << 10;
 const _: () = assert!(20 * (PIECE + 64) < SEGMENT / 4);
+
+/// Pieces of a snapshot that are removed between two flushes: sled writes anew what is left of their pages.
+const REMOVED_AT_ONCE: usize = 4;
 
 /// Memory for pages; the log's tail is kept in memory elsewhere.
 const CACHE: u64 = 16 << 20;
@@ -139,9 +144,12 @@ impl Database {
         Ok(first.and_then(|(key, _)| Some(u64::from_be_bytes(key.get(..8)?.try_into().ok()?))))
     }
 
-    /// Writes a chunk of a snapshot.
+    /// Writes a chunk of a snapshot into the file; it is on the disk for good only after a sync.
     pub(crate) fn put_chunk(&self, snapshot: u64, chunk: u32, bytes: &[u8]) -> io::Result<()> {
-        put_pieces(&self.trees()?.snapshot, &chunk_key(snapshot, chunk), bytes)
+        let tree = self.trees()?.snapshot;
+        put_pieces(&tree, &chunk_key(snapshot, chunk), bytes)?;
+        tree.flush()?;
+        Ok(())
     }
 
     /// Reads a chunk of a snapshot.
@@ -155,6 +163,7 @@ impl Database {
     pub(crate) fn remove_other_snapshots(&self, keep: &BTreeSet<u64>) -> io::Result<()> {
         let tree = self.trees()?.snapshot;
         let mut next = tree.first()?;
+        let mut removed = 0_usize;
         while let Some((key, _)) = next {
             let snapshot = key.get(..8).and_then(|id| id.try_into().ok()).map(u64::from_be_bytes);
             match snapshot {
@@ -166,6 +175,10 @@ impl Database {
                 }
                 _ => {
                     tree.remove(&key)?;
+                    removed += 1;
+                    if removed.is_multiple_of(REMOVED_AT_ONCE) {
+                        tree.flush()?;
+                    }
                     next = tree.get_gt(&key)?;
                 }
             }
@@ -302,6 +315,16 @@ mod tests {
         }
         assert_eq!(database.first_index().expect("read"), Some(0));
         assert_eq!(std::fs::read_dir(path.join("blobs")).expect("a folder").count(), 0);
+    }
+
+    #[test]
+    fn a_chunk_is_in_the_file_without_a_sync() {
+        let folder = tempfile::tempdir().expect("a folder");
+        let database = Database::open(folder.path()).expect("opened");
+        let chunk = b"what a snapshot holds";
+        database.put_chunk(1, 0, chunk).expect("written");
+        let file = std::fs::read(folder.path().join("db")).expect("read");
+        assert!(file.windows(chunk.len()).any(|bytes| bytes == chunk));
     }
 
     #[test]
