@@ -34,7 +34,11 @@ pub fn describe() {
     describe_counter!(LEADER_CHANGES, Unit::Count, "Changes of the leader that this node saw");
     describe_gauge!(APPLIED_INDEX, "Log index of the last entry applied here");
     describe_gauge!(COMMIT_INDEX, "Log index of the last entry known committed here");
-    describe_gauge!(LOG_BYTES, Unit::Bytes, "Log entries kept, purged ones left out");
+    describe_gauge!(
+        LOG_BYTES,
+        Unit::Bytes,
+        "Log entries in the store; purged ones count until they are removed, which keeps pace with writing"
+    );
     describe_gauge!(FREE_BYTES, Unit::Bytes, "Free space beside the data folder");
     describe_gauge!(STORE_HEALTHY, "1 while the store works, else 0");
     describe_counter!(

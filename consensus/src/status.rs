@@ -28,7 +28,7 @@ pub struct Status {
     pub voters: Vec<NodeId>,
     /// The other members.
     pub learners: Vec<NodeId>,
-    /// Bytes of log entries kept, purged ones left out.
+    /// Bytes of the log entries in the store; purged ones count until they are removed.
     pub log_bytes: u64,
     /// Whether the store works.
     pub store: StoreHealth,

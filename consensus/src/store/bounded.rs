@@ -102,7 +102,7 @@ async fn a_writer_that_is_never_idle_removes_what_is_purged() {
         let entries = (start..start + BATCH).map(entry);
         log.append(entries, IOFlushed::noop()).await.expect("queued");
     }
-    // The first may be written together with the others; the second only after what they are owed.
+    // The first may be written together with the others; the second only after as many were removed as were written.
     for index in [2 * ROUND, 2 * ROUND + 1] {
         log.blocking_append([entry(index)]).await.expect("appended");
     }
