@@ -211,14 +211,14 @@ impl State {
         if self.level < State::CATCHING_UP {
             return;
         }
-        let behind = self.generations.behind.len();
+        let mut has_come_up = false;
         for (node, ready) in &preparation.ready {
             let is_current = self
                 .nodes
                 .get(node)
                 .is_some_and(|record| record.live && record.incarnation == Some(ready.incarnation));
             if !ready.passed_over {
-                self.generations.behind.remove(node);
+                has_come_up |= self.generations.behind.remove(node).is_some();
             } else if is_current && !self.is_behind(*node, ready.incarnation) {
                 let behind = Behind {
                     incarnation: ready.incarnation,
@@ -227,7 +227,7 @@ impl State {
                 self.generations.behind.insert(*node, behind);
             }
         }
-        if self.generations.behind.len() < behind {
+        if has_come_up {
             self.forget_past();
         }
     }

@@ -468,6 +468,20 @@ fn a_node_that_has_come_up_again_is_lost_with_the_active_tables() {
 }
 
 #[test]
+fn what_a_node_was_behind_with_goes_though_another_falls_behind() {
+    let mut world = preparing();
+    world.pass_over(2);
+    world.wait(120);
+    world.expire();
+    world.replace(slice("s", "s", 80, &["10.0.0.1", "10.0.0.4"]));
+    world.prepared(2, 1);
+    world.pass_over(1);
+    assert_eq!(stand(&world.state), "2 active, grace of 1");
+    let record = world.state.pool(&key(Kind::TcpRoute, "default", "r")).expect("a pool");
+    assert_eq!(record.past.iter().map(|past| past.through).collect::<Vec<_>>(), [1]);
+}
+
+#[test]
 fn a_node_that_prepares_the_next_generation_has_come_up() {
     let mut world = preparing();
     world.pass_over(2);
