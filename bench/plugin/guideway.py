@@ -6,10 +6,13 @@ All write an access log to a file, but for `guideway-unlogged`.
 GUIDEWAY_BIN names the binary; without it, target/release/guideway of this repository. GUIDEWAY_API_PORT (7443) and the two
 ports after it are taken on the nodes' addresses, in the benchmark's own network namespace.
 """
+import functools
 import http.client
 import json
 import os
+import signal
 import socket
+import subprocess
 import sys
 import time
 import urllib.request
@@ -153,6 +156,16 @@ def answers(address, port):
         return False
 
 
+def is_bound(address, listen):
+    """Whether a UDP socket has this address, with the port of `listen`."""
+    local = f"{int.from_bytes(socket.inet_aton(address), sys.byteorder):08X}:{split(listen)[1]:04X}"
+    return any(line.split()[1] == local for line in Path("/proc/net/udp").read_text().splitlines())
+
+
+def command(s, verb, number):
+    return f"'{BINARY}' {verb} --config '{s.work}/node-{number}.toml'"
+
+
 def apply_file(path, nodes):
     """What the started session runs beside the nodes: waits for them, sends what the file holds, ends."""
     api = Api(Path(path).parent)
@@ -199,7 +212,25 @@ class Guideway:
         return {**configs, "routes.json": json.dumps(routes)}
 
     def argv(self, s):
-        node = f"'{BINARY}' {{}} --config '{s.work}/node-{{}}.toml'".format
+        if s.mode != "udp":
+            return self.founding(s)
+        # A UDP peer is not waited for but given 0.8 s, in which a busy machine founds no cluster. So that is done before, and
+        # what is started are nodes that have their routes.
+        founded = subprocess.Popen(self.founding(s), stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL, start_new_session=True)
+        try:
+            wait("the routes are served", lambda: all(is_bound(address, s.routes[-1].listen) for address in self.addresses()))
+        finally:
+            os.killpg(founded.pid, signal.SIGKILL)
+            founded.wait()
+        wait("the nodes have ended", lambda: not any(is_bound(address, s.routes[-1].listen) for address in self.addresses()))
+        return ["sh", "-c", " & ".join([*(command(s, "run", number) for number in range(1, self.nodes + 1)), "wait"])]
+
+    def addresses(self):
+        return [f"127.0.0.{number}" for number in range(1, self.nodes + 1)]
+
+    def founding(self, s):
+        """The command that makes a cluster, runs it and gives it the routes."""
+        node = functools.partial(command, s)
         steps = [f"set -e; {node('init', 1)}"]
         if self.nodes > 1:
             # Members join one after the other, each by a token of its own.
