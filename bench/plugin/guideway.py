@@ -216,7 +216,7 @@ class Guideway:
             return self.founding(s)
         # A UDP peer is not waited for but given 0.8 s, in which a busy machine founds no cluster. So that is done before, and
         # what is started are nodes that have their routes.
-        founded = subprocess.Popen(self.founding(s), stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL, start_new_session=True)
+        founded = subprocess.Popen(self.founding(s), stdout=subprocess.DEVNULL, start_new_session=True)
         try:
             wait("the routes are served", lambda: all(is_bound(address, s.routes[-1].listen) for address in self.addresses()))
         finally:
