@@ -27,14 +27,16 @@ pub(crate) fn refused(refusal: Refusal) -> Status {
             "the cluster holds {limit} {what}, which is the limit; delete some before adding more"
         )),
         Refusal::LevelTooLow { needed, level } => Status::unavailable(format!(
-            "the cluster is at level {level} and this needs level {needed}, which some node does not know; run the same \
-             version on every node, and try again"
+            "this needs cluster level {needed} and the cluster is at level {level}; upgrade every node, then run \
+             `guideway cluster finalize` on one of them"
         )),
         Refusal::Together { refusal, .. } => refused(*refusal),
         refusal @ (Refusal::StaleIncarnation(_)
         | Refusal::UnknownNode(_)
         | Refusal::AlreadyInitialised
         | Refusal::NodeNameTaken(_)
+        | Refusal::NodeTooOld { .. }
+        | Refusal::NodeNotLive(_)
         | Refusal::JoinToken { .. }) => {
             Status::internal(format!("the cluster refused an object's change with {refusal:?}"))
         }
@@ -80,4 +82,17 @@ fn conflict(key: &ObjectKey, expected: Option<u64>, actual: u64) -> Status {
         _ => "Precondition failed: the object is another one of the same name (its uid differs)".to_owned(),
     };
     Status::conflict(&Resource::stored(key.kind), &key.name, &why)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_write_that_needs_a_higher_level_names_the_command_that_raises_it() {
+        let said = format!("{:?}", refused(Refusal::LevelTooLow { needed: 7, level: 6 }));
+        for part in ["503", "needs cluster level 7", "`guideway cluster finalize`"] {
+            assert!(said.contains(part), "{said}");
+        }
+    }
 }

@@ -20,9 +20,10 @@ use crate::target::Target;
 /// Answers `GET` on one node.
 pub(crate) async fn get(server: &Server, target: &Target) -> Result<Response<Body>, Status> {
     let nodes = server.cluster.nodes().await;
+    let level = server.cluster.watch().borrow().state.level();
     let found = nodes.iter().find(|node| node.record.facts.name == target.name());
     found
-        .map(|node| answer::json(StatusCode::OK, &target.view.one(target, encode(node, target))))
+        .map(|node| answer::json(StatusCode::OK, &target.view.one(target, encode(node, level, target))))
         .ok_or_else(|| Status::not_found(&target.resource, target.name()))
 }
 
@@ -30,11 +31,12 @@ pub(crate) async fn get(server: &Server, target: &Target) -> Result<Response<Bod
 pub(crate) async fn find(server: &Server, target: &Target, parameters: &Parameters) -> Result<Listing, Status> {
     let selector = parameters.selector()?;
     let mut nodes = server.cluster.nodes().await;
+    let level = server.cluster.watch().borrow().state.level();
     nodes.sort_by(|one, other| one.record.facts.name.cmp(&other.record.facts.name));
     let items = nodes
         .iter()
         .filter(|node| selector.matches(&metadata(node)))
-        .map(|node| encode(node, target))
+        .map(|node| encode(node, level, target))
         .collect();
     Ok(Listing {
         items,
@@ -57,16 +59,16 @@ fn metadata(node: &NodeView) -> ObjectMeta {
     }
 }
 
-fn encode(node: &NodeView, target: &Target) -> Value {
+fn encode(node: &NodeView, cluster_level: u32, target: &Target) -> Value {
     json!({
         "apiVersion": format!("{}/{}", target.resource.group, target.version),
         "kind": target.resource.name,
         "metadata": serde_json::to_value(metadata(node)).unwrap_or_default(),
-        "status": status(node),
+        "status": status(node, cluster_level),
     })
 }
 
-fn status(node: &NodeView) -> Value {
+fn status(node: &NodeView, cluster_level: u32) -> Value {
     let facts = &node.record.facts;
     let mut status = Map::new();
     let mut set = |field: &str, value: Value| {
@@ -76,6 +78,8 @@ fn status(node: &NodeView) -> Value {
     set("role", serde_json::to_value(node.role).unwrap_or_default());
     set("live", Value::from(node.record.live));
     set("version", Value::from(facts.version.as_str()));
+    set("supportedLevel", Value::from(facts.level));
+    set("clusterLevel", Value::from(cluster_level));
     set("peerAddress", Value::from(facts.peer_address.as_str()));
     set("apiURL", Value::from(facts.api_url.as_str()));
     set("metricsURL", Value::from(facts.metrics_url.as_str()));

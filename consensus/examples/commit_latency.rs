@@ -62,7 +62,7 @@ async fn start(folder: &Path) -> anyhow::Result<Vec<Consensus>> {
             metrics_url: String::new(),
             data_address: None,
             version: String::new(),
-            level: 1,
+            level: guideway_model::State::LEVEL,
         };
         let data_dir = folder.join(&facts.name);
         match nodes.first() {

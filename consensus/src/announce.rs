@@ -136,6 +136,7 @@ pub(crate) async fn measure(engine: Arc<Engine>) {
         let status = engine.status();
         let leads = status.leader == Some(engine.node_id());
         metrics::raft(status.term, leads, status.last_applied, status.commit);
+        metrics::levels(engine.applied_now().state.level(), engine.config.facts.level);
         let healthy = !matches!(status.store, StoreHealth::Failed { .. });
         metrics::store(healthy, status.log_bytes, engine.space.report().free_bytes);
         if status.leader.is_some() && status.leader != leader {

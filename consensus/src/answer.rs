@@ -24,7 +24,7 @@ use crate::metrics;
 use crate::raft_types::Types;
 use crate::space::SpaceReport;
 use crate::transport::snapshot::{Frames, Preamble};
-use crate::transport::{Answer, Call, Service, append};
+use crate::transport::{Answer, Call, Levels, Service, append};
 use crate::trust::{Caller, Roster};
 
 /// How long members may take to agree on a place for a new one.
@@ -88,6 +88,10 @@ impl Service for Engine {
         self.id()
     }
 
+    fn levels(&self) -> &Levels {
+        &self.levels
+    }
+
     fn members_changed(&self) -> watch::Receiver<u64> {
         self.members_changed.subscribe()
     }
@@ -111,7 +115,7 @@ impl Service for Engine {
                 Err(error) => Answer::bad_request(error.to_string()),
             },
             Call::Roster => Answer::json(&Roster::of(&self.applied_now())),
-            Call::Submit | Call::Rotate | Call::Remove | Call::Loss | Call::Recover => {
+            Call::Submit | Call::Rotate | Call::Remove | Call::Loss | Call::Recover | Call::Finalize => {
                 self.answer_beside(visitor, call, body).await
             }
             Call::Append => match append::decode(body) {

@@ -1,7 +1,7 @@
 //! Backups: the replicated state of one moment in one file.
 //!
 //! ```text
-//! guideway-backup 1\n
+//! guideway-backup 2\n
 //! {"cluster":"...","index":1234,...}\n
 //! for each record of the state: length (32 bits) | CRC-32 of it | record
 //! 0 (32 bits) | CRC-32 of everything before
@@ -16,7 +16,10 @@ use serde::{Deserialize, Serialize};
 
 /// Begins every backup; the version follows.
 const MAGIC: &str = "guideway-backup ";
-const VERSION: u32 = 1;
+/// The version of a backup at cluster level 6.
+const LEVEL_6_VERSION: u32 = 1;
+/// The version at higher levels. The layout is the same; the number stops binaries that check no level.
+const VERSION: u32 = 2;
 /// Longest first line and longest header.
 const LINE_MOST: usize = 64 << 10;
 
@@ -72,7 +75,7 @@ pub enum BackupError {
     },
     /// Made by a newer release.
     #[error(
-        "{path:?} is a backup of version {found}, this binary reads version {VERSION}: run the binary that made it, or a newer one"
+        "{path:?} is a backup of version {found}, this binary reads up to version {VERSION}: run the binary that made it, or a newer one"
     )]
     Newer {
         /// The file.
@@ -129,7 +132,12 @@ fn sealed_secrets(state: &State) -> usize {
 pub fn backup(applied: &Applied) -> impl Iterator<Item = Vec<u8>> + Send + use<> {
     // No map in it has a key that JSON cannot write.
     let header = serde_json::to_string(&BackupHeader::of(applied)).unwrap_or_default();
-    let head = format!("{MAGIC}{VERSION}\n{header}\n").into_bytes();
+    let version = if applied.state.level() > State::OLDEST_LEVEL {
+        VERSION
+    } else {
+        LEVEL_6_VERSION
+    };
+    let head = format!("{MAGIC}{version}\n{header}\n").into_bytes();
     let records = applied.state.snapshot_records().map(|record| {
         let length = u32::try_from(record.len()).unwrap_or(u32::MAX).to_be_bytes();
         [&length, &crc32fast::hash(&record).to_be_bytes(), record.as_slice()].concat()
@@ -179,7 +187,7 @@ fn decode(path: &Path, bytes: &[u8]) -> Result<Backup, BackupError> {
     let found: u32 = version
         .parse()
         .map_err(|_| damaged(format!("its version is {version:?}")))?;
-    if found != VERSION {
+    if !(LEVEL_6_VERSION..=VERSION).contains(&found) {
         return Err(BackupError::Newer { path: path(), found });
     }
     let (header, mut rest) = line(rest).ok_or_else(|| damaged("its header is cut off".to_owned()))?;
@@ -298,7 +306,10 @@ mod tests {
     fn what_is_no_backup_or_a_newer_one_is_named() {
         assert!(matches!(read(b""), Err(BackupError::Foreign { .. })));
         assert!(matches!(read(b"apiVersion: v1\n"), Err(BackupError::Foreign { .. })));
-        let error = read(b"guideway-backup 2\nwhatever").expect_err("newer").to_string();
-        assert!(error.contains("version 2, this binary reads version 1"), "{error}");
+        let error = read(b"guideway-backup 3\nwhatever").expect_err("newer").to_string();
+        assert!(
+            error.contains("version 3, this binary reads up to version 2"),
+            "{error}"
+        );
     }
 }

@@ -15,10 +15,11 @@ use serde::de::DeserializeOwned;
 
 use crate::answer;
 use crate::credentials::{CredentialsError, certified, folder::Folder, folder::NODE_CERTIFICATE};
+use crate::finalize::Finalized;
 use crate::identity::Identity;
 use crate::propose::{Committed, Handed, ProposeError};
 use crate::recover::Loss;
-use crate::transport::{Call, Dialer, Peers, Target};
+use crate::transport::{Call, CallError, Dialer, Peers, Target};
 
 /// How long the node may take to answer.
 const PATIENCE: Duration = Duration::from_secs(30);
@@ -124,6 +125,24 @@ impl Beside {
     /// The node does not answer, there is no such member, or it is the last voter.
     pub async fn remove(&self, node: NodeId) -> Result<(), BesideError> {
         self.ask(Call::Remove, &node).await
+    }
+
+    /// Raises the cluster level to that of the node's binary. A dry run only checks.
+    ///
+    /// # Errors
+    /// The node does not answer, some member is down or runs an older binary, or there is no quorum.
+    pub async fn finalize(&self, dry_run: bool) -> Result<Finalized, BesideError> {
+        match self
+            .peers
+            .call::<_, answer::Beside<_>>(&self.target, Call::Finalize, &dry_run, PATIENCE)
+            .await
+        {
+            Ok(answer) => answer.map_err(BesideError::Failed),
+            Err(CallError::Refused { status: 404, .. }) => Err(BesideError::Failed(
+                "it still runs the previous binary; restart every node on the new one first".to_owned(),
+            )),
+            Err(error) => Err(self.silent(&error)),
+        }
     }
 
     /// What is lost, if all others are.

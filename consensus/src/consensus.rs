@@ -19,6 +19,7 @@ use crate::ask::AskError;
 use crate::config::Config;
 use crate::credentials::{Credentials, CredentialsError, folder};
 use crate::engine::{Engine, blocking};
+use crate::finalize::{FinalizeError, Finalized};
 use crate::identity::{self, Identity};
 use crate::membership::group::Handover;
 use crate::membership::{MembershipError, TransferError};
@@ -29,7 +30,7 @@ use crate::status::Status;
 use crate::tasks::Tasks;
 use crate::transport::{self, Doorway, Listener};
 use crate::trust::Roster;
-use crate::{announce, doubt, leader, metrics, recover, renewal, supervisor};
+use crate::{announce, doubt, finalize, leader, metrics, recover, renewal, supervisor};
 
 /// Why a node did not start.
 #[derive(Debug, thiserror::Error)]
@@ -165,6 +166,7 @@ impl Consensus {
         tasks.spawn("strangers", doubt::keep_members(engine.clone()));
         tasks.spawn("renewal", renewal::renew(engine.clone()));
         tasks.spawn("announcement", announce::announce(engine.clone()));
+        tasks.spawn("format version", finalize::mark_data_directory(engine.clone()));
         tasks.spawn("snapshots", announce::snapshots(engine.clone()));
         tasks.spawn("measurement", announce::measure(engine.clone()));
         tasks.spawn("supervisor", supervisor::supervise(engine.clone(), store, rebuilds));
@@ -255,6 +257,14 @@ impl Consensus {
     /// Removes a member for good: from the replicated state, then, by the leader, from the Raft group.
     pub async fn remove_node(&self, node: NodeId) -> Result<(), MembershipError> {
         self.node.engine.remove_node(node).await.map(drop)
+    }
+
+    /// Raises the cluster level to this binary's, after which no node can go back to an older one. A dry run only checks.
+    ///
+    /// # Errors
+    /// Some member is down or runs an older binary, or there is no quorum.
+    pub async fn finalize(&self, dry_run: bool) -> Result<Finalized, FinalizeError> {
+        self.node.engine.finalize(dry_run).await.map(|(finalized, _)| finalized)
     }
 
     /// Waits until this node has applied the commit index that a leader named after the start of this call; returns it.

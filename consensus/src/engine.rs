@@ -22,7 +22,7 @@ use crate::raft_types::{Raft, RaftMetrics};
 use crate::space::Space;
 use crate::store::{LogStore, OpenError, Snapshots, Store};
 use crate::transport::network::Network;
-use crate::transport::{Dialer, Peers};
+use crate::transport::{Dialer, Levels, Peers};
 use crate::trust::{Roster, Trust};
 use crate::{ask, recover};
 
@@ -37,6 +37,7 @@ pub(crate) struct Engine {
     /// Held while the node takes another key.
     pub(crate) rotating: tokio::sync::Mutex<()>,
     pub(crate) peers: Arc<Peers>,
+    pub(crate) levels: Levels,
     pub(crate) members: Members,
     pub(crate) applied: Arc<watch::Sender<Applied>>,
     pub(crate) space: Space,
@@ -80,11 +81,13 @@ impl Engine {
         let authority = credentials.authority().certificate().clone();
         let trust = Arc::new(Trust::new(identity.cluster.clone(), authority, receiver.clone(), heard));
         let dialer = Dialer::of_member(&credentials, trust.clone());
+        let levels = Levels::of_node(config.facts.level, receiver.clone());
         let tuning = &config.tuning;
         let (rebuild, requests) = recover::requests();
         let engine = Arc::new(Engine {
             rebuild,
-            peers: Arc::new(Peers::new(identity.cluster.clone(), Some(dialer))),
+            peers: Arc::new(Peers::new(identity.cluster.clone(), Some(dialer)).checking(levels.clone())),
+            levels,
             credentials,
             trust,
             members_changed: watch::Sender::new(0),

@@ -65,6 +65,14 @@ impl Engine {
                 let work = async { whole(self.recover().await.map(|loss| (loss, None))) };
                 Answer::json(&self.errand(who, Act::Recover, work).await)
             }
+            Call::Finalize => match serde_json::from_slice::<bool>(&body) {
+                Ok(true) => Answer::json(&whole(self.finalize(true).await).map(|(finalized, _)| finalized)),
+                Ok(false) => {
+                    let work = async { whole(self.finalize(false).await) };
+                    Answer::json(&self.errand(who, Act::Finalize, work).await)
+                }
+                Err(error) => Answer::bad_request(error.to_string()),
+            },
             Call::Loss => {
                 let loss: Beside<_> = self.loss().await.map_err(|error| error.to_string());
                 Answer::json(&loss)

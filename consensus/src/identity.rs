@@ -4,13 +4,17 @@ use std::fs::File;
 use std::io::{self, Write};
 use std::path::Path;
 
-use guideway_model::NodeId;
+use guideway_model::{NodeId, State};
 use serde::{Deserialize, Serialize};
 
 /// Name of the file in the data folder.
 pub(crate) const FILE: &str = "identity.json";
 
-const VERSION: u32 = 1;
+/// The version at cluster level 6.
+const LEVEL_6_VERSION: u32 = 1;
+
+/// The version at higher levels. The fields are the same; the number stops binaries that check no level.
+const VERSION: u32 = 2;
 
 /// Contents of the file.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -30,12 +34,21 @@ impl Identity {
     /// A node that has never started.
     pub(crate) fn new(node: NodeId, cluster: String, name: String) -> Identity {
         Identity {
-            version: VERSION,
+            version: LEVEL_6_VERSION,
             node,
             cluster,
             name,
             started: false,
         }
+    }
+
+    /// Raises the version to that of a cluster level; returns whether it changed.
+    pub(crate) fn raise_to(&mut self, level: u32) -> bool {
+        let is_outdated = level > State::OLDEST_LEVEL && self.version < VERSION;
+        if is_outdated {
+            self.version = VERSION;
+        }
+        is_outdated
     }
 
     /// Reads the identity in `data_dir`; `None` if the folder holds no node.
@@ -46,8 +59,11 @@ impl Identity {
             Err(error) => return Err(error),
         };
         let identity: Identity = serde_json::from_slice(&bytes)?;
-        if identity.version != VERSION {
-            let problem = format!("version {} is not known to this release", identity.version);
+        if !(LEVEL_6_VERSION..=VERSION).contains(&identity.version) {
+            let problem = format!(
+                "it is of version {}, this binary reads up to version {VERSION}: run the binary that wrote it, or a newer one",
+                identity.version
+            );
             return Err(io::Error::new(io::ErrorKind::InvalidData, problem));
         }
         Ok(Some(identity))
@@ -79,7 +95,7 @@ mod tests {
         identity.write(&data_dir).expect("written");
         assert_eq!(Identity::read(&data_dir).expect("read"), Some(identity.clone()));
 
-        let newer = Identity { version: 2, ..identity };
+        let newer = Identity { version: 3, ..identity };
         newer.write(&data_dir).expect("written");
         assert!(Identity::read(&data_dir).is_err());
     }

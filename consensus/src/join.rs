@@ -30,7 +30,7 @@ use crate::members::Members;
 use crate::raft_types::{Payload, Raft};
 use crate::store::{self, Store};
 use crate::transport::network::Network;
-use crate::transport::{Call, CallError, Dialer, Peers, Target};
+use crate::transport::{Call, CallError, Dialer, Levels, Peers, Target};
 use crate::trust::{Roster, RosterMember};
 
 /// Why no cluster was made.
@@ -146,8 +146,8 @@ pub struct Founding {
 /// # Errors
 /// The folder holds a node, or cannot be written.
 pub async fn init(data_dir: &Path, init: Command, founding: Founding) -> Result<NodeId, InitError> {
-    let (cluster, name) = match &init {
-        Command::InitCluster { cluster, node, .. } => (cluster.0.clone(), node.name.clone()),
+    let (cluster, name, level) = match &init {
+        Command::InitCluster { cluster, node, .. } => (cluster.0.clone(), node.name.clone(), node.level),
         _ => return Err(InitError::NotInitCluster),
     };
     let io = |source| InitError::Io {
@@ -176,6 +176,7 @@ pub async fn init(data_dir: &Path, init: Command, founding: Founding) -> Result<
     begin_log(data_dir, vec![init, keys, sealing], &founding.peer_address).await?;
     Credentials::open(data_dir, founding.names.subject(&identity), founding.certificate_life)?;
     identity.started = true;
+    identity.raise_to(level);
     identity.write(data_dir).map_err(io)?;
     Ok(FIRST)
 }
@@ -254,11 +255,11 @@ async fn begin_log(data_dir: &Path, commands: Vec<Command>, peer_address: &str) 
 /// Returns what refused one of `commands`.
 async fn first_entries(store: &Store, commands: Vec<Command>, peer_address: &str) -> Result<Option<Refusal>, String> {
     let text = |error: &dyn std::fmt::Display| error.to_string();
-    let (applied, receiver) = watch::channel(Applied::default());
+    let (applied, applied_here) = watch::channel(Applied::default());
     let machine = Machine::new(store.snapshots.clone(), applied.into(), SnapshotPressure::new(u64::MAX));
     let network = Network {
         peers: Arc::new(Peers::new(String::new(), None)),
-        members: Members::new(receiver),
+        members: Members::new(applied_here.clone()),
     };
     let config = Tuning::default().raft()?;
     let raft = Raft::new(FIRST.0, config.into(), network, store.log.clone(), machine);
@@ -272,10 +273,9 @@ async fn first_entries(store: &Store, commands: Vec<Command>, peer_address: &str
     elected.map_err(|error| text(&error))?;
     let mut refused = None;
     for command in commands {
-        let bytes = wire::encode_proposal(&Proposal {
-            time: clock::now(),
-            command,
-        });
+        let level = applied_here.borrow().state.level();
+        let time = clock::now();
+        let bytes = wire::encode_proposal_at(level, &Proposal { time, command });
         let written = raft.client_write(Payload(bytes.into())).await;
         if let Outcome::Refused(refusal) = written.map_err(|error| text(&error))?.data {
             refused = refused.or(Some(refusal));
@@ -371,6 +371,7 @@ async fn ask(member: &str, joining: &Joining, key: &Key) -> Result<Given, JoinEr
         names: joining.names.clone(),
     };
     let asked = Peers::new(String::new(), Some(dialer))
+        .checking(Levels::of_command(joining.facts.level))
         .call(&target, Call::Join, &question, JOIN_TIMEOUT)
         .await;
     let member = || member.to_owned();

@@ -9,6 +9,8 @@ const IS_LEADER: &str = "guideway_consensus_is_leader";
 const LEADER_CHANGES: &str = "guideway_consensus_leader_changes_total";
 const APPLIED_INDEX: &str = "guideway_consensus_applied_index";
 const COMMIT_INDEX: &str = "guideway_consensus_commit_index";
+const CLUSTER_LEVEL: &str = "guideway_consensus_cluster_level";
+const SUPPORTED_LEVEL: &str = "guideway_consensus_supported_level";
 const LOG_BYTES: &str = "guideway_consensus_log_bytes";
 const FREE_BYTES: &str = "guideway_consensus_free_bytes";
 const STORE_HEALTHY: &str = "guideway_consensus_store_healthy";
@@ -38,6 +40,11 @@ pub fn describe() {
         LOG_BYTES,
         Unit::Bytes,
         "Log entries in the store; purged ones count until they are removed, which keeps pace with writing"
+    );
+    describe_gauge!(CLUSTER_LEVEL, "Cluster level in force, as applied on this node");
+    describe_gauge!(
+        SUPPORTED_LEVEL,
+        "Highest cluster level that this binary supports; above the cluster level until `guideway cluster finalize`"
     );
     describe_gauge!(FREE_BYTES, Unit::Bytes, "Free space beside the data folder");
     describe_gauge!(STORE_HEALTHY, "1 while the store works, else 0");
@@ -99,6 +106,12 @@ pub(crate) fn raft(term: u64, leads: bool, applied: u64, commit: u64) {
     gauge!(IS_LEADER).set(f64::from(u8::from(leads)));
     gauge!(APPLIED_INDEX).set(as_gauge(applied));
     gauge!(COMMIT_INDEX).set(as_gauge(commit));
+}
+
+/// The cluster level in force, and the highest that this node supports.
+pub(crate) fn levels(cluster: u32, supported: u32) {
+    gauge!(CLUSTER_LEVEL).set(f64::from(cluster));
+    gauge!(SUPPORTED_LEVEL).set(f64::from(supported));
 }
 
 /// Another node leads now.

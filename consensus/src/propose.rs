@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use guideway_model::command::{Command, Proposal};
 use guideway_model::meta::UnixMillis;
-use guideway_model::{NodeId, Outcome, wire};
+use guideway_model::{NodeId, Outcome, State, wire};
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::errors::{ClientWriteError, RaftError};
 use serde::{Deserialize, Serialize};
@@ -19,7 +19,8 @@ use crate::space::Account;
 use crate::store::record::BODY_LIMIT;
 use crate::transport::{Call, CallError};
 
-/// A command that is in the log for good and applied.
+/// A command that is in the log for good and applied, or one that the cluster level kept out of the log: that has a refusal
+/// and the index of the state that refused it.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Committed {
     /// Its log index.
@@ -123,6 +124,10 @@ impl Engine {
     }
 
     async fn propose_until(&self, command: &Command, deadline: Instant) -> Result<Committed, ProposeError> {
+        // The leader may run an older binary, which could not even decode the command to refuse it.
+        if let Some(refused) = self.refuse_by_level(command, deadline).await? {
+            return Ok(refused);
+        }
         let mut handed_over: Option<Bytes> = None;
         loop {
             if self.is_stopping() {
@@ -133,7 +138,8 @@ impl Engine {
             let answer = match leader {
                 Some(leader) if leader == self.id() => self.propose_here(command, deadline).await,
                 Some(leader) => {
-                    let bytes = handed_over.get_or_insert_with(|| encode(UnixMillis::default(), command).into());
+                    let bytes = handed_over
+                        .get_or_insert_with(|| encode(State::OLDEST_LEVEL, UnixMillis::default(), command).into());
                     fits(bytes)?;
                     self.hand_over(leader, bytes.clone(), deadline).await
                 }
@@ -156,7 +162,26 @@ impl Engine {
     pub(crate) async fn propose_for_another(&self, bytes: &[u8]) -> Result<Handed, wire::WireError> {
         let command = wire::decode_proposal(bytes)?.command;
         let deadline = Instant::now() + self.config.tuning.request_deadline;
-        Ok(self.propose_here(&command, deadline).await)
+        Ok(match self.refuse_by_level(&command, deadline).await {
+            Ok(None) => self.propose_here(&command, deadline).await,
+            Ok(Some(refused)) => Handed::Committed(refused),
+            Err(error) => Handed::Failed(error),
+        })
+    }
+
+    /// The refusal of a command that must stay out of the log at the current cluster level.
+    async fn refuse_by_level(&self, command: &Command, deadline: Instant) -> Result<Option<Committed>, ProposeError> {
+        if self.applied_now().state.check_level(command).is_ok() {
+            return Ok(None);
+        }
+        // This node may not have applied the change of level yet.
+        let waited = deadline.saturating_duration_since(Instant::now());
+        let current = self.linearizable(waited).await;
+        let current = current.map_err(|_| ProposeError::NoLeader { waited })?;
+        Ok(current.state.check_level(command).err().map(|refusal| Committed {
+            index: current.index,
+            outcome: Outcome::Refused(refusal),
+        }))
     }
 
     /// Stamps the time on a command and takes it into the log, if this node leads.
@@ -176,7 +201,7 @@ impl Engine {
         if let Err(error) = self.space.guard(Account::of(command), self.id(), members) {
             return Handed::Failed(error);
         }
-        let bytes = encode(self.time(), command);
+        let bytes = encode(self.applied_now().state.level(), self.time(), command);
         if let Err(error) = fits(&bytes) {
             return Handed::Failed(error);
         }
@@ -205,7 +230,7 @@ impl Engine {
 
     /// Has `command` committed by a certain member, if it leads and is reached; says whether it was done.
     pub(crate) async fn propose_through(&self, node: NodeId, command: &Command) -> bool {
-        let bytes: Bytes = encode(UnixMillis::default(), command).into();
+        let bytes: Bytes = encode(State::OLDEST_LEVEL, UnixMillis::default(), command).into();
         let deadline = Instant::now() + self.config.tuning.request_deadline;
         let answer = self.hand_over(node.0, bytes, deadline).await;
         matches!(answer, Handed::Committed(committed) if !matches!(committed.outcome, Outcome::Refused(_)))
@@ -271,11 +296,14 @@ fn not_confirmed(error: &CallError, leader: u64, began: Instant) -> Handed {
     })
 }
 
-fn encode(time: UnixMillis, command: &Command) -> Vec<u8> {
-    wire::encode_proposal(&Proposal {
-        time,
-        command: command.clone(),
-    })
+fn encode(level: u32, time: UnixMillis, command: &Command) -> Vec<u8> {
+    wire::encode_proposal_at(
+        level,
+        &Proposal {
+            time,
+            command: command.clone(),
+        },
+    )
 }
 
 #[cfg(test)]

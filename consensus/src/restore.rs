@@ -126,6 +126,7 @@ pub async fn restore(data_dir: &Path, backup: Backup, restoring: Restoring) -> R
     let subject = restoring.founding.names.subject(&identity);
     Credentials::open(data_dir, subject, restoring.founding.certificate_life)?;
     identity.started = true;
+    identity.raise_to(backup.header.level);
     identity.write(data_dir).map_err(io)?;
     Ok(node)
 }

@@ -232,6 +232,7 @@ impl Account {
             | Command::SetSealingKey { .. }
             | Command::NodeUp { .. }
             | Command::NodeDown { .. }
+            | Command::Finalize { .. }
             | Command::RemoveNode { .. } => Account::Members,
         }
     }

@@ -12,12 +12,14 @@
 use std::time::Duration;
 
 pub(crate) use self::channel::Listener;
+pub(crate) use self::level::Levels;
 pub(crate) use self::peers::{CallError, Peers, Target};
 pub(crate) use self::server::{Answer, Service, serve};
 pub(crate) use self::tls::{Dialer, Doorway};
 
 pub(crate) mod append;
 mod channel;
+mod level;
 mod lobby;
 pub(crate) mod network;
 mod peers;
@@ -78,12 +80,14 @@ pub(crate) enum Call {
     Loss,
     /// The cluster made of this node alone; from beside it.
     Recover,
+    /// Raises the cluster level; from a command on the node's machine.
+    Finalize,
     /// Whether the node is alive, and its free space.
     Ping,
 }
 
 impl Call {
-    const ALL: [Call; 17] = [
+    const ALL: [Call; 18] = [
         Call::Append,
         Call::Vote,
         Call::PreVote,
@@ -100,6 +104,7 @@ impl Call {
         Call::Rotate,
         Call::Loss,
         Call::Recover,
+        Call::Finalize,
         Call::Ping,
     ];
 
@@ -122,6 +127,7 @@ impl Call {
             Call::Rotate => "rotate",
             Call::Loss => "loss",
             Call::Recover => "recover",
+            Call::Finalize => "finalize",
             Call::Ping => "ping",
         }
     }
@@ -149,6 +155,7 @@ impl Call {
             | Call::Rotate
             | Call::Loss
             | Call::Recover
+            | Call::Finalize
             | Call::Ping => 64 << 10,
         }
     }
@@ -172,6 +179,7 @@ impl Call {
             | Call::Rotate
             | Call::Loss
             | Call::Recover
+            | Call::Finalize
             | Call::Ping => record::BODY_LIMIT + (1 << 20),
         }
     }

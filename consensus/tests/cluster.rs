@@ -8,6 +8,8 @@ mod corruption;
 mod crash;
 #[path = "cluster/failover.rs"]
 mod failover;
+#[path = "cluster/finalize.rs"]
+mod finalize;
 #[path = "cluster/fixture.rs"]
 mod fixture;
 #[path = "cluster/membership.rs"]

@@ -195,8 +195,7 @@ pub enum Command {
         /// Sessions left on each node.
         remaining: BTreeMap<NodeId, u64>,
     },
-    /// The addresses of DNS-named endpoints that resolved to something new, for the leader alone; from
-    /// [`State::DIAGNOSED`](crate::State::DIAGNOSED) on nodes say so by `ReportNames`.
+    /// Sets the addresses of DNS-named endpoints directly. Nodes use `ReportNames`, which takes a vote.
     SetResolved {
         /// Sorted addresses by lower-case name.
         names: BTreeMap<String, Vec<IpAddr>>,
@@ -223,4 +222,9 @@ pub enum Command {
     ///
     /// What a command expects of versions is about the state before all of them.
     Together(Vec<Command>),
+    /// Raises the cluster level after an upgrade. From then on no node can go back to a binary that lacks this level.
+    Finalize {
+        /// The new level; one that is not higher than the current level changes nothing.
+        level: u32,
+    },
 }

@@ -42,6 +42,8 @@ pub enum Act {
     RotateKey,
     /// The node becomes the only member.
     Recover,
+    /// The cluster level is raised after an upgrade.
+    Finalize,
 }
 
 impl Act {
@@ -53,6 +55,7 @@ impl Act {
             Act::Remove { .. } => "remove",
             Act::RotateKey => "rotate-key",
             Act::Recover => "recover",
+            Act::Finalize => "finalize",
         }
     }
 
@@ -60,7 +63,7 @@ impl Act {
     pub fn token(&self) -> Option<&str> {
         match self {
             Act::Invite { token } | Act::Join { token } => Some(token),
-            Act::Remove { .. } | Act::RotateKey | Act::Recover => None,
+            Act::Remove { .. } | Act::RotateKey | Act::Recover | Act::Finalize => None,
         }
     }
 

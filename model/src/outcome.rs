@@ -120,7 +120,7 @@ pub enum Refusal {
         /// Why not.
         fault: TokenFault,
     },
-    /// The command may not be used yet: some member would not know it.
+    /// The command needs a higher cluster level; `guideway cluster finalize` raises it.
     LevelTooLow {
         /// The cluster level that has it.
         needed: u32,
@@ -134,4 +134,15 @@ pub enum Refusal {
         /// Why it was refused.
         refusal: Box<Refusal>,
     },
+    /// A node's binary does not support the cluster level that is in force or requested.
+    NodeTooOld {
+        /// Name of the node.
+        name: String,
+        /// Version of its binary.
+        version: String,
+        /// The level that it lacks.
+        needed: u32,
+    },
+    /// The upgrade cannot be finalized while the member of this name is down.
+    NodeNotLive(String),
 }

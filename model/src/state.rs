@@ -31,6 +31,7 @@ mod health;
 mod holds;
 pub(crate) mod host;
 pub(crate) mod index;
+mod level;
 mod members;
 mod names;
 pub(crate) mod pools;
@@ -99,10 +100,6 @@ impl State {
     /// How many listeners a Gateway has at most, those of its ListenerSets included. The Gateway's own come first, then those
     /// of the older set; one beyond the bound is not accepted, with the reason `TooManyListeners`, and not served.
     pub const MERGED_LISTENERS: usize = 1024;
-
-    /// The highest cluster level that this code can apply. The replicated level says which commands and which table
-    /// algorithm may be used; it is raised only when every member supports it.
-    pub const LEVEL: u32 = State::DIAGNOSED;
 
     /// Time of the last command that had a later one than those before it.
     pub fn time(&self) -> UnixMillis {

@@ -6,9 +6,13 @@
 use serde_json::Value;
 
 use crate::command::Proposal;
+use crate::state::State;
 
-/// The version that is written.
-const VERSION: u8 = 1;
+/// The version that is written at cluster level 6.
+const LEVEL_6_VERSION: u8 = 1;
+
+/// The version that is written at higher levels. The JSON is the same; the number stops binaries that check no level.
+const VERSION: u8 = 2;
 
 /// A log entry that cannot be applied by this binary.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -43,9 +47,19 @@ pub enum WireError {
     },
 }
 
-/// Writes a proposal.
+/// Writes a proposal in the version that every release reads.
 pub fn encode_proposal(proposal: &Proposal) -> Vec<u8> {
-    let mut bytes = vec![VERSION];
+    encode_proposal_at(State::OLDEST_LEVEL, proposal)
+}
+
+/// Writes a proposal for the log of a cluster at this level.
+pub fn encode_proposal_at(level: u32, proposal: &Proposal) -> Vec<u8> {
+    let version = if level > State::OLDEST_LEVEL {
+        VERSION
+    } else {
+        LEVEL_6_VERSION
+    };
+    let mut bytes = vec![version];
     // Fails only for map keys that JSON cannot write, and commands have none; what is left would be refused when read.
     if let Err(error) = serde_json::to_writer(&mut bytes, proposal) {
         debug_assert!(false, "a proposal that JSON cannot write: {error}");
@@ -59,7 +73,7 @@ pub fn encode_proposal(proposal: &Proposal) -> Vec<u8> {
 /// The entry is damaged, or from a binary that knows more than this one.
 pub fn decode_proposal(bytes: &[u8]) -> Result<Proposal, WireError> {
     let (version, json) = bytes.split_first().ok_or(WireError::Empty)?;
-    if *version != VERSION {
+    if !(LEVEL_6_VERSION..=VERSION).contains(version) {
         return Err(WireError::UnknownVersion {
             found: *version,
             known: VERSION,
@@ -69,7 +83,7 @@ pub fn decode_proposal(bytes: &[u8]) -> Result<Proposal, WireError> {
 }
 
 /// The names of the commands, as the wire has them.
-const COMMANDS: [&str; 25] = [
+const COMMANDS: [&str; 26] = [
     "InitCluster",
     "Create",
     "Replace",
@@ -95,6 +109,7 @@ const COMMANDS: [&str; 25] = [
     "ReportHealth",
     "Together",
     "ReportNames",
+    "Finalize",
 ];
 
 fn explain(json: &[u8], error: &serde_json::Error) -> WireError {
@@ -326,6 +341,7 @@ mod tests {
                 incarnation,
                 changes: changes_of_names(),
             },
+            Command::Finalize { level: 7 },
         ]
     }
 
@@ -359,6 +375,9 @@ mod tests {
                 String::from_utf8_lossy(&bytes).contains(&format!("{{\"{name}\":")),
                 "{name}"
             );
+            let newer = encode_proposal_at(7, &proposal);
+            assert_eq!((newer[0], &newer[1..]), (2, &bytes[1..]));
+            assert_eq!(decode_proposal(&newer).as_ref(), Ok(&proposal));
             assert_eq!(decode_proposal(&bytes), Ok(proposal));
         }
     }
@@ -367,8 +386,8 @@ mod tests {
     fn what_is_not_known_is_named() {
         assert_eq!(decode_proposal(b""), Err(WireError::Empty));
         assert_eq!(
-            decode_proposal(b"\x02{}"),
-            Err(WireError::UnknownVersion { found: 2, known: 1 })
+            decode_proposal(b"\x03{}"),
+            Err(WireError::UnknownVersion { found: 3, known: 2 })
         );
         let read = |json: &str| decode_proposal(&[&[1], json.as_bytes()].concat()).expect_err("it was read");
         for json in [

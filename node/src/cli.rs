@@ -1,6 +1,7 @@
 //! The command line: what can be asked for, and which exit code each failure has.
 
 mod answer;
+mod cluster;
 mod exit;
 mod upkeep;
 
@@ -62,6 +63,11 @@ enum Command {
     Remove(RemoveArgs),
     #[command(flatten)]
     Upkeep(upkeep::Task),
+    /// Manage the cluster as a whole
+    Cluster {
+        #[command(subcommand)]
+        task: cluster::Task,
+    },
     /// Show the nodes of the cluster, and listeners with problems
     Status(StatusArgs),
     /// Create and change the objects of files, all at one moment or none
@@ -268,6 +274,7 @@ async fn execute(command: Command, parts: Arc<dyn Parts>) -> Result<(), Failure>
             print(&answer::removed(node))
         }
         Command::Upkeep(task) => upkeep::execute(task).await,
+        Command::Cluster { task } => cluster::execute(task).await,
         Command::Status(args) => {
             let report = status::fetch(access(&args.server)?).await?;
             print(&match args.output {

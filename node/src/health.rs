@@ -167,7 +167,7 @@ impl HealthTask {
     }
 
     fn difference(&self, state: &State) -> Vec<(Watched, Option<Opinion>)> {
-        if !self.is_known(state) || state.level() < State::HEALTH {
+        if !self.is_known(state) {
             return Vec::new();
         }
         let is_up = |watched: &Watched| self.prober.opinion(watched).is_some_and(|opinion| opinion.up);

@@ -91,8 +91,7 @@ impl LeaderTask {
             if let Some(expire) = expiry(&state, self.consensus.time()) {
                 self.propose(expire).await;
             }
-            // Before that level some node cannot read it.
-            if told != Some(status.term) && state.level() >= State::DIAGNOSED {
+            if told != Some(status.term) && state.is_initialised() {
                 let (node, term) = (self.consensus.node_id(), status.term);
                 told = self.propose(Command::Lead { node, term }).await.then_some(term);
             }

@@ -7,14 +7,11 @@
 mod answers;
 mod client;
 
-use std::collections::BTreeMap;
-use std::net::IpAddr;
 use std::time::{Duration, Instant};
 
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use guideway_consensus::Consensus;
-use guideway_model::node::Role;
 use guideway_model::{Command, Incarnation, State};
 use tokio::sync::watch;
 
@@ -86,26 +83,14 @@ impl ResolverTask {
         }
     }
 
-    /// What the cluster is to be told. Below the level at which every node may speak, the leader alone says what it finds.
+    /// What the cluster is to be told.
     fn difference(&self, state: &State, answers: &Answers) -> Option<Command> {
         let node = self.consensus.node_id();
-        if state.level() >= State::DIAGNOSED {
-            let changes = state.names_report(node, self.incarnation, answers.all());
-            return (!changes.is_empty()).then_some(Command::ReportNames {
-                node,
-                incarnation: self.incarnation,
-                changes,
-            });
-        }
-        let found = answers.all().iter().filter(|(_, answer)| !answer.found.is_empty());
-        let found = found.map(|(name, answer)| {
-            let found = answer.found.iter().copied().take(State::ADDRESSES_PER_NAME);
-            (name.clone(), found.collect::<Vec<IpAddr>>())
-        });
-        let names: BTreeMap<String, Vec<IpAddr>> = found
-            .filter(|(name, found)| state.resolved(name).map(|known| &known[..]) != Some(&found[..]))
-            .collect();
-        let leads = self.consensus.status().role == Role::Leader;
-        (leads && !names.is_empty()).then_some(Command::SetResolved { names })
+        let changes = state.names_report(node, self.incarnation, answers.all());
+        (!changes.is_empty()).then_some(Command::ReportNames {
+            node,
+            incarnation: self.incarnation,
+            changes,
+        })
     }
 }

@@ -49,6 +49,10 @@ pub(crate) struct NodeRow {
     /// Where listeners without an address of their own are bound, or `all`.
     address: String,
     version: Option<String>,
+    /// Highest cluster level that its binary supports; `None` if the asked node is too old to say.
+    supported_level: Option<u64>,
+    /// The level in force; likewise.
+    cluster_level: Option<u64>,
     /// `None` if the node did not answer.
     applied_index: Option<u64>,
     /// `None` if the node did not answer.
@@ -98,6 +102,8 @@ impl NodeRow {
             live: status["live"].as_bool(),
             address: text("dataAddress").unwrap_or_else(|| "all".to_owned()),
             version: text("version"),
+            supported_level: status["supportedLevel"].as_u64(),
+            cluster_level: status["clusterLevel"].as_u64(),
             applied_index: status["appliedIndex"].as_u64(),
             sessions: status["sessions"].as_u64(),
             driver: serde_json::from_value(status["driver"].clone()).ok(),
@@ -155,6 +161,7 @@ impl Report {
                 text += &format!("{} runs on {}: {}.\n", node.name, driver.name, driver.reason);
             }
         }
+        text += &self.upgrade_notice().unwrap_or_default();
         if self.problems.is_empty() {
             return text + "\nNo listener has a problem.\n";
         }
@@ -166,6 +173,22 @@ impl Report {
             );
         }
         text
+    }
+
+    /// The next step of an upgrade that is not finalized.
+    fn upgrade_notice(&self) -> Option<String> {
+        let level = self.nodes.first()?.cluster_level?;
+        let newest = self.nodes.iter().filter_map(|node| node.supported_level).max();
+        let newest = newest.filter(|newest| *newest > level)?;
+        let older = self.nodes.iter().filter(|node| node.supported_level < Some(newest));
+        let older: Vec<&str> = older.map(|node| node.name.as_str()).collect();
+        let next = match older.as_slice() {
+            [] => "Run".to_owned(),
+            names => format!("Upgrade {}, then run", names.join(", ")),
+        };
+        Some(format!(
+            "The cluster is at level {level}. {next} `guideway cluster finalize` to enable level {newest}.\n"
+        ))
     }
 
     /// For programs.
@@ -249,6 +272,32 @@ mod tests {
             "{table}"
         );
         assert!(!table.contains("node-1 runs"), "{table}");
+    }
+
+    #[test]
+    fn an_unfinished_upgrade_names_its_next_step() {
+        let notice = |cluster: u32, supported: [u32; 2]| {
+            let node = |(name, level)| {
+                let status = json!({"clusterLevel": cluster, "supportedLevel": level});
+                NodeRow::of(&json!({"metadata": {"name": name}, "status": status}))
+            };
+            let report = Report {
+                server: String::new(),
+                nodes: ["a", "b"].into_iter().zip(supported).map(node).collect(),
+                problems: Vec::new(),
+            };
+            report.upgrade_notice()
+        };
+        assert_eq!(
+            notice(6, [7, 6]).expect("a notice"),
+            "The cluster is at level 6. Upgrade b, then run `guideway cluster finalize` to enable level 7.\n"
+        );
+        assert!(
+            notice(6, [7, 7])
+                .expect("a notice")
+                .contains("6. Run `guideway cluster finalize`")
+        );
+        assert_eq!((notice(6, [6, 6]), notice(7, [7, 7])), (None, None));
     }
 
     #[test]

@@ -142,7 +142,7 @@ mod tests {
             metrics_url: String::new(),
             data_address: None,
             version: String::new(),
-            level: 1,
+            level: State::LEVEL,
         }
     }
 

@@ -21,7 +21,7 @@ use serde::de::DeserializeOwned;
 use tokio::task::{AbortHandle, JoinHandle};
 
 use super::channel::DialError;
-use super::{CONNECTION_WINDOW, Call, Dialer, HEADER_CLUSTER, HEADER_TO, KEEP_ALIVE, STREAM_WINDOW, channel};
+use super::{CONNECTION_WINDOW, Call, Dialer, HEADER_CLUSTER, HEADER_TO, KEEP_ALIVE, Levels, STREAM_WINDOW, channel};
 use crate::metrics;
 use crate::trust::{Caller, Stranger, Trust};
 
@@ -40,6 +40,7 @@ pub(crate) struct Peers {
     cluster: String,
     /// `None` where no one is called: in a cluster that is being made.
     dialer: Option<Dialer>,
+    levels: Levels,
     links: Mutex<BTreeMap<String, Arc<Link>>>,
 }
 
@@ -107,8 +108,14 @@ impl Peers {
         Peers {
             cluster,
             dialer,
+            levels: Levels::of_command(guideway_model::State::LEVEL),
             links: Mutex::default(),
         }
+    }
+
+    /// Announces the supported level of `levels`, and refuses the responses of peers below the level in force.
+    pub(crate) fn checking(self, levels: Levels) -> Peers {
+        Peers { levels, ..self }
     }
 
     /// Makes a call with JSON both ways.
@@ -210,7 +217,8 @@ impl Peers {
         if let Some(node) = target.node {
             request = request.header(HEADER_TO, node).header(HEADER_CLUSTER, &self.cluster);
         }
-        let request = request.body(body).map_err(|error| not_sent(error.to_string()))?;
+        let mut request = request.body(body).map_err(|error| not_sent(error.to_string()))?;
+        self.levels.announce(request.headers_mut());
         let mut sender = link
             .sender(target.node)
             .await
@@ -222,6 +230,9 @@ impl Peers {
             let problem = error.into_error().to_string();
             if unsent { not_sent(problem) } else { lost(problem) }
         })?;
+        self.levels
+            .check(answer.headers())
+            .map_err(|old| lost(old.to_string()))?;
         let status = answer.status();
         let body = read_answer(answer, call.answer_limit()).await.map_err(lost)?;
         if status != StatusCode::OK {

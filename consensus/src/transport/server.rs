@@ -27,7 +27,7 @@ use super::lobby::{Lobby, Place};
 use super::snapshot::Frames;
 use super::sockets::TcpStream;
 use super::tls::Doorway;
-use super::{CONNECTION_WINDOW, Call, HEADER_CLUSTER, HEADER_TO, KEEP_ALIVE, STREAM_WINDOW};
+use super::{CONNECTION_WINDOW, Call, HEADER_CLUSTER, HEADER_TO, KEEP_ALIVE, Levels, STREAM_WINDOW};
 use crate::errands::Visitor;
 use crate::metrics;
 use crate::trust::{Caller, Stranger};
@@ -95,6 +95,8 @@ pub(crate) trait Service: Send + Sync + 'static {
     fn cluster(&self) -> &str;
     /// Number of this node.
     fn node(&self) -> u64;
+    /// The supported cluster level, and the one in force.
+    fn levels(&self) -> &Levels;
     /// Fires when members or their keys have changed.
     fn members_changed(&self) -> watch::Receiver<u64>;
     /// Answers a call that has a body of bounded length.
@@ -168,7 +170,7 @@ impl<S: Service> House<S> {
         metrics::handshake("accepted");
         let visitor = Arc::new(Visitor { caller, from });
         tokio::select! {
-            () = connection(channel, self.service.clone(), visitor.clone()) => {}
+            () = connection(channel, self.service.clone(), visitor.clone(), self.lobby.clone()) => {}
             stranger = self.until_stranger(&visitor.caller, &mut changed) => {
                 self.turn_away(from, stranger.name(), &stranger.to_string());
             }
@@ -202,10 +204,14 @@ impl<S: Service> House<S> {
     }
 }
 
-async fn connection<S: Service>(channel: Channel, service: Arc<S>, visitor: Arc<Visitor>) {
+async fn connection<S: Service>(channel: Channel, service: Arc<S>, visitor: Arc<Visitor>, lobby: Arc<Lobby>) {
     let call = service_fn(move |request| {
-        let (service, visitor) = (service.clone(), visitor.clone());
-        async move { Ok::<_, Infallible>(response(handle(request, service.as_ref(), &visitor).await)) }
+        let (service, visitor, lobby) = (service.clone(), visitor.clone(), lobby.clone());
+        async move {
+            let mut response = response(handle(request, service.as_ref(), &visitor, &lobby).await);
+            service.levels().announce(response.headers_mut());
+            Ok::<_, Infallible>(response)
+        }
     });
     let served = Builder::new(TokioExecutor::new())
         .timer(TokioTimer::new())
@@ -221,7 +227,7 @@ async fn connection<S: Service>(channel: Channel, service: Arc<S>, visitor: Arc<
     }
 }
 
-async fn handle<S: Service>(request: Request<Incoming>, service: &S, visitor: &Visitor) -> Answer {
+async fn handle<S: Service>(request: Request<Incoming>, service: &S, visitor: &Visitor, lobby: &Lobby) -> Answer {
     let Some(call) = Call::from_path(request.uri().path()) else {
         let problem = format!("{} is not a call of this release", request.uri().path());
         return Answer::NotDone {
@@ -245,6 +251,12 @@ async fn handle<S: Service>(request: Request<Incoming>, service: &S, visitor: &V
             status: StatusCode::MISDIRECTED_REQUEST,
             problem,
         };
+    }
+    if let Err(too_old) = service.levels().check(request.headers()) {
+        if let Some(not_written) = lobby.may_write("too_old", Instant::now()) {
+            tracing::warn!(from = %visitor.from, not_written, "peer refused: {too_old}");
+        }
+        return Answer::forbidden(too_old.to_string());
     }
     if call == Call::Snapshot {
         return service.receive_snapshot(Frames::new(request.into_body())).await;

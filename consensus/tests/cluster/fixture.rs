@@ -39,6 +39,8 @@ pub(crate) struct Cluster {
     pub(crate) members: Vec<Member>,
     folder: TempDir,
     network: [u8; 2],
+    /// The level that the binaries of new members support.
+    pub(crate) level: u32,
     tuning: Tuning,
 }
 
@@ -113,6 +115,11 @@ impl Member {
 impl Cluster {
     /// `count` voters.
     pub(crate) async fn start(count: usize, tuning: Tuning) -> Cluster {
+        Cluster::start_at(State::LEVEL, count, tuning).await
+    }
+
+    /// `count` voters whose binaries support this cluster level.
+    pub(crate) async fn start_at(level: u32, count: usize, tuning: Tuning) -> Cluster {
         static NETWORKS: AtomicU32 = AtomicU32::new(0);
         // With RUST_LOG set, a failed test shows what the nodes did. Another test may have been first.
         let logs = tracing_subscriber::fmt()
@@ -128,6 +135,7 @@ impl Cluster {
             members: Vec::new(),
             folder: tempfile::tempdir().expect("a folder"),
             network: [high | 0x40, low],
+            level,
             tuning,
         };
         cluster.make().await;
@@ -184,7 +192,9 @@ impl Cluster {
         let port = free_port(ip.into());
         let name = format!("node-{number}");
         let data_dir = self.folder.path().join(&name);
-        (facts(&name, SocketAddr::from((ip, port))), data_dir)
+        let mut facts = facts(&name, SocketAddr::from((ip, port)));
+        facts.level = self.level;
+        (facts, data_dir)
     }
 
     pub(crate) fn running(&self) -> impl Iterator<Item = &Member> {

@@ -46,15 +46,15 @@ async fn an_empty_folder_is_not_a_node() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn below_the_level_of_identities_no_cluster_is_made() {
+async fn below_the_oldest_level_no_cluster_is_made() {
     let folder = tempfile::tempdir().expect("a folder");
     let mut old = facts("node-1", loopback());
-    old.level = State::IDENTITIES - 1;
+    old.level = State::OLDEST_LEVEL - 1;
     match init(folder.path(), &old).await {
         Err(InitError::Refused(refusal)) => {
-            assert_eq!(*refusal, Refusal::LevelTooLow { needed: 3, level: 2 });
+            assert!(matches!(*refusal, Refusal::NodeTooOld { needed: 6, .. }), "{refusal:?}");
         }
-        other => panic!("its node's key would be known to nobody: {other:?}"),
+        other => panic!("no binary applies that level: {other:?}"),
     }
 }
 

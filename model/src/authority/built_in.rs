@@ -2,7 +2,6 @@
 
 use crate::kind::Kind;
 use crate::resource::PolicyRule;
-use crate::state::State;
 
 /// Their names, from the mightiest down.
 pub const BUILT_IN_ROLES: [&str; 5] = ["cluster-admin", "admin", "edit", "view", "operator"];
@@ -28,6 +27,7 @@ const OWN_GROUP: &str = "guideway.dev";
 /// - `edit`, for one namespace: its configuration, Secrets among it.
 /// - `view`: reads configuration, Secrets left out, sessions, pins, nodes, health of endpoints and metrics.
 /// - `operator`: what `view` allows, drains, and closing sessions; no configuration.
+#[expect(clippy::only_used_in_recursion, reason = "levels 6 and 7 have the same rules")]
 pub fn rules_of(name: &str, level: u32) -> Vec<PolicyRule> {
     match name {
         "cluster-admin" => vec![
@@ -57,13 +57,11 @@ pub fn rules_of(name: &str, level: u32) -> Vec<PolicyRule> {
             rules.push(rule(READ, &[OWN_GROUP], &["sessions"]));
             rules.push(rule(&["get", "list"], &[""], &["events"]));
             rules.push(rule(&["create"], &[OWN_GROUP], &["routereviews"]));
-            if level >= State::DIAGNOSED {
-                rules.push(rule(&["watch"], &[""], &["events"]));
-                rules.push(rule(&["watch"], &[OWN_GROUP], &["nodes"]));
-                rules.push(rule(READ, &[OWN_GROUP], &["endpointhealths", "pools"]));
-                rules.push(rule(&["list", "watch"], &[OWN_GROUP], &["sessiongroups"]));
-                rules.push(rule(&["create"], &[OWN_GROUP], &["poolreviews"]));
-            }
+            rules.push(rule(&["watch"], &[""], &["events"]));
+            rules.push(rule(&["watch"], &[OWN_GROUP], &["nodes"]));
+            rules.push(rule(READ, &[OWN_GROUP], &["endpointhealths", "pools"]));
+            rules.push(rule(&["list", "watch"], &[OWN_GROUP], &["sessiongroups"]));
+            rules.push(rule(&["create"], &[OWN_GROUP], &["poolreviews"]));
             rules.push(PolicyRule {
                 verbs: words(&["get"]),
                 non_resource_urls: words(&["/metrics"]),

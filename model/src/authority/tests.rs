@@ -6,7 +6,6 @@ use super::*;
 use crate::command::Command;
 use crate::fixture::{World, object, refused};
 use crate::kind::Kind;
-use crate::meta::Uid;
 use crate::object::Object;
 use crate::outcome::{Outcome, Refusal};
 
@@ -328,24 +327,8 @@ fn built_in_roles_stay_as_they_are() {
 }
 
 #[test]
-fn roles_wait_for_the_level_that_has_them() {
-    let mut world = World::at_level(2);
-    assert_eq!(world.state.list(Kind::ClusterRole, None, None).count(), 0);
-    let role = object(role("Role", "default", "r", json!([])));
-    let create = Command::Create {
-        object: role,
-        uid: Uid("u".to_owned()),
-    };
-    assert_eq!(
-        refused(world.apply(create)),
-        Refusal::LevelTooLow { needed: 3, level: 2 }
-    );
-    let up = Command::NodeUp {
-        node: crate::node::NodeId(1),
-        incarnation: crate::node::Incarnation(2),
-        facts: crate::fixture::facts("a"),
-    };
-    assert_eq!(world.apply(up), Outcome::Done);
+fn a_new_cluster_has_the_built_in_roles() {
+    let world = World::new();
     let names: Vec<String> = world
         .state
         .list(Kind::ClusterRole, None, None)

@@ -135,19 +135,6 @@ impl ClientTrafficPolicySpec {
         }
     }
 
-    /// Whether it has fields that members below [`State::GUARDED`](crate::State::GUARDED) do not know.
-    pub(crate) fn guards(&self) -> bool {
-        let limit = &self.connection.connection_limit;
-        let bounds = [limit.value, limit.per_client, limit.per_route];
-        self.authorization.is_some()
-            || !is_default(&self.client)
-            || !is_default(&self.refusal_action)
-            || !is_default(&self.connection.rate_limit)
-            || !is_default(&self.udp.rate_limit)
-            || self.udp.amplification.is_some()
-            || bounds.iter().any(Option::is_some)
-    }
-
     fn guard(&self, sources: Option<Arc<SourceFilter>>) -> GuardSettings {
         let limit = &self.connection.connection_limit;
         let rate = &self.connection.rate_limit;

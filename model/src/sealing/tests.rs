@@ -207,17 +207,6 @@ fn authorities_in_a_secret_are_counted_unopened() {
 const NOT_AFTER: &str = "2126-10-30T12:20:28Z";
 
 #[test]
-fn a_node_that_knows_no_sealing_keeps_sealed_secrets_out() {
-    let (mut world, sealer) = (World::at_level(State::IDENTITIES), Turner::default());
-    let uid = Uid("u".to_owned());
-    let secret = seal(plain("s", "a", ""), &uid, None, &sealer).expect("sealed");
-    let object = Object::Secret(secret.into());
-    let refused = world.apply(Command::Create { object, uid });
-    let expected = Refusal::LevelTooLow { needed: 4, level: 3 };
-    assert_eq!(refused, Outcome::Refused(expected));
-}
-
-#[test]
 fn certificates_that_are_sealed_are_compared_with_others() {
     let (mut world, sealer) = (World::new(), Turner::default());
     create(&mut world, inner(object(tls_secret("k"))), &sealer);

@@ -63,9 +63,6 @@ impl Effect {
 }
 
 impl State {
-    /// The cluster level from which on commands can be carried out together.
-    pub const TOGETHER: u32 = 6;
-
     /// Applies one command at log order. Total: never fails, never panics; a refused command changes nothing but time.
     pub fn apply(&mut self, proposal: Proposal) -> Outcome {
         self.time = self.time.max(proposal.time);
@@ -85,22 +82,13 @@ impl State {
     /// at one moment has one.
     fn carry_out(&mut self, command: Command, batch: &mut Batch) -> Result<Effect, Refusal> {
         let mut events = Events::default();
-        let level = self.level;
         let effect = self.execute(command, batch, &mut events)?;
-        if level < State::IDENTITIES && self.level >= State::IDENTITIES {
-            self.add_built_in_roles(batch);
-        }
-        events.diagnosed = level < State::DIAGNOSED && self.level >= State::DIAGNOSED;
-        if events.diagnosed && level >= State::IDENTITIES {
-            self.renew_built_in_roles(batch);
-        }
         self.settle(batch, &events);
         Ok(effect)
     }
 
     /// Carries commands out one after the other; if one is refused, the state is what it was.
     fn carry_out_together(&mut self, commands: Vec<Command>, batch: &mut Batch) -> Result<Effect, Refusal> {
-        self.check_reached(State::TOGETHER)?;
         let before = self.clone();
         let mut effects = Vec::with_capacity(commands.len());
         for (place, command) in commands.into_iter().enumerate() {
@@ -221,6 +209,10 @@ impl State {
                 Ok(Effect::Nothing)
             }
             Command::Together(commands) => self.carry_out_together(commands, batch),
+            Command::Finalize { level } => {
+                self.finalize(level, batch);
+                Ok(Effect::Nothing)
+            }
         }
     }
 
@@ -234,8 +226,15 @@ impl State {
         if self.cluster.is_some() {
             return Err(Refusal::AlreadyInitialised);
         }
+        if node.level < State::OLDEST_LEVEL {
+            return Err(Refusal::NodeTooOld {
+                name: node.name,
+                version: node.version,
+                needed: State::OLDEST_LEVEL,
+            });
+        }
         self.cluster = Some(cluster);
-        // Not what this binary can: the log may be older than it, and must give every node the same level.
+        // The founder's level, not this binary's: the log may be older than the binary, and must give every node the same level.
         self.level = node.level.min(State::LEVEL);
         let mut namespace = Namespace::default();
         namespace.metadata.name = DEFAULT_NAMESPACE.to_owned();
@@ -245,6 +244,7 @@ impl State {
         class.spec.controller_name = CONTROLLER_NAME.to_owned();
         class.spec.description = Some("The Gateways of this cluster.".to_owned());
         self.insert_new(batch, Object::GatewayClass(Arc::new(class)), class_uid);
+        self.add_built_in_roles(batch);
         self.join_node(node)
     }
 
@@ -260,7 +260,6 @@ impl State {
                 limit: State::OBJECTS_KEPT as u64,
             });
         }
-        self.check_level_of(&object)?;
         self.admit_drain(&object, None)?;
         self.insert_new(batch, object, uid);
         Ok(key)
@@ -306,7 +305,6 @@ impl State {
         let stored = self.expect(&key, expected, uid)?;
         let replaced = match part {
             Part::Main => {
-                self.check_level_of(&object)?;
                 let causes = validate_update(stored, &object);
                 if !causes.is_empty() {
                     return Err(Refusal::Invalid { key, causes });

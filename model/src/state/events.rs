@@ -146,7 +146,6 @@ impl State {
 
     /// Notes who leads. Said again, or late, it is no news.
     pub(super) fn lead(&mut self, node: NodeId, term: u64) -> Result<(), Refusal> {
-        self.check_reached(State::DIAGNOSED)?;
         let record = self.nodes.get(&node).ok_or(Refusal::UnknownNode(node))?;
         let name = record.facts.name.clone();
         let is_known = |event: &Event| matches!(event.what, Happening::Elected { term: known, .. } if known >= term);

@@ -15,10 +15,6 @@ use crate::plan::ListenerName;
 use crate::state::host::HostKey;
 
 impl State {
-    /// The cluster level from which on nodes report what they find in traffic, and the condition `guideway.dev/Healthy` tells
-    /// it. Below it some member would not know the report.
-    pub const DIAGNOSED: u32 = 6;
-
     /// Subjects of which the findings of one node are kept at most; a report about one more is dropped, and the node makes
     /// it again when another has ended.
     pub const FINDINGS_KEPT: usize = 1024;
@@ -35,7 +31,7 @@ impl State {
         found: &BTreeMap<Subject, Vec<Finding>>,
     ) -> Vec<(Subject, Vec<Finding>)> {
         let record = self.node(node).filter(|record| record.incarnation == Some(incarnation));
-        let Some(record) = record.filter(|_| self.level() >= State::DIAGNOSED) else {
+        let Some(record) = record else {
             return Vec::new();
         };
         let found = &self.told_to_owners(found);
@@ -101,7 +97,6 @@ impl State {
         findings: Vec<(Subject, Vec<Finding>)>,
         events: &mut Events,
     ) -> Result<(), Refusal> {
-        self.check_reached(State::DIAGNOSED)?;
         self.check_start(node, incarnation)?;
         if findings.len() > State::FINDINGS_AT_ONCE {
             return Err(Refusal::TooMany {

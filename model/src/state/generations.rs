@@ -55,14 +55,6 @@ pub(super) struct Ready {
 }
 
 impl State {
-    /// The cluster level from which on tables change in two phases. Below it, every change is active at once, and the
-    /// commands of the two phases are refused.
-    pub const TWO_PHASES: u32 = 2;
-
-    /// The cluster level from which on a node that was passed over counts as having the tables before, should it be lost, until
-    /// it says that it came up to the active generation. Below it, such a loss counts as one with the active tables.
-    pub const CATCHING_UP: u32 = 5;
-
     /// Generation of the tables that are active; 0 before the first change of a table.
     pub fn active_generation(&self) -> u64 {
         self.generations.active
@@ -105,7 +97,6 @@ impl State {
     /// A start of a node has prepared; of the active generation: it was passed over, and every pin that its sessions need is
     /// held now. Another generation is none that anything waits for.
     pub(super) fn prepared(&mut self, node: NodeId, incarnation: Incarnation, generation: u64) -> Result<(), Refusal> {
-        self.check_two_phases()?;
         self.check_start(node, incarnation)?;
         if generation == self.generations.active && self.generations.behind.remove(&node).is_some() {
             self.forget_past();
@@ -124,7 +115,6 @@ impl State {
     /// The prepared generation does not wait for a node any longer. Its sessions may not be pinned, so it counts as a
     /// loss.
     pub(super) fn pass_over(&mut self, node: NodeId, generation: u64) -> Result<(), Refusal> {
-        self.check_two_phases()?;
         let record = self.nodes.get(&node).ok_or(Refusal::UnknownNode(node))?;
         let (incarnation, name) = (record.incarnation, record.facts.name.clone());
         if self.prepared_generation() != Some(generation) || !self.preparing_nodes().contains(&node) {
@@ -208,9 +198,6 @@ impl State {
 
     /// Notes which nodes a generation became active without; `before` was active until then.
     fn note_behind(&mut self, preparation: &Preparation, before: u64) {
-        if self.level < State::CATCHING_UP {
-            return;
-        }
         let mut has_come_up = false;
         for (node, ready) in &preparation.ready {
             let is_current = self
@@ -229,30 +216,6 @@ impl State {
         }
         if has_come_up {
             self.forget_past();
-        }
-    }
-
-    pub(super) fn check_two_phases(&self) -> Result<(), Refusal> {
-        if self.level >= State::TWO_PHASES {
-            return Ok(());
-        }
-        Err(Refusal::LevelTooLow {
-            needed: State::TWO_PHASES,
-            level: self.level,
-        })
-    }
-
-    /// Raises the cluster level to what every member supports. Pools get their numbers with the level that has pins.
-    pub(super) fn raise_level(&mut self) {
-        let supported = self.nodes.values().map(|record| record.facts.level).min();
-        let level = supported.unwrap_or(0).min(State::LEVEL);
-        if level <= self.level {
-            return;
-        }
-        let had_two_phases = self.level >= State::TWO_PHASES;
-        self.level = level;
-        if !had_two_phases && level >= State::TWO_PHASES {
-            self.derive_pools();
         }
     }
 }

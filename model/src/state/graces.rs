@@ -81,7 +81,6 @@ impl State {
 
     /// Ends graces and orphans whose time is over at `before`, and does what else is due.
     pub(super) fn expire(&mut self, before: UnixMillis, events: &mut Events) -> Result<(), Refusal> {
-        self.check_two_phases()?;
         let before = before.min(self.time);
         let graces = self.generations.graces.iter();
         let over = graces.filter(|(_, grace)| grace.until() <= before);

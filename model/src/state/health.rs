@@ -60,10 +60,6 @@ pub(super) struct Health {
 }
 
 impl State {
-    /// The cluster level from which on endpoints are checked. Below it health checks and reports of health are refused: some
-    /// member could not read them.
-    pub const HEALTH: u32 = 5;
-
     /// Changes in one report of health at most; a longer one is refused.
     pub const HEALTH_CHANGES: usize = 512;
 
@@ -179,7 +175,6 @@ impl State {
         changes: Vec<(Watched, Option<Opinion>)>,
         events: &mut Events,
     ) -> Result<(), Refusal> {
-        self.check_reached(State::HEALTH)?;
         self.check_start(node, incarnation)?;
         if changes.len() > State::HEALTH_CHANGES {
             return Err(Refusal::TooMany {

@@ -22,14 +22,12 @@ impl State {
 
     /// The pool of a route: what pins call it.
     pub fn pool_number(&self, route: &ObjectKey) -> Option<PoolNumber> {
-        let record = self.pool(route)?;
-        (self.level >= State::TWO_PHASES).then_some(record.number)
+        self.pool(route).map(|record| record.number)
     }
 
     /// Takes what a node says of its pins. Pools and endpoints that are gone are passed over: the node will see that
     /// they are.
     pub(super) fn take_pins(&mut self, batch: PinBatch) -> Result<(), Refusal> {
-        self.check_two_phases()?;
         self.check_start(batch.node, batch.incarnation)?;
         if batch.changes.len() > PinBatch::CHANGES {
             return Err(Refusal::TooMany {
@@ -60,14 +58,11 @@ impl State {
     pub(super) fn knows_endpoint(&self, pool: PoolNumber, endpoint: SocketAddr) -> bool {
         let route = self.pools.numbers.get(&pool);
         let record: Option<&PoolRecord> = route.and_then(|route| self.pool(route));
-        record.is_some_and(|record| self.keeps_pins_to(record, endpoint))
+        record.is_some_and(|record| record.knows(endpoint))
     }
 
     /// The sessions of a start of a node are lost to it: its pins are orphans, and clients may come over.
     pub(super) fn lose(&mut self, node: NodeId, incarnation: Option<Incarnation>) {
-        if self.level < State::TWO_PHASES {
-            return;
-        }
         self.forget_votes(node);
         if let Some(incarnation) = incarnation {
             self.pins.orphan(Holder { node, incarnation }, self.time);

@@ -45,6 +45,7 @@ impl State {
 
     /// Adds a member. A node of the same name that never started is the same one trying again.
     pub(super) fn join_node(&mut self, facts: NodeFacts) -> Result<NodeId, Refusal> {
+        self.check_binary(&facts)?;
         if let Some(id) = self.node_named(&facts.name) {
             let time = self.time;
             let record = self.nodes.get_mut(&id).filter(|record| record.incarnation.is_none());
@@ -79,6 +80,7 @@ impl State {
         facts: NodeFacts,
         events: &mut Events,
     ) -> Result<(), Refusal> {
+        self.check_binary(&facts)?;
         if self.node_named(&facts.name).is_some_and(|other| other != id) {
             return Err(Refusal::NodeNameTaken(facts.name));
         }
@@ -122,7 +124,6 @@ impl State {
             self.recount_names(id, events);
         }
         self.pins.adopt(Holder { node: id, incarnation });
-        self.raise_level();
         Ok(())
     }
 
@@ -159,7 +160,6 @@ impl State {
         self.pins.forget_sequence(id);
         self.forget_votes(id);
         self.recount_names(id, events);
-        self.raise_level();
         Ok(())
     }
 

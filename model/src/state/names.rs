@@ -83,7 +83,7 @@ impl State {
         answers: &BTreeMap<String, Answer>,
     ) -> Vec<(String, NameReport)> {
         let record = self.node(node).filter(|record| record.incarnation == Some(incarnation));
-        if record.is_none() || self.level < State::DIAGNOSED {
+        if record.is_none() {
             return Vec::new();
         }
         let differing = answers.iter().filter_map(|(name, answer)| {
@@ -122,7 +122,6 @@ impl State {
         changes: Vec<(String, NameReport)>,
         events: &mut Events,
     ) -> Result<(), Refusal> {
-        self.check_reached(State::DIAGNOSED)?;
         self.check_start(node, incarnation)?;
         if changes.len() > State::NAMES_AT_ONCE {
             return Err(Refusal::TooMany {

@@ -21,7 +21,6 @@ use super::State;
 use super::health::after;
 use super::ramp::{Ramp, STEP_TURNS};
 use crate::health::Watched;
-use crate::kind::Kind;
 use crate::meta::UnixMillis;
 use crate::object::ObjectKey;
 use crate::pin::PoolNumber;
@@ -106,11 +105,6 @@ impl PoolRecord {
         later.unwrap_or(&self.active)
     }
 
-    /// Whether a list of the past names an endpoint.
-    fn remembers(&self, endpoint: SocketAddr) -> bool {
-        self.past.iter().any(|past| names(&past.weighted, endpoint))
-    }
-
     /// Whether an endpoint is in the set, comes into it, is being drained, or is out of it for its health.
     pub(crate) fn knows(&self, endpoint: SocketAddr) -> bool {
         let later = self.prepared.iter().chain(&self.waiting);
@@ -192,12 +186,6 @@ impl State {
     /// up of a backendRef would wait: how long an endpoint that relapses stays down bounds these changes.
     pub const HEALTH_TURNS: usize = 6;
 
-    /// Whether a pool has pins to an endpoint. What only a list of the past names has none: a pin to what has left would come
-    /// back to life with it, against where the flow has gone meanwhile. Below [`State::CATCHING_UP`] it has.
-    pub(super) fn keeps_pins_to(&self, record: &PoolRecord, endpoint: SocketAddr) -> bool {
-        record.knows(endpoint) || self.level < State::CATCHING_UP && record.remembers(endpoint)
-    }
-
     /// The pool of a route.
     pub(crate) fn pool(&self, route: &ObjectKey) -> Option<&PoolRecord> {
         self.pools.records.get(route).map(Arc::as_ref)
@@ -220,15 +208,6 @@ impl State {
                 Some(wants) => self.want(route, wants),
                 None => self.forget_pool(route),
             }
-        }
-    }
-
-    /// Makes every pool anew from the objects, without numbers or history.
-    pub(super) fn derive_pools(&mut self) {
-        self.pools = Pools::default();
-        for kind in [Kind::TcpRoute, Kind::UdpRoute, Kind::TlsRoute] {
-            let routes: Vec<ObjectKey> = self.list(kind, None, None).map(crate::Object::key).collect();
-            self.settle_pools(&routes);
         }
     }
 
@@ -325,7 +304,7 @@ impl State {
             return;
         }
         let is_empty = record.prepared.is_none() && !has_endpoint(&record.active);
-        if is_empty || self.level < State::TWO_PHASES {
+        if is_empty {
             record.active = wanted;
             record.since = self.generations.active;
         } else {
@@ -334,7 +313,8 @@ impl State {
         }
     }
 
-    /// Stores a pool, and ends pins to endpoints that it does not know any more.
+    /// Stores a pool, and ends pins to endpoints that it does not know any more. An endpoint that only a past list names has
+    /// no pins: they would come back to life with it, although the flow has moved meanwhile.
     pub(super) fn store(&mut self, route: &ObjectKey, record: Arc<PoolRecord>) {
         if record.past.is_empty() {
             self.pools.past.remove(route);
@@ -342,7 +322,7 @@ impl State {
             self.pools.past.insert(route.clone());
         }
         let mut gone = self.pins.endpoints_of(record.number);
-        gone.retain(|endpoint| !self.keeps_pins_to(&record, *endpoint));
+        gone.retain(|endpoint| !record.knows(*endpoint));
         self.pins.end_endpoints(record.number, &gone);
         let same = self.pools.records.get(route).is_some_and(|before| *before == record);
         if !same {
@@ -351,13 +331,10 @@ impl State {
     }
 
     fn add_pool(&mut self, route: &ObjectKey, wants: Wants) {
-        let mut number = PoolNumber::default();
-        if self.level >= State::TWO_PHASES {
-            // A thousand new routes a second would use the numbers up in fifty days.
-            self.pools.last = PoolNumber(self.pools.last.0.saturating_add(1));
-            number = self.pools.last;
-            self.pools.numbers.insert(number, route.clone());
-        }
+        // A thousand new routes a second would use the numbers up in fifty days.
+        self.pools.last = PoolNumber(self.pools.last.0.saturating_add(1));
+        let number = self.pools.last;
+        self.pools.numbers.insert(number, route.clone());
         let out = wants.excluded(|watched| self.is_down(watched));
         let mut record = PoolRecord {
             number,

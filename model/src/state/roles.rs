@@ -1,4 +1,4 @@
-//! The ClusterRoles that every cluster has, and the level from which on it has them.
+//! The ClusterRoles that every cluster has.
 
 use std::sync::Arc;
 
@@ -9,28 +9,13 @@ use crate::kind::Kind;
 use crate::meta::{ObjectMeta, Uid};
 use crate::object::{Object, ObjectKey};
 use crate::outcome::Refusal;
-use crate::resource::{ClusterRole, HealthCheck};
+use crate::resource::ClusterRole;
 
 /// Marks the ClusterRoles that every cluster has.
 const BUILT_IN_LABEL: &str = "guideway.dev/built-in";
 
 impl State {
-    /// The cluster level from which on there are roles, bindings and tokens of users, and tokens to join with and keys of
-    /// nodes. Below it they are refused: some member could not read them.
-    pub const IDENTITIES: u32 = 3;
-
-    /// The cluster level from which on Secrets are sealed. Below it a sealed one is refused: some member would lose what is
-    /// sealed.
-    pub const SEALED: u32 = 4;
-
-    /// The cluster level from which on policies speak of the PROXY protocol and of certificates of clients. Below it such a policy is refused: some member
-    /// would lose what it says.
-    pub const PROXIED: u32 = 5;
-    /// The cluster level from which on policies bound what clients may do. Below it one that does is refused: some member
-    /// would lose the bounds.
-    pub const GUARDED: u32 = 5;
-
-    /// Adds the built-in ClusterRoles, when the level that has them is reached. Their uids follow from the cluster's,
+    /// Adds the built-in ClusterRoles to a new cluster. Their uids follow from the cluster's,
     /// so that every node makes the same ones.
     pub(super) fn add_built_in_roles(&mut self, batch: &mut Batch) {
         let cluster = self.cluster().cloned().unwrap_or_default();
@@ -66,45 +51,6 @@ impl State {
             }
         }
     }
-
-    pub(super) fn check_level_of(&self, object: &Object) -> Result<(), Refusal> {
-        let needed = match object {
-            Object::Secret(secret) if secret.sealed.is_some() => State::SEALED,
-            Object::Backend(backend) if starts_slowly(backend.spec.health_check.as_ref()) => State::DIAGNOSED,
-            Object::BackendTrafficPolicy(policy) if starts_slowly(policy.spec.health_check.as_ref()) => {
-                State::DIAGNOSED
-            }
-            Object::Backend(backend) if backend.spec.health_check.is_some() => State::HEALTH,
-            Object::BackendTrafficPolicy(policy) if policy.spec.health_check.is_some() => State::HEALTH,
-            Object::ClientTrafficPolicy(policy)
-                if policy.spec.proxy_protocol.is_some() || policy.spec.client_certificate.is_some() =>
-            {
-                State::PROXIED
-            }
-            Object::BackendTrafficPolicy(policy) if policy.spec.proxy_protocol.is_some() => State::PROXIED,
-            Object::ClientTrafficPolicy(policy) if policy.spec.guards() => State::GUARDED,
-            Object::BackendTrafficPolicy(policy) if policy.spec.circuit_breaker.is_some() => State::GUARDED,
-            _ if decides_access(object.kind()) => State::IDENTITIES,
-            _ => return Ok(()),
-        };
-        self.check_reached(needed)
-    }
-
-    /// Refuses what some member does not know.
-    pub(super) fn check_identities(&self) -> Result<(), Refusal> {
-        self.check_reached(State::IDENTITIES)
-    }
-
-    pub(super) fn check_reached(&self, needed: u32) -> Result<(), Refusal> {
-        let level = self.level;
-        (level >= needed)
-            .then_some(())
-            .ok_or(Refusal::LevelTooLow { needed, level })
-    }
-}
-
-fn starts_slowly(health: Option<&HealthCheck>) -> bool {
-    health.is_some_and(|health| health.slow_start.is_some())
 }
 
 /// Whether objects of this kind say who may do what, or who someone is.

@@ -15,7 +15,7 @@ use crate::diagnosis::Subject;
 use crate::health::Watched;
 use crate::kind::Kind;
 use crate::node::SocketKey;
-use crate::object::{Object, ObjectKey};
+use crate::object::ObjectKey;
 use crate::plan::memory::Touched;
 use crate::status::attach::attach_points;
 use crate::status::claims::claims;
@@ -37,8 +37,6 @@ pub(super) struct Events {
     pub(super) failing: BTreeSet<SocketKey>,
     /// Subjects of which a node has said, or says no more, what it found.
     pub(super) subjects: BTreeSet<Subject>,
-    /// Whether the level was reached at which Gateways and routes have the condition that tells of findings.
-    pub(super) diagnosed: bool,
     /// Whether the set of live nodes, or what they said of themselves, has changed.
     pub(super) members: bool,
     /// DNS names that have other addresses now.
@@ -252,19 +250,13 @@ impl State {
     /// Notes who depends on what is not an object.
     fn heed(&mut self, batch: &mut Batch, events: &Events, work: &mut Work) {
         for socket in &events.sockets {
-            let is_failing = self.level >= State::DIAGNOSED && events.failing.contains(socket);
+            let is_failing = events.failing.contains(socket);
             for claim in self.index.claims.of(socket) {
                 work.restate.insert(claim.rank.owner.clone());
                 if is_failing {
                     work.restate.extend(self.attached_to(&claim.point()));
                 }
             }
-        }
-        if events.diagnosed {
-            work.restate.extend(self.index.ours.iter().cloned());
-            let routes = [Kind::TcpRoute, Kind::UdpRoute, Kind::TlsRoute].into_iter();
-            work.restate
-                .extend(routes.flat_map(|kind| self.list(kind, None, None).map(Object::key)));
         }
         for subject in &events.subjects {
             self.heed_subject(subject, work);

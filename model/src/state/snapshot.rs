@@ -22,11 +22,9 @@ mod names;
 mod phases;
 
 /// Version of the records; raised when they change in a way that older code cannot read.
-const VERSION: u32 = 3;
-/// The version without verdicts: still written below the cluster level that has them.
-const WITHOUT_HEALTH: u32 = 2;
-/// The version without generations, pools and pins: still written below the cluster level that has them.
-const WITHOUT_PHASES: u32 = 1;
+const VERSION: u32 = 4;
+/// The version that is written at cluster level 6.
+const LEVEL_6_VERSION: u32 = 3;
 /// Most bytes in one record; what is longer goes on in the next one.
 const RECORD_BYTES: usize = 256 * 1024;
 /// Most bytes that continued records may add up to: far above any object that the API admits.
@@ -82,10 +80,8 @@ struct Header {
     #[serde(default, skip_serializing_if = "is_none")]
     names: usize,
     objects: usize,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    phases: Option<phases::Counts>,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    health: Option<health::HealthHeader>,
+    phases: phases::Counts,
+    health: health::HealthHeader,
 }
 
 #[expect(clippy::trivially_copy_pass_by_ref, reason = "the signature that serde asks for")]
@@ -107,12 +103,11 @@ impl State {
     /// The state as records for a snapshot: each is at most 256 KiB and one byte, in a fixed order, versioned and
     /// self-contained. The ring of changes is not in it. Encodes lazily from a shared copy of the state.
     pub fn snapshot_records(&self) -> impl Iterator<Item = Vec<u8>> + Send + use<> {
-        let (phases, health) = (phases::counts(self), health::header(self));
         let header = Header {
-            version: match (&phases, &health) {
-                (_, Some(_)) => VERSION,
-                (Some(_), None) => WITHOUT_HEALTH,
-                (None, None) => WITHOUT_PHASES,
+            version: if self.level > State::OLDEST_LEVEL {
+                VERSION
+            } else {
+                LEVEL_6_VERSION
             },
             time: self.time,
             revision: self.revision,
@@ -126,8 +121,8 @@ impl State {
             resolved: self.resolved.len(),
             names: self.names.records.len(),
             objects: self.objects.len(),
-            phases,
-            health,
+            phases: phases::counts(self),
+            health: health::header(self),
         };
         let nodes = self
             .nodes
@@ -242,6 +237,7 @@ impl Reader {
             Record::Header(_) if self.header.is_some() => return Err("a second header".to_owned()),
             Record::Header(header) => {
                 check_version(header.version)?;
+                check_level(&header)?;
                 self.header = Some(header);
                 return Ok(());
             }
@@ -311,11 +307,26 @@ impl Reader {
 }
 
 fn check_version(version: u32) -> Result<(), String> {
-    if (WITHOUT_PHASES..=VERSION).contains(&version) {
+    match version {
+        LEVEL_6_VERSION..=VERSION => Ok(()),
+        ..LEVEL_6_VERSION => Err(format!(
+            "it is of version {version}, which no release wrote: create a new cluster and apply the manifests again"
+        )),
+        _ => Err(format!(
+            "it is of version {version}, this binary reads up to version {VERSION}: run the binary that wrote it, or a newer one"
+        )),
+    }
+}
+
+/// A state before `InitCluster` has no level.
+fn check_level(header: &Header) -> Result<(), String> {
+    let (oldest, newest) = (State::OLDEST_LEVEL, State::LEVEL);
+    if header.cluster.is_none() || (oldest..=newest).contains(&header.level) {
         return Ok(());
     }
     Err(format!(
-        "it is of version {version}, this binary reads up to version {VERSION}: run the binary that wrote it, or a newer one"
+        "it is of cluster level {}, this binary supports levels {oldest} to {newest}: run the binary that wrote it",
+        header.level
     ))
 }
 

@@ -33,7 +33,7 @@ pub(crate) fn derive(state: &State, owner: &Owner<'_>, moment: Moment) -> Gatewa
     let programmed = programmed(gateway, &accepted, &views);
     let healthy = accepted.is_true().then(|| healthy::of_listeners(state, owner, &views));
     let mut conditions = vec![accepted, programmed];
-    conditions.extend(healthy.flatten());
+    conditions.extend(healthy);
     let held: BTreeSet<SocketKey> = views.iter().flat_map(|view| view.judged.sockets()).collect();
     GatewayStatus {
         addresses: dialled(state, &held),

@@ -17,16 +17,13 @@ use crate::state::index::Name;
 
 const UNSUPPORTED_KIND: &str = "UnsupportedKind";
 
-/// Of a route at one parent. `None` below the cluster level that has this condition.
+/// Of a route at one parent.
 pub(super) fn of_route(
     state: &State,
     route: &AnyRoute<'_>,
     owner: &Owner<'_>,
     (parent, attachment): (&ParentReference, &Attachment<'_>),
 ) -> Option<Derived> {
-    if state.level() < State::DIAGNOSED {
-        return None;
-    }
     let listeners = match attachment {
         Attachment::Attached(listeners) => listeners,
         Attachment::NotAllowedByListeners(message) if !is_carried(route, owner, parent) => {
@@ -69,11 +66,8 @@ pub(super) fn of_route(
     ))
 }
 
-/// Of a Gateway or ListenerSet that is accepted. `None` below the cluster level that has this condition.
-pub(super) fn of_listeners(state: &State, owner: &Owner<'_>, views: &[View<'_>]) -> Option<Derived> {
-    if state.level() < State::DIAGNOSED {
-        return None;
-    }
+/// Of a Gateway or ListenerSet that is accepted.
+pub(super) fn of_listeners(state: &State, owner: &Owner<'_>, views: &[View<'_>]) -> Derived {
     let failed: Vec<String> = views
         .iter()
         .filter_map(|view| match &view.binds {
@@ -84,14 +78,14 @@ pub(super) fn of_listeners(state: &State, owner: &Owner<'_>, views: &[View<'_>])
         })
         .collect();
     if !failed.is_empty() {
-        return Some(Derived::fails(HEALTHY, "PortNotBound", enumerate(&failed, "; ")));
+        return Derived::fails(HEALTHY, "PortNotBound", enumerate(&failed, "; "));
     }
-    Some(told(
+    told(
         state,
         owner,
         |_| true,
         "no cause of trouble is seen in the traffic of its listeners",
-    ))
+    )
 }
 
 /// Whether one of the listeners that a parentRef selects is of a protocol that carries routes of this kind.

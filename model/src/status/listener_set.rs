@@ -32,7 +32,7 @@ pub(crate) fn derive(state: &State, set: &ListenerSet, owner: &Owner<'_>, moment
     let programmed = programmed(&accepted, &views);
     let healthy = accepted.is_true().then(|| healthy::of_listeners(state, owner, &views));
     let mut conditions = vec![accepted, programmed];
-    conditions.extend(healthy.flatten());
+    conditions.extend(healthy);
     ListenerSetStatus {
         conditions: merge(&set.status.conditions, &OWN, conditions, moment),
         listeners: views

@@ -2686,6 +2686,16 @@ export interface components {
                 live?: boolean;
                 /** @description Version of the binary. */
                 version?: string;
+                /**
+                 * Format: int64
+                 * @description Highest cluster level that the node's binary supports.
+                 */
+                supportedLevel?: number;
+                /**
+                 * Format: int64
+                 * @description Cluster level in force, as the asked node has applied it. `guideway cluster finalize` raises it.
+                 */
+                clusterLevel?: number;
                 /** @description host:port of the transport between nodes. */
                 peerAddress?: string;
                 /** @description URL of the node's API. */

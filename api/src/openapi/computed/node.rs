@@ -50,6 +50,16 @@ pub(super) fn parts_of() -> Parts {
             ),
             ("live", boolean("Whether the cluster agrees that the node is alive.")),
             ("version", text("Version of the binary.")),
+            (
+                "supportedLevel",
+                integer("Highest cluster level that the node's binary supports."),
+            ),
+            (
+                "clusterLevel",
+                integer(
+                    "Cluster level in force, as the asked node has applied it. `guideway cluster finalize` raises it.",
+                ),
+            ),
             ("peerAddress", text("host:port of the transport between nodes.")),
             ("apiURL", text("URL of the node's API.")),
             ("metricsURL", text("URL of the node's metrics.")),

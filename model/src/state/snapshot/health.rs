@@ -32,20 +32,17 @@ pub(super) struct VerdictRecord {
     votes: Vec<(NodeId, Vote)>,
 }
 
-/// `None` below the level that has them, of which older code reads snapshots.
-pub(super) fn header(state: &State) -> Option<HealthHeader> {
-    (state.level >= State::HEALTH).then(|| HealthHeader {
+/// The part of the snapshot's header that is about health.
+pub(super) fn header(state: &State) -> HealthHeader {
+    HealthHeader {
         verdicts: state.health.verdicts.len(),
         recount: state.health.recount,
-    })
+    }
 }
 
 /// The records of `state`, made as they are taken.
 pub(super) fn records(state: &State) -> impl Iterator<Item = Record> + Send + use<> {
-    let verdicts = header(state)
-        .map(|_| state.health.verdicts.clone())
-        .into_iter()
-        .flatten();
+    let verdicts = state.health.verdicts.clone().into_iter();
     verdicts.map(|(watched, verdict)| {
         Record::Verdict(VerdictRecord {
             watched,
@@ -79,12 +76,12 @@ impl HealthReader {
     }
 
     /// Completes a state whose pools are not there yet: they leave out what is down.
-    pub(super) fn finish(self, state: &mut State, header: Option<HealthHeader>) -> Result<(), String> {
-        let (announced, found) = (header.map_or(0, |header| header.verdicts), self.verdicts.len());
+    pub(super) fn finish(self, state: &mut State, header: HealthHeader) -> Result<(), String> {
+        let (announced, found) = (header.verdicts, self.verdicts.len());
         if announced != found {
             return Err(format!("the header announces {announced} verdicts, {found} were found"));
         }
-        state.restore_health(self.verdicts, header.and_then(|header| header.recount));
+        state.restore_health(self.verdicts, header.recount);
         Ok(())
     }
 }

@@ -107,19 +107,18 @@ pub(super) struct HoldsRecord {
     holds: String,
 }
 
-/// How many there are in `state`; `None` below the level that has them, of which older code reads snapshots.
-pub(super) fn counts(state: &State) -> Option<Counts> {
-    (state.level >= State::TWO_PHASES).then(|| Counts {
+/// How many there are in `state`.
+pub(super) fn counts(state: &State) -> Counts {
+    Counts {
         pools: state.pools.records.len(),
         holds: state.pins.holds(),
-    })
+    }
 }
 
 /// The records of `state`, made as they are taken.
 pub(super) fn records(state: &State) -> impl Iterator<Item = Record> + Send + use<> {
-    let has_phases = counts(state).is_some();
-    let phases = has_phases.then(|| Record::Phases(phases(state)));
-    let pools = has_phases.then(|| state.pools.records.clone()).into_iter().flatten();
+    let phases = Record::Phases(phases(state));
+    let pools = state.pools.records.clone().into_iter();
     let pools = pools.map(|(route, record)| Record::Pool(pool(route, &record)));
     let pins = state.pins.clone();
     let holders: Vec<Holder> = pins.holders().collect();
@@ -138,7 +137,7 @@ pub(super) fn records(state: &State) -> impl Iterator<Item = Record> + Send + us
             }))
         })
     });
-    phases.into_iter().chain(pools).chain(holds)
+    std::iter::once(phases).chain(pools).chain(holds)
 }
 
 fn phases(state: &State) -> PhasesRecord {
@@ -247,13 +246,8 @@ impl PhasesReader {
         self.holds.push(record);
     }
 
-    /// Completes a state that has everything else, its index too. An older snapshot says nothing of pools: they follow
-    /// from the objects.
-    pub(super) fn finish(self, state: &mut State, counts: Option<Counts>) -> Result<(), String> {
-        let Some(counts) = counts else {
-            state.derive_pools();
-            return Ok(());
-        };
+    /// Completes a state that has everything else, its index too.
+    pub(super) fn finish(self, state: &mut State, counts: Counts) -> Result<(), String> {
         let phases = self.phases.ok_or("there are no generations")?;
         let routes = [Kind::TcpRoute, Kind::UdpRoute, Kind::TlsRoute];
         let routes: usize = routes

@@ -6,9 +6,7 @@ use serde_json::json;
 
 use crate::command::Command;
 use crate::diagnosis::{Cause, Finding, Subject};
-use crate::fixture::{
-    World, backend, busy, condition, facts, gateway, key, refused, route, socket, tcp, tls, udp_route,
-};
+use crate::fixture::{World, backend, busy, condition, gateway, key, refused, route, socket, tcp, tls, udp_route};
 use crate::kind::Kind;
 use crate::meta::ConditionStatus;
 use crate::node::{Incarnation, NodeId};
@@ -19,11 +17,7 @@ use crate::state::{Happening, State};
 const HEALTHY: &str = "guideway.dev/Healthy";
 
 fn world() -> World {
-    world_at(State::LEVEL)
-}
-
-fn world_at(level: u32) -> World {
-    let mut world = World::at_level(level);
+    let mut world = World::new();
     world.add_node("b");
     world.create(gateway("g", json!([tcp("pg", 5432), tcp("web", 80)])));
     world.create(backend("b", json!([{"ip": "10.0.0.1", "port": 80}])));
@@ -296,36 +290,6 @@ fn what_cannot_flow_is_told_without_traffic() {
     odd["spec"]["rules"][0]["backendRefs"] = json!([{"group": "example.com", "kind": "Bucket", "name": "s"}]);
     world.create(odd);
     assert_eq!(reason(&world, "odd"), "UnsupportedKind");
-}
-
-#[test]
-fn below_its_level_there_is_neither_report_nor_condition() {
-    let mut world = world_at(State::DIAGNOSED - 1);
-    let refusal = refused(report(&mut world, 1, subject("pg", "default/r"), &[Cause::NoRoute]));
-    let (needed, level) = (State::DIAGNOSED, State::DIAGNOSED - 1);
-    assert_eq!(refusal, Refusal::LevelTooLow { needed, level });
-    let conditions = world.parent("r").conditions;
-    assert_eq!(conditions.len(), 2, "{conditions:?}");
-    let found = BTreeMap::from([(subject("pg", "default/r"), vec![finding(Cause::NoRoute)])]);
-    assert_eq!(world.state.findings_report(NodeId(1), Incarnation(1), &found), []);
-}
-
-#[test]
-fn when_the_last_member_supports_it_every_object_has_the_condition() {
-    let mut world = world_at(State::DIAGNOSED - 1);
-    for (node, name) in [(1, "a"), (2, "b")] {
-        let outcome = world.apply(Command::NodeUp {
-            node: NodeId(node),
-            incarnation: Incarnation(2),
-            facts: facts(name),
-        });
-        assert_eq!(outcome, Outcome::Done);
-    }
-    assert_eq!(world.state.level(), State::LEVEL);
-    for route in ["r", "other"] {
-        assert_eq!(reason(&world, route), "Healthy");
-    }
-    assert_eq!(gateway_reason(&world), "Healthy");
 }
 
 #[test]

@@ -7,7 +7,6 @@ use crate::command::Command;
 use crate::fixture::{World, backend, gateway, key, route, tcp};
 use crate::health::{Opinion, Watched};
 use crate::kind::Kind;
-use crate::meta::UnixMillis;
 use crate::node::{Incarnation, NodeId};
 use crate::outcome::{Outcome, Refusal};
 use crate::plan::tests::compile_small;
@@ -465,27 +464,4 @@ fn what_nobody_asks_about_is_forgotten() {
     assert_eq!(world.state.watched_by(&route).len(), 1);
     world.delete(Kind::TcpRoute, "default", "r");
     assert_eq!(world.state.watched().count(), 0);
-}
-
-#[test]
-fn below_its_level_nobody_checks_and_nobody_votes() {
-    let mut world = World::at_level(State::HEALTH - 1);
-    let needed = Outcome::Refused(Refusal::LevelTooLow {
-        needed: State::HEALTH,
-        level: State::HEALTH - 1,
-    });
-    let creation = world.creation(checked(1, json!({"active": {}})));
-    assert_eq!(world.apply(creation), needed);
-    world.create(checked(1, Value::Null));
-    assert_eq!(
-        world.apply(crate::fixture::replacement(checked(1, json!({"active": {}})))),
-        needed
-    );
-    let report = Command::ReportHealth {
-        node: NodeId(1),
-        incarnation: Incarnation(1),
-        changes: Vec::new(),
-    };
-    assert_eq!(world.apply(report), needed);
-    assert_eq!(world.state.next_expiry(), None::<UnixMillis>);
 }

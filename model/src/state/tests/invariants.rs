@@ -55,10 +55,7 @@ fn check_pools(state: &State) {
     let routes: BTreeSet<ObjectKey> = routes.map(Object::key).collect();
     let pools: BTreeSet<ObjectKey> = state.pool_records().keys().cloned().collect();
     assert_eq!(pools, routes);
-    assert_eq!(
-        state.pools.numbers.len(),
-        if state.level() < 2 { 0 } else { pools.len() }
-    );
+    assert_eq!(state.pools.numbers.len(), pools.len());
     for (route, record) in state.pool_records() {
         let wants = state.wants_of(route).expect("a route");
         assert_eq!(
@@ -88,9 +85,7 @@ fn check_pools(state: &State) {
             assert!(before < Some(past.since) && past.since <= past.through && past.through < record.since);
             before = Some(past.through);
         }
-        if state.level() >= State::TWO_PHASES {
-            assert_eq!(state.pool_route(record.number), Some((route.clone(), 0)));
-        }
+        assert_eq!(state.pool_route(record.number), Some((route.clone(), 0)));
     }
 }
 

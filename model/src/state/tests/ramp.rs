@@ -9,7 +9,7 @@ use crate::fixture::{World, backend, gateway, key, route, tcp};
 use crate::health::{Opinion, Watched};
 use crate::kind::Kind;
 use crate::node::{Incarnation, NodeId};
-use crate::outcome::{Outcome, Refusal};
+use crate::outcome::Outcome;
 use crate::plan::Entry;
 use crate::plan::tests::compile_small;
 use crate::state::State;
@@ -198,15 +198,4 @@ fn what_was_masked_starts_slowly_if_tables_may_change() {
     world.wait(60);
     vote(&mut world, 4, true);
     assert!(has(&world, 4, (1, 33)), "{:?}", rows(&world, 4));
-}
-
-#[test]
-fn below_its_level_it_is_refused() {
-    let mut world = World::at_level(State::DIAGNOSED - 1);
-    let creation = world.creation(starting(1, "30s"));
-    let refusal = Refusal::LevelTooLow {
-        needed: State::DIAGNOSED,
-        level: State::DIAGNOSED - 1,
-    };
-    assert_eq!(world.apply(creation), Outcome::Refused(refusal));
 }

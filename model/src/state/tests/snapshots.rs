@@ -53,7 +53,7 @@ fn world_at(level: u32) -> World {
 
 /// In the middle of a preparation, with pins, orphans, a grace and a change that waits.
 fn moving_world() -> World {
-    let mut world = world_at(State::TWO_PHASES);
+    let mut world = world_at(6);
     world.by_hand = true;
     let at = |addresses: &[&str]| slice("s-1", "s", 15432, addresses);
     let hold = |world: &mut World, node, sequence, client: &str, endpoint: &str| {
@@ -71,8 +71,8 @@ fn moving_world() -> World {
         }));
         assert_eq!(outcome, Outcome::Done);
     };
-    hold(&mut world, 2, 1, "192.0.2.7:50000", "10.0.0.1:15432");
-    hold(&mut world, 2, 2, "[2001:db8::7]:50000", "10.0.0.1:15432");
+    hold(&mut world, 2, 1, "192.0.2.7:50000", "10.0.0.2:15432");
+    hold(&mut world, 2, 2, "[2001:db8::7]:50000", "10.0.0.2:15432");
     world.node_down(2, 1);
     world.replace(at(&["10.0.0.2"]));
     world.prepare();
@@ -94,20 +94,20 @@ fn restore(records: &[Vec<u8>]) -> Result<State, SnapshotDecodeError> {
 
 #[test]
 fn bytes_are_golden() {
-    let golden = include_str!("../../../testdata/snapshot-v1.txt");
-    let actual: String = records(&world_at(1).state)
+    let golden = include_str!("../../../testdata/snapshot-v3.txt");
+    let actual: String = records(&world_at(6).state)
         .into_iter()
         .map(|record| String::from_utf8(record).expect("JSON") + "\n")
         .collect();
     assert!(actual == golden, "the records have changed; they are now:\n{actual}");
     let records: Vec<Vec<u8>> = golden.lines().map(|line| line.as_bytes().to_vec()).collect();
     let restored = restore(&records).expect("golden records can be read");
-    assert_eq!(restored.index(), world_at(1).state.index());
+    assert_eq!(restored.index(), world_at(6).state.index());
 }
 
 #[test]
 fn bytes_of_phases_are_golden() {
-    let golden = include_str!("../../../testdata/snapshot-v2.txt");
+    let golden = include_str!("../../../testdata/snapshot-v3-phases.txt");
     let state = moving_world().state;
     let is_new = |record: &&String| !record.starts_with("={\"Object") && !record.starts_with("={\"Resolved");
     let actual = records(&state).into_iter();
@@ -147,16 +147,6 @@ fn a_restored_state_prepares_and_expires_as_if_nothing_had_happened() {
 }
 
 #[test]
-fn what_an_older_binary_wrote_leads_to_pools_too() {
-    let old = world_at(1);
-    let restored = restore(&records(&old.state)).expect("just written");
-    let wanted = |state: &State| state.pool(&key(Kind::TcpRoute, "default", "r")).cloned();
-    assert!(wanted(&restored).is_some_and(|record| record.active.len() == 3));
-    assert_eq!(wanted(&restored), wanted(&old.state));
-    assert_eq!(compile_small(&restored, None), compile_small(&old.state, None));
-}
-
-#[test]
 fn phases_that_are_damaged_are_refused() {
     let whole = records(&moving_world().state);
     let text: Vec<String> = whole
@@ -193,7 +183,7 @@ fn phases_that_are_damaged_are_refused() {
     let twice = problem(&|records| records.push(records[holds].clone()));
     assert!(twice.contains("twice"), "{twice}");
     assert!(replaced(pool, "\"name\":\"r\"", "\"name\":\"x\"").contains("not in the snapshot"));
-    assert!(replaced(pool, "10.0.0.1:15432", "10.0.0.0:15432").contains("10.0.0.1:15432, which pool"));
+    assert!(replaced(pool, "10.0.0.2:15432", "10.0.0.2:15433").contains("10.0.0.2:15432, which pool"));
     assert!(replaced(pool, "{\"Reject\":1}", "{\"Endpoint\":\"10.0.0.0:1\"}").contains("out of order"));
     assert!(replaced(phases, "\"last_serial\":3", "\"last_serial\":2").contains("too new"));
     let record = text[holds].replace("\"holds\":\"", "\"holds\":\"*");
@@ -318,14 +308,29 @@ fn what_is_damaged_is_refused() {
     continued[last][0] = b'+';
     assert!(problem(&continued).contains("goes on"));
     let text = String::from_utf8(whole[0].clone()).expect("JSON");
-    let newer = text.replace("\"version\":3", "\"version\":4,\"more\":true");
-    let mut records = whole;
-    records[0] = newer.into_bytes();
-    let message = problem(&records);
-    assert!(
-        message.contains("version 4") && message.contains("version 3"),
-        "{message}"
-    );
+    for (from, to, expected) in [
+        (
+            "\"version\":4",
+            "\"version\":5,\"more\":true",
+            "version 5, this binary reads up to version 4",
+        ),
+        ("\"version\":4", "\"version\":2", "version 2, which no release wrote"),
+        (
+            "\"level\":7",
+            "\"level\":8",
+            "level 8, this binary supports levels 6 to 7",
+        ),
+        (
+            "\"level\":7",
+            "\"level\":5",
+            "level 5, this binary supports levels 6 to 7",
+        ),
+    ] {
+        let mut records = whole.clone();
+        records[0] = text.replace(from, to).into_bytes();
+        let message = problem(&records);
+        assert!(message.contains(expected), "{message}");
+    }
 }
 
 #[test]

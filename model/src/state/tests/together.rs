@@ -101,15 +101,6 @@ fn tables_change_in_one_generation() {
     assert_eq!(world.state.active_generation(), before + 1);
 }
 
-#[test]
-fn below_its_level_nothing_is_done_together() {
-    let mut world = World::at_level(State::TOGETHER - 1);
-    let create = world.creation(backend("b", endpoint(1)));
-    let refusal = refused(world.apply(Command::Together(vec![create])));
-    let (needed, level) = (State::TOGETHER, State::TOGETHER - 1);
-    assert_eq!(refusal, Refusal::LevelTooLow { needed, level });
-}
-
 /// Every object, without what counts commands.
 fn uncounted(state: &State) -> Vec<Object> {
     let objects = state.objects().values().cloned();
