@@ -12,6 +12,8 @@ folder=debug
 if [[ -n ${LOAD:-} ]]; then
   build+=(--release)
   folder=release
+else
+  build+=(--profile test)
 fi
 cargo build "${build[@]}" >&2
 seed=${SEED:-$((RANDOM * 32768 + RANDOM))}

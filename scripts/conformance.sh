@@ -1,19 +1,21 @@
 #!/usr/bin/env bash
 # Runs the Gateway API's conformance suite against three nodes, as root: the suite uses ports below 1024. With --report
 # it also writes the report to docs/conformance/; with --only NAME it runs one test of the suite; with --built it takes
-# the binary as it is.
+# the binary as it is; with --prepare it only checks and builds the suite.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
 report=
 only=
 built=
+prepare=
 while [[ $# -gt 0 ]]; do
   case $1 in
     --report) report=$PWD/docs/conformance && shift ;;
     --only) only=$2 && shift 2 ;;
     --built) built=yes && shift ;;
-    *) echo "usage: $0 [--report] [--only NAME] [--built]" >&2 && exit 2 ;;
+    --prepare) prepare=yes built=yes && shift ;;
+    *) echo "usage: $0 [--report] [--only NAME] [--built] [--prepare]" >&2 && exit 2 ;;
   esac
 done
 if [[ $(id -u) -ne 0 ]]; then
@@ -29,9 +31,9 @@ log=$folder/suite.log
 network=$((100 + $$ % 100))
 version=$(sed -n 's/^version = "\(.*\)"$/\1/p' Cargo.toml | head -n 1)
 go=$(scripts/go.sh)
-export GOTOOLCHAIN=local GOFLAGS='-mod=readonly -trimpath' CGO_ENABLED=0
+source scripts/go-flags.sh
 
-[[ -n $built ]] || cargo build --package guideway-node --locked
+[[ -n $built ]] || cargo build --profile test --package guideway-node --locked
 rm -rf "$folder"
 mkdir -p "$folder"
 
@@ -43,9 +45,10 @@ if [[ -n $unformatted ]]; then
 fi
 "$go" vet ./...
 "$go" build -o "$folder/echo" ./cmd/echo
-"$go" test -c -o "$folder/suite" .
+"$go" test -vet=off -c -o "$folder/suite" .
+[[ -z $prepare ]] || exit 0
 [[ -n $report ]] && export GUIDEWAY_WRITE_PAGE=1
-timeout 300 "$go" test -count=1 ./internal/... | grep -v 'no test files'
+timeout 300 "$go" test -vet=off -count=1 ./internal/... | grep -v 'no test files'
 
 # The log is long; what failed is worth showing. The harness ends every process that it starts, also when it is ended.
 if timeout --kill-after=30 540 "$folder/suite" -test.v -test.timeout 530s \

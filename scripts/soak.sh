@@ -11,7 +11,7 @@ scripts/prerequisites.sh
 KUBECTL=$(scripts/kubectl.sh)
 export KUBECTL
 scripts/ui.sh
-cargo build --workspace --all-targets --locked
+cargo build --profile test --workspace --all-targets --locked
 GUIDEWAY_SOAK_ENTRIES=1000000 cargo test --package guideway-consensus --lib --locked bounded
 # 50 000 new affinity entries a second for a minute; the time each waits for its pin is printed.
 GUIDEWAY_SOAK=1 cargo test --package guideway-node --lib --locked pins::flood -- --nocapture
@@ -23,8 +23,9 @@ GUIDEWAY_SOAK=1 cargo test --package guideway-simulation --locked
 for seed in {1..20}; do
   cargo run --manifest-path consensus/turmoil/Cargo.toml -- "$seed" 30
 done
-GUIDEWAY_SOAK=1 cargo test --package guideway-api --locked --test client_go
-GUIDEWAY_SOAK=1 cargo test --package guideway-chaos-tests --locked --test sessions_stay --test node_loss --test renewals --test rolling_restart --test health -- --test-threads=1
+GUIDEWAY_SOAK=1 cargo test --package guideway-api --locked --test api client_go::
+GUIDEWAY_SOAK=1 cargo test --package guideway-chaos-tests --locked --test promises -- --test-threads=1 \
+  sessions_stay:: node_loss:: renewals:: rolling_restart:: health::
 # As many sessions, and then as many flows, as nodes have to carry while others are lost.
 SEED=1 MINUTES=10 LOAD=sessions scripts/chaos.sh
 SEED=1 MINUTES=10 LOAD=flows scripts/chaos.sh

@@ -5,10 +5,14 @@
 # With --list it says what would be run and left out, and runs nothing.
 set -euo pipefail
 cd "$(dirname "$0")/.."
+source scripts/steps.sh
+source scripts/go-flags.sh
+
+target=$(realpath --canonicalize-missing "${CARGO_TARGET_DIR:-target}")
 
 # Programs of these packages run as a test's own processes; a service that a package brings is neither started nor used.
 packages=(bind9 bind9-dnsutils chromium curl haproxy iproute2 mariadb-server mosquitto mosquitto-clients netcat-openbsd nftables nginx openssl
-  postgresql python3 python3-venv redis-server systemd tcpdump)
+  postgresql python3 python3-venv redis-server shellcheck systemd tcpdump)
 
 # What each test says it needs, beside root and kubectl. NEED: the programs that a test has in mind whose first lines say "Needs NEED".
 declare -A programs=(
@@ -21,34 +25,15 @@ declare -A programs=(
   [Python]=python3
   [PostgreSQL]='postgres pgbench psql'
   [Redis]='redis-server redis-cli'
+  [shellcheck]=shellcheck
   [systemd]=systemd-analyze
   [tools]='curl ip nc nft openssl ss tcpdump'
 )
 
 list_only=
 [[ ${1:-} == --list ]] && list_only=yes
-steps=()
 left_out=()
 missing=()
-
-step() {
-  local name=$1 start=$SECONDS
-  shift
-  printf '\n==> %s\n' "$name"
-  local code=0
-  "$@" || code=$?
-  steps+=("$(printf '%5d s  %s' $((SECONDS - start)) "$name")")
-  if [[ $code -ne 0 ]]; then
-    summary
-    printf 'failed: %s\n' "$name" >&2
-    exit 1
-  fi
-}
-
-summary() {
-  printf '\nseconds per step:\n'
-  printf '%s\n' "${steps[@]}"
-}
 
 # Debian keeps servers off the PATH of ordinary users, and PostgreSQL's in a folder for each version.
 have() {
@@ -100,80 +85,57 @@ leave_out() {
   left_out+=("$2")
 }
 
-# Integration tests are the files in tests/, or folders in it with a main.rs.
-test_sources() {
-  compgen -G "$1/tests/*.rs" || true
-  compgen -G "$1/tests/*/main.rs" || true
+# Naming an example gives cargo doc the features of the development dependencies, so that it reuses what clippy has checked.
+lint_rust() {
+  cargo fmt --all -- --check &&
+    cargo clippy --workspace --all-targets --locked -- -D warnings &&
+    RUSTDOCFLAGS='-D warnings' cargo doc --workspace --no-deps --lib --bins --example schemas --locked &&
+    cargo test --workspace --doc --locked --quiet
 }
 
-target_of() {
-  local name=${1%/main.rs}
-  name=${name##*/}
-  echo "${name%.rs}"
+# Without root a linter may be missing, which look_around has noted.
+lint_others() {
+  scripts/ui.sh --check || return
+  [[ -z $(lacking Python) ]] || return 0
+  scripts/generated.sh --check || return
 }
 
-# Whether this machine lacks something that a test says it needs.
-is_left_out() {
-  local need
-  for need in "${missing[@]}"; do
-    head -n 12 "$1" | grep -q "^//!.*Needs [^.]*\b$need\b" && return 0
-  done
-  return 1
+# Of the whole workspace in one call: for a part of it cargo chooses other features, and builds again. Benchmarks and the other
+# examples are only checked, by the lints.
+build() {
+  cargo build --profile test --workspace --bins --tests --example schemas --locked \
+    --message-format=json-render-diagnostics >"$target/tests.json"
 }
 
-# Fills `selection` with the arguments that make `cargo test` run what this machine can run of these folders. Crates that
-# have a test of the same name need the same for it.
-select_targets() {
-  selection=()
-  [[ ${#missing[@]} -eq 0 ]] && return
-  selection=(--lib --bins)
-  local folder source without=' '
-  for source in $(for folder in */; do test_sources "${folder%/}"; done); do
-    if is_left_out "$source"; then
-      without+="$(target_of "$source") "
-    fi
-  done
-  for source in $(for folder in "$@"; do test_sources "$folder"; done); do
-    [[ $without == *" $(target_of "$source") "* ]] || selection+=(--test "$(target_of "$source")")
-  done
-  if [[ -n $list_only ]]; then
-    echo "not run:$(for source in $(for folder in "$@"; do test_sources "$folder"; done); do
-      [[ $without == *" $(target_of "$source") "* ]] && printf ' %s' "$source"
-    done)"
+# Tests build these programs themselves if they must; here they are built while the Rust build leaves a core idle.
+build_clients() {
+  cargo build --locked --quiet --manifest-path api/tests/clients/rust/Cargo.toml --target-dir "$target/tmp/client-kube" || return
+  [[ -n ${GO:-} ]] || return 0
+  scripts/gateway-api.sh >/dev/null && (cd api/tests/clients/go && "$GO" build -o /dev/null .) || return
+  [[ $(id -u) -ne 0 ]] || scripts/conformance.sh --prepare
+}
+
+tests() {
+  if [[ -n $(lacking Python) ]]; then
+    cargo test --workspace --lib --bins --locked --no-fail-fast
+  else
+    scripts/run_tests.py --artifacts "$target/tests.json" --times "$target/test-times.tsv" --without "${missing[@]}"
   fi
 }
 
-lint() {
-  cargo fmt --all -- --check &&
-    cargo clippy --workspace --all-targets --locked -- -D warnings
-}
-
-document() {
-  RUSTDOCFLAGS='-D warnings' cargo doc --workspace --no-deps --locked
-}
-
-# Benchmarks are only checked, by the lints.
-build() {
-  cargo build --workspace --bins --tests --examples --locked
-}
-
-crates() {
-  local manifest
-  for manifest in */Cargo.toml; do
-    echo "${manifest%/Cargo.toml}"
-  done
-}
-
-# Of the whole workspace in one call: for a part of it cargo chooses other features, and builds again. Two tests at a time: a
-# cluster is three processes that sync to disk.
-tests() {
-  # shellcheck disable=SC2046  # folders of crates have no spaces
-  select_targets $(crates)
-  [[ -z $list_only ]] || return 0
-  # Said twice, since bash does not stop at a failure within a function that is asked for its status.
-  cargo test --workspace --locked --no-fail-fast "${selection[@]}" -- --test-threads=2 || return
-  # A selection of targets leaves out the examples in the documentation.
-  [[ ${#selection[@]} -eq 0 ]] || cargo test --workspace --locked --doc
+find_tools() {
+  if KUBECTL=$(scripts/kubectl.sh); then
+    export KUBECTL
+  else
+    [[ $(id -u) -ne 0 ]] || return 1
+    leave_out kubectl 'tests with the real kubectl'
+  fi
+  if GO=$(scripts/go.sh); then
+    export GO
+  else
+    [[ $(id -u) -ne 0 ]] || return 1
+    leave_out Go "tests with Kubernetes' Go client or the Gateway API's own files"
+  fi
 }
 
 look_around() {
@@ -185,46 +147,37 @@ look_around() {
     lacks=$(lacking "$need")
     [[ -z $lacks ]] || leave_out "$need" "tests that need $need (not there: ${lacks% })"
   done
+  [[ -z $(lacking Python) ]] || left_out+=('all but the unit tests: the test runner needs Python')
 }
 
-if [[ -z $list_only ]]; then
+if [[ -n $list_only ]]; then
+  look_around
+  find_tools
+  [[ -n $(lacking Python) ]] || scripts/run_tests.py --list --without "${missing[@]}"
+else
+  mkdir -p "$target"
   step 'prerequisites' scripts/prerequisites.sh
+  [[ $(id -u) -ne 0 ]] || start 'packages' install_packages
   step 'dashboard' scripts/ui.sh
-  [[ $(id -u) -ne 0 ]] || step 'packages' install_packages
-fi
-look_around
-if KUBECTL=$(scripts/kubectl.sh); then
-  export KUBECTL
-elif [[ $(id -u) -eq 0 ]]; then
-  exit 1
-else
-  leave_out kubectl 'tests with the real kubectl'
-fi
-if GO=$(scripts/go.sh); then
-  export GO
-elif [[ $(id -u) -eq 0 ]]; then
-  exit 1
-else
-  leave_out Go "tests with Kubernetes' Go client"
-fi
-
-if [[ -z $list_only ]]; then
-  step 'format and lints' lint
-  step 'documentation' document
-  step 'build' build
-  if [[ -z $(lacking Python) ]]; then
-    step 'generated files' scripts/generated.sh --check
+  start 'build' build
+  [[ $(id -u) -ne 0 ]] || finish 'packages'
+  look_around
+  step 'kubectl and Go' find_tools
+  start 'test clients' when_idle build_clients
+  finish 'build'
+  start 'Rust format, lints and documentation' when_idle lint_rust
+  start 'other lints, generated files, dashboard checks' when_idle lint_others
+  finish 'test clients'
+  step 'Rust tests' tests
+  [[ $(id -u) -ne 0 ]] || start 'conformance' scripts/conformance.sh --built
+  if [[ -z $(lacking Chromium) && -n ${KUBECTL:-} ]]; then
+    step 'dashboard in a browser' scripts/ui.sh --e2e
   fi
-  step 'checks of the dashboard' scripts/ui.sh --check
+  [[ $(id -u) -ne 0 ]] || finish 'conformance'
+  finish 'other lints, generated files, dashboard checks'
+  finish 'Rust format, lints and documentation'
+  summary
 fi
-step 'tests of the crates and of real clusters' tests
-if [[ -z $list_only && -z $(lacking Chromium) && -n ${KUBECTL:-} ]]; then
-  step 'dashboard in a browser' scripts/ui.sh --e2e
-fi
-if [[ $(id -u) -eq 0 && -z $list_only ]]; then
-  step 'conformance' scripts/conformance.sh --built
-fi
-summary
 
 if [[ ${#left_out[@]} -gt 0 ]]; then
   printf '\n%s\n' "$([[ -n $list_only ]] && echo 'make test here leaves out:' || echo 'passed, but not everything was run:')"

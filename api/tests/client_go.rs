@@ -2,9 +2,6 @@
 //! only. Needs Go 1.26 or newer, in `PATH` or /usr/local/go or named by `GO`, and a way to its modules; without them this
 //! fails, because nothing else shows it.
 
-#[path = "rest/cluster.rs"]
-#[expect(dead_code, reason = "this target needs only a part of the cluster")]
-mod cluster;
 #[path = "clients/switch.rs"]
 mod switch;
 
@@ -13,7 +10,7 @@ use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::time::Duration;
 
-use cluster::{MemoryCluster, ROOT, Server};
+use crate::cluster::{MemoryCluster, ROOT, Server};
 use guideway_api::Limits;
 use guideway_model::command::Part;
 use guideway_model::meta::Uid;
@@ -107,7 +104,6 @@ async fn build() -> PathBuf {
         .arg(&program)
         .arg(".")
         .env("CGO_ENABLED", "0")
-        .env("GOFLAGS", "-mod=readonly")
         .kill_on_drop(true)
         .output();
     let output = timeout(DEADLINE, output)

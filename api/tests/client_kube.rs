@@ -2,15 +2,11 @@
 //! program is a crate of its own, built here with cargo, because kube with its schemas would make every build of the
 //! workspace longer by more than a minute.
 
-#[path = "rest/cluster.rs"]
-#[expect(dead_code, reason = "this target needs only a part of the cluster")]
-mod cluster;
-
 use std::path::Path;
 use std::process::Output;
 use std::time::Duration;
 
-use cluster::{ROOT, Server};
+use crate::cluster::{ROOT, Server};
 use tokio::process::Command;
 use tokio::time::timeout;
 

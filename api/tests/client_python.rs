@@ -1,14 +1,10 @@
 //! Python's `kubernetes` works unchanged against the real router: typed and dynamic clients, watch, server-side apply.
 //! Needs Python 3 with venv, and a way to PyPI once: the package goes into a virtual environment below the target folder.
 
-#[path = "rest/cluster.rs"]
-#[expect(dead_code, reason = "this target needs only a part of the cluster")]
-mod cluster;
-
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use cluster::{ROOT, Server};
+use crate::cluster::{ROOT, Server};
 use tokio::process::Command;
 use tokio::time::timeout;
 
@@ -42,7 +38,7 @@ async fn python() -> PathBuf {
     if !done.exists() {
         let folder = folder.to_str().expect("UTF-8");
         run(Path::new("python3"), &["-m", "venv", "--clear", folder]).await;
-        run(&python, &["-m", "pip", "install", "--quiet", PACKAGE]).await;
+        run(&python, &["-m", "pip", "install", "--quiet", "--no-compile", PACKAGE]).await;
         std::fs::write(&done, "").expect("written");
     }
     python

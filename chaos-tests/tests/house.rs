@@ -47,6 +47,31 @@ fn no_test_is_ignored_and_no_test_sleeps() {
     }
 }
 
+/// Cargo finds no test by itself in a crate with `tests/main.rs`, so a file that nobody declares would never run.
+#[test]
+fn every_test_file_is_a_module_or_a_target() {
+    let files = repository::files_with_extension("rs");
+    for main in files.iter().filter(|path| path.ends_with("tests/main.rs")) {
+        let directory = main.parent().expect("a directory");
+        let (modules, manifest) = (
+            repository::read(main),
+            repository::read(&directory.with_file_name("Cargo.toml")),
+        );
+        for file in files
+            .iter()
+            .filter(|file| file.parent() == Some(directory) && *file != main)
+        {
+            let name = file.file_stem().expect("a name").to_string_lossy();
+            assert!(
+                modules.contains(&format!("mod {name};")) || manifest.contains(&format!("[[test]]\nname = \"{name}\"")),
+                "{} never runs: add `mod {name};` to {}",
+                file.display(),
+                main.display()
+            );
+        }
+    }
+}
+
 #[test]
 fn modules_are_named_by_what_they_hold() {
     for path in repository::files_with_extension("rs") {

@@ -1,15 +1,16 @@
 //! Promise: plain `kubectl` works with manifests written for Kubernetes, validation included, and what is wrong with a
 //! route or a listener shows in the standard's conditions.
 //!
-//! Needs kubectl 1.29 or newer; `KUBECTL` names it.
+//! Needs kubectl 1.29 or newer; `KUBECTL` names it. Needs Go, which downloads the Gateway API's examples.
 
 use std::net::{SocketAddr, TcpListener};
 use std::path::PathBuf;
+use std::process::Command;
 
 use guideway_chaos_tests::api::condition_of;
 use guideway_chaos_tests::kubectl::Kubectl;
 use guideway_chaos_tests::traffic::{self, Answer};
-use guideway_chaos_tests::{Cluster, Endpoint, manifest, repository, wait};
+use guideway_chaos_tests::{Cluster, Endpoint, manifest, program, repository, wait};
 use serde_json::Value;
 
 #[test]
@@ -233,16 +234,14 @@ fn invalid_objects_are_refused_with_their_field(kubectl: &Kubectl) {
     assert!(failure.contains("prot"), "the unknown field is named in: {failure}");
 }
 
-/// Gateway API's own manifests, where a checkout of them is at hand; `GATEWAY_API_MANIFESTS` names the folder.
-#[expect(clippy::print_stdout, reason = "the runner shows that an optional part was left out")]
+/// The Gateway API's own manifests, from the module that the conformance suite pins.
 fn upstream_manifests(kubectl: &Kubectl) {
-    let folder = std::env::var_os("GATEWAY_API_MANIFESTS")
-        .map_or_else(|| repository::root().join("../shared/gateway-api"), PathBuf::from);
-    let Ok(entries) = std::fs::read_dir(folder.join("must-reject/standard/gateway")) else {
-        println!("no Gateway API manifests at {}: left out", folder.display());
-        return;
-    };
-    for path in entries.flatten().map(|entry| entry.path()) {
+    let printed = program::run(&mut Command::new(repository::root().join("scripts/gateway-api.sh")));
+    let folder = PathBuf::from(printed.expect("the Gateway API module").trim_end());
+    let entries = std::fs::read_dir(folder.join("hack/invalid-examples/standard/gateway")).expect("invalid examples");
+    let paths: Vec<PathBuf> = entries.map(|entry| entry.expect("an entry").path()).collect();
+    assert!(paths.len() >= 8, "{paths:?}");
+    for path in paths {
         let text = std::fs::read_to_string(&path).expect("readable");
         let outcome = kubectl.apply("must-reject.yaml", &text);
         assert!(outcome.is_err(), "{} must be refused: {outcome:?}", path.display());

@@ -1,17 +1,14 @@
 //! Each limit that a policy sets ends its session with its own reason, in the metrics and in the access log.
 
-#[path = "bed/bed.rs"]
-mod bed;
-
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::time::{Duration, Instant};
 
-use bed::endpoint::{Blackhole, Connections, Endpoint};
-use bed::plans::{self, Share};
-use bed::recorder::kept;
-use bed::watched::Watched;
-use bed::{DRIVERS, End, PATIENCE, dial, read_exactly, read_to_end};
+use crate::bed::endpoint::{Blackhole, Connections, Endpoint};
+use crate::bed::plans::{self, Share};
+use crate::bed::recorder::kept;
+use crate::bed::watched::Watched;
+use crate::bed::{DRIVERS, End, PATIENCE, dial, read_exactly, read_to_end};
 use guideway_dataplane::{Config, Driver};
 use guideway_model::plan::{BackendSettings, ClientSettings};
 use rustix::net::sockopt;
@@ -43,7 +40,7 @@ fn expect_reason(watched: &Watched, reason: &str) {
 
 fn expect_counted(watched: &Watched, reason: &str, count: f64) {
     let part = format!("listener=port-{},", watched.port.number());
-    bed::eventually("the reason in the metrics", || {
+    crate::bed::eventually("the reason in the metrics", || {
         let closed: Vec<(String, f64)> = kept()
             .values(&part)
             .into_iter()

@@ -1,6 +1,6 @@
 //! Who one is and what one may do, as kubectl asks.
 
-use crate::harness::{Kubectl, manifest, path};
+use super::harness::{Kubectl, manifest, path};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn whoami_and_can_i() {

@@ -6,7 +6,7 @@ use guideway_model::{Kind, ObjectKey};
 use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::time::timeout;
 
-use crate::harness::{DEADLINE, Kubectl, MANIFESTS, manifest, path};
+use super::harness::{DEADLINE, Kubectl, MANIFESTS, manifest, path};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn apply_change_apply_delete() {

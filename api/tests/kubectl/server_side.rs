@@ -2,7 +2,7 @@
 
 use serde_json::Value;
 
-use crate::harness::{Kubectl, MANIFESTS, manifest, path};
+use super::harness::{Kubectl, MANIFESTS, manifest, path};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn server_side_apply_and_its_conflicts() {

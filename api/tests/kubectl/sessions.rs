@@ -6,7 +6,7 @@ use guideway_model::NodeId;
 use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::time::timeout;
 
-use crate::harness::{DEADLINE, Kubectl, MANIFESTS, manifest, path};
+use super::harness::{DEADLINE, Kubectl, MANIFESTS, manifest, path};
 
 fn words(line: &str) -> String {
     line.split_whitespace().collect::<Vec<_>>().join(" ")

@@ -2,7 +2,7 @@
 
 use guideway_model::Kind;
 
-use crate::harness::{Kubectl, MANIFESTS, manifest, path};
+use super::harness::{Kubectl, MANIFESTS, manifest, path};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn get_in_each_form() {

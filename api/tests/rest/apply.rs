@@ -3,9 +3,9 @@
 use hyper::Method;
 use serde_json::{Value, json};
 
-use crate::client::{Answer, Client};
+use super::client::{Answer, Client};
+use super::manifests::{GATEWAYS, SERVICES, gateway, service};
 use crate::cluster::Server;
-use crate::manifests::{GATEWAYS, SERVICES, gateway, service};
 
 const APPLY: [(&str, &str); 1] = [("content-type", "application/apply-patch+yaml")];
 

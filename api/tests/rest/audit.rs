@@ -12,7 +12,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
-use crate::client::{Client, DEADLINE};
+use super::client::{Client, DEADLINE};
 use crate::cluster::{MemoryCluster, ROOT, Server};
 
 const MAPS: &str = "/api/v1/namespaces/default/configmaps";

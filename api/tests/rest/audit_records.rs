@@ -8,7 +8,7 @@ use guideway_api::{AuditConfig, AuditLog, Limits, Transport};
 use guideway_model::{Incarnation, NodeId};
 use serde_json::{Value, json};
 
-use crate::client::{Client, DEADLINE};
+use super::client::{Client, DEADLINE};
 use crate::cluster::{MemoryCluster, Server};
 
 const RECORDS: &str = "/apis/guideway.dev/v1alpha1/auditrecords";

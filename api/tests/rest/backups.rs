@@ -8,7 +8,7 @@ use guideway_model::State;
 use hyper::Method;
 use serde_json::json;
 
-use crate::client::Client;
+use super::client::Client;
 use crate::cluster::{MemoryCluster, Server};
 
 #[tokio::test]

@@ -3,9 +3,9 @@
 use hyper::Method;
 use serde_json::json;
 
-use crate::client::Client;
+use super::client::Client;
+use super::manifests::{SERVICES, service};
 use crate::cluster::Server;
-use crate::manifests::{SERVICES, service};
 
 const JSON: (&str, &str) = ("content-type", "application/json");
 

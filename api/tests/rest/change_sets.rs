@@ -6,10 +6,10 @@ use guideway_model::object::ObjectKey;
 use hyper::Method;
 use serde_json::{Value, json};
 
-use crate::audit::{audited, lines};
-use crate::client::{Answer, Client};
+use super::audit::{audited, lines};
+use super::client::{Answer, Client};
+use super::manifests::{GATEWAYS, NAMESPACES, backend, gateway, namespace, route, service};
 use crate::cluster::Server;
-use crate::manifests::{GATEWAYS, NAMESPACES, backend, gateway, namespace, route, service};
 
 const SETS: &str = "/apis/guideway.dev/v1alpha1/namespaces/default/changesets";
 const BACKENDS: &str = "/apis/guideway.dev/v1alpha1/namespaces/default/backends";

@@ -2,9 +2,9 @@
 
 use serde_json::json;
 
-use crate::client::Client;
+use super::client::Client;
+use super::manifests::{GATEWAYS, NAMESPACES, SERVICES, gateway, namespace, service};
 use crate::cluster::Server;
-use crate::manifests::{GATEWAYS, NAMESPACES, SERVICES, gateway, namespace, service};
 
 #[tokio::test]
 async fn an_object_lives_from_create_to_delete() {

@@ -8,8 +8,8 @@ use guideway_identity::{ApiToken, CookieKey};
 use hyper::Method;
 use serde_json::{Value, json};
 
-use crate::audit::{audited, lines};
-use crate::client::{Answer, Client};
+use super::audit::{audited, lines};
+use super::client::{Answer, Client};
 use crate::cluster::{MemoryCluster, Server};
 
 const PATH: &str = "/sign-in";

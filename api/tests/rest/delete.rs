@@ -3,9 +3,9 @@
 use hyper::Method;
 use serde_json::{Value, json};
 
-use crate::client::{Answer, Client};
+use super::client::{Answer, Client};
+use super::manifests::{NAMESPACES, SERVICES, namespace, service};
 use crate::cluster::Server;
-use crate::manifests::{NAMESPACES, SERVICES, namespace, service};
 
 async fn delete_with(client: &Client, path: &str, options: &Value) -> Answer {
     let json = [("content-type", "application/json")];

@@ -3,7 +3,7 @@
 use hyper::Method;
 use serde_json::json;
 
-use crate::client::Client;
+use super::client::Client;
 use crate::cluster::Server;
 
 const DRAINS: &str = "/apis/guideway.dev/v1alpha1/drains";

@@ -4,9 +4,9 @@ use guideway_model::NodeId;
 use guideway_model::impact::EffectCounts;
 use serde_json::json;
 
-use crate::client::Client;
+use super::client::Client;
+use super::manifests::{GATEWAYS, SERVICES, backend, gateway, route, service};
 use crate::cluster::Server;
-use crate::manifests::{GATEWAYS, SERVICES, backend, gateway, route, service};
 
 const BACKENDS: &str = "/apis/guideway.dev/v1alpha1/namespaces/default/backends";
 const ROUTES: &str = "/apis/gateway.networking.k8s.io/v1/namespaces/default/tcproutes";

@@ -4,9 +4,9 @@ use guideway_model::health::{Opinion, Watched};
 use guideway_model::{Command, Incarnation, NodeId, Outcome};
 use serde_json::{Value, json};
 
-use crate::client::Client;
+use super::client::Client;
+use super::manifests::{backend, route};
 use crate::cluster::Server;
-use crate::manifests::{backend, route};
 
 const HEALTHS: &str = "/apis/guideway.dev/v1alpha1/namespaces/default/endpointhealths";
 

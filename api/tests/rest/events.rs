@@ -4,9 +4,9 @@ use guideway_model::{Command, Incarnation, NodeId};
 use hyper::Method;
 use serde_json::{Value, json};
 
-use crate::client::Client;
+use super::client::Client;
+use super::manifests::{self, GATEWAYS};
 use crate::cluster::Server;
-use crate::manifests::{self, GATEWAYS};
 
 const BACKENDS: &str = "/apis/guideway.dev/v1alpha1/namespaces/default/backends";
 const ROUTES: &str = "/apis/gateway.networking.k8s.io/v1/namespaces/default/tcproutes";

@@ -3,9 +3,9 @@
 use guideway_api::ports::{ProposeFailure, ReadFailure};
 use hyper::Method;
 
-use crate::client::Client;
+use super::client::Client;
+use super::manifests::{SERVICES, service};
 use crate::cluster::Server;
-use crate::manifests::{SERVICES, service};
 
 #[tokio::test]
 async fn writes_that_fail() {

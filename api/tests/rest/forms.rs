@@ -3,9 +3,9 @@
 use hyper::Method;
 use serde_json::{Value, json};
 
-use crate::client::Client;
+use super::client::Client;
+use super::manifests::{GATEWAYS, SERVICES, gateway, service};
 use crate::cluster::Server;
-use crate::manifests::{GATEWAYS, SERVICES, gateway, service};
 
 const TABLE: [(&str, &str); 1] = [(
     "accept",

@@ -6,7 +6,7 @@ use guideway_model::NodeId;
 use guideway_model::node::Protocol;
 use serde_json::{Value, json};
 
-use crate::client::Client;
+use super::client::Client;
 use crate::cluster::Server;
 
 const ALL: &str = "/apis/guideway.dev/v1alpha1/sessiongroups";

@@ -2,7 +2,7 @@
 
 use guideway_api::ports::ReadinessCheck;
 
-use crate::client::Client;
+use super::client::Client;
 use crate::cluster::Server;
 
 #[tokio::test]

@@ -8,9 +8,9 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
-use crate::client::{Client, DEADLINE};
+use super::client::{Client, DEADLINE};
+use super::manifests::{SERVICES, service};
 use crate::cluster::Server;
-use crate::manifests::{SERVICES, service};
 
 #[tokio::test]
 async fn requests_at_work_are_bounded() {

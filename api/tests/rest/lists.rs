@@ -6,9 +6,9 @@ use guideway_api::Limits;
 use guideway_model::State;
 use serde_json::Value;
 
-use crate::client::Client;
+use super::client::Client;
+use super::manifests::{NAMESPACES, SERVICES, namespace, service};
 use crate::cluster::Server;
-use crate::manifests::{NAMESPACES, SERVICES, namespace, service};
 
 fn names(list: &Value) -> Vec<&str> {
     let items = list["items"].as_array().expect("items");

@@ -6,7 +6,7 @@ use guideway_api::Limits;
 use guideway_model::NodeId;
 use serde_json::{Value, json};
 
-use crate::client::{Client, Stream};
+use super::client::{Client, Stream};
 use crate::cluster::Server;
 
 const OWN: &str = "/apis/guideway.dev/v1alpha1";

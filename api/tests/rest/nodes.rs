@@ -5,9 +5,9 @@ use guideway_model::{Command, Incarnation, NodeId};
 use hyper::Method;
 use serde_json::json;
 
-use crate::client::Client;
+use super::client::Client;
+use super::manifests;
 use crate::cluster::Server;
-use crate::manifests;
 
 const NODES: &str = "/apis/guideway.dev/v1alpha1/nodes";
 

@@ -2,7 +2,7 @@
 
 use hyper::Method;
 
-use crate::client::Client;
+use super::client::Client;
 use crate::cluster::Server;
 
 #[tokio::test]

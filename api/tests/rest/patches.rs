@@ -3,9 +3,9 @@
 use guideway_api::ports::Cluster;
 use serde_json::json;
 
-use crate::client::Client;
+use super::client::Client;
+use super::manifests::{GATEWAYS, SERVICES, gateway, service};
 use crate::cluster::Server;
-use crate::manifests::{GATEWAYS, SERVICES, gateway, service};
 
 #[tokio::test]
 async fn each_kind_changes_the_object() {

@@ -9,10 +9,10 @@ use guideway_model::{Command, Incarnation, Kind, NodeId, Outcome};
 use hyper::Method;
 use serde_json::{Value, json};
 
-use crate::client::Client;
+use super::client::Client;
+use super::manifests::{NAMESPACES, backend, namespace, route};
 use crate::cluster::Server;
 use crate::cluster::live::address;
-use crate::manifests::{NAMESPACES, backend, namespace, route};
 
 const ALL: &str = "/apis/guideway.dev/v1alpha1/pins";
 const DEFAULT: &str = "/apis/guideway.dev/v1alpha1/namespaces/default/pins";

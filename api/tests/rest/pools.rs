@@ -2,9 +2,9 @@
 
 use serde_json::{Value, json};
 
-use crate::client::Client;
+use super::client::Client;
+use super::manifests::{GATEWAYS, NAMESPACES, backend, gateway, namespace, route};
 use crate::cluster::Server;
-use crate::manifests::{GATEWAYS, NAMESPACES, backend, gateway, namespace, route};
 
 const POOLS: &str = "/apis/guideway.dev/v1alpha1/namespaces/default/pools";
 const REVIEWS: &str = "/apis/guideway.dev/v1alpha1/namespaces/default/poolreviews";

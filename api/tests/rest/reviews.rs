@@ -3,9 +3,9 @@
 use hyper::Method;
 use serde_json::{Value, json};
 
-use crate::client::Client;
+use super::client::Client;
+use super::manifests::{GATEWAYS, backend, gateway, route};
 use crate::cluster::Server;
-use crate::manifests::{GATEWAYS, backend, gateway, route};
 
 const REVIEWS: &str = "/apis/guideway.dev/v1alpha1/namespaces/default/routereviews";
 const BACKENDS: &str = "/apis/guideway.dev/v1alpha1/namespaces/default/backends";

@@ -10,7 +10,7 @@ use guideway_identity::ApiToken;
 use hyper::Method;
 use serde_json::{Value, json};
 
-use crate::client::Client;
+use super::client::Client;
 use crate::cluster::{MemoryCluster, Server};
 
 /// The roles that each cluster has, in the columns' order.

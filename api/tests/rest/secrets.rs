@@ -9,7 +9,7 @@ use guideway_model::{Command, Kind, Object};
 use hyper::Method;
 use serde_json::{Value, json};
 
-use crate::client::Client;
+use super::client::Client;
 use crate::cluster::Server;
 
 const SECRETS: &str = "/api/v1/namespaces/default/secrets";

@@ -6,7 +6,7 @@ use guideway_api::Limits;
 use guideway_model::NodeId;
 use serde_json::Value;
 
-use crate::client::Client;
+use super::client::Client;
 use crate::cluster::Server;
 
 const ALL: &str = "/apis/guideway.dev/v1alpha1/sessions";

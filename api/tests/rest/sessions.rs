@@ -11,7 +11,7 @@ use guideway_model::session::SessionState;
 use hyper::Method;
 use serde_json::Value;
 
-use crate::client::Client;
+use super::client::Client;
 use crate::cluster::Server;
 
 const ALL: &str = "/apis/guideway.dev/v1alpha1/sessions";

@@ -8,7 +8,7 @@ use guideway_identity::ApiToken;
 use hyper::Method;
 use serde_json::{Value, json};
 
-use crate::client::Client;
+use super::client::Client;
 use crate::cluster::{MemoryCluster, Server};
 
 const TOKENS: &str = "/apis/guideway.dev/v1alpha1/apitokens";

@@ -2,9 +2,9 @@
 
 use serde_json::json;
 
-use crate::client::Client;
+use super::client::Client;
+use super::manifests::{SERVICES, service};
 use crate::cluster::Server;
-use crate::manifests::{SERVICES, service};
 
 #[tokio::test]
 async fn status_is_written_apart_from_the_rest() {

@@ -7,9 +7,9 @@ use guideway_identity::ApiToken;
 use hyper::Method;
 use serde_json::{Value, json};
 
-use crate::client::Client;
+use super::client::Client;
+use super::manifests::{backend, gateway, route};
 use crate::cluster::{MemoryCluster, Server};
-use crate::manifests::{backend, gateway, route};
 
 const RBAC: &str = "/apis/rbac.authorization.k8s.io/v1";
 

@@ -23,7 +23,7 @@ use tokio::net::TcpStream;
 use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
 
-use crate::client::{Client, DEADLINE};
+use super::client::{Client, DEADLINE};
 use crate::cluster::{MemoryCluster, ROOT, Server};
 
 const HOUR: Duration = Duration::from_secs(3600);

@@ -7,7 +7,7 @@ use guideway_api::{Limits, has_dashboard};
 use guideway_identity::ApiToken;
 use hyper::Method;
 
-use crate::client::{Answer, Client};
+use super::client::{Answer, Client};
 use crate::cluster::{MemoryCluster, Server};
 
 const OWN: (&str, &str) = ("sec-fetch-site", "same-origin");

@@ -9,7 +9,7 @@ use guideway_model::meta::{Timestamp, UnixMillis};
 use hyper::Method;
 use serde_json::{Value, json};
 
-use crate::client::{Client, Stream};
+use super::client::{Client, Stream};
 use crate::cluster::{MemoryCluster, Server};
 
 const RBAC: &str = "/apis/rbac.authorization.k8s.io/v1";

@@ -7,9 +7,9 @@ use guideway_model::{Command, Kind, State};
 use hyper::Method;
 use serde_json::{Value, json};
 
-use crate::client::Client;
+use super::client::Client;
+use super::manifests::{NAMESPACES, SERVICES, namespace, service};
 use crate::cluster::Server;
-use crate::manifests::{NAMESPACES, SERVICES, namespace, service};
 
 fn version(object: &Value) -> &str {
     object["metadata"]["resourceVersion"].as_str().expect("version")

@@ -9,7 +9,7 @@ use std::time::Duration;
 use guideway_chaos_tests::{Cluster, datagrams, program, traffic};
 use socket2::{SockRef, TcpKeepalive};
 
-use crate::scene::NAME;
+use super::scene::NAME;
 
 /// Who a client is, and where it goes.
 pub(crate) struct Client {

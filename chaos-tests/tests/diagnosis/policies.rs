@@ -6,8 +6,8 @@ use guideway_chaos_tests::certificate::Certificate;
 use guideway_chaos_tests::{Endpoint, manifest};
 use serde_json::{Value, json};
 
-use crate::clients::{self, Round};
-use crate::scene::{NAME, Stage, TERMINATE, certify, configure, play, start};
+use super::clients::{self, Round};
+use super::scene::{NAME, Stage, TERMINATE, certify, configure, play, start};
 
 #[test]
 fn policies_that_let_nobody_in_are_explained() {

@@ -4,8 +4,8 @@ use guideway_chaos_tests::trouble::{Manner, TroubleServer};
 use guideway_chaos_tests::{Endpoint, manifest};
 use serde_json::json;
 
-use crate::clients::{self, Round};
-use crate::scene::{Stage, configure, play, start};
+use super::clients::{self, Round};
+use super::scene::{Stage, configure, play, start};
 
 #[test]
 fn proxy_headers_that_do_not_fit_are_explained() {

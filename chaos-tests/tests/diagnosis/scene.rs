@@ -11,7 +11,7 @@ use guideway_chaos_tests::wait::{self, StopOnDrop};
 use guideway_chaos_tests::{Cluster, manifest};
 use serde_json::{Value, json};
 
-use crate::clients::{Client, Round};
+use super::clients::{Client, Round};
 
 pub(crate) const HEALTHY: &str = "guideway.dev/Healthy";
 pub(crate) const NAME: &str = "shop.example.com";

@@ -5,8 +5,8 @@ use guideway_chaos_tests::tls_server::TlsServer;
 use guideway_chaos_tests::{Endpoint, manifest};
 use serde_json::json;
 
-use crate::clients;
-use crate::scene::{NAME, Stage, TERMINATE, certify, configure, play, start};
+use super::clients;
+use super::scene::{NAME, Stage, TERMINATE, certify, configure, play, start};
 
 #[test]
 fn tls_that_meets_no_tls_and_names_that_nobody_has_are_explained() {

@@ -7,10 +7,10 @@ use guideway_dataplane::Driver;
 use guideway_model::plan::{Amplification, DatagramBounds, GuardSettings, Rate, UdpSettings};
 use guideway_model::resource::AmplificationGuard;
 
+use super::visitor::{expect_closed, filter, settings, source};
 use crate::bed::datagrams::{Gate, Server, client, client_on, listener, mirror};
 use crate::bed::recorder::kept;
 use crate::bed::{Bed, DRIVERS, config, eventually, plans};
-use crate::visitor::{expect_closed, filter, settings, source};
 
 fn start(driver: Driver, server: &Server, gate: &Gate, datagrams: DatagramBounds) -> Bed {
     kept();

@@ -7,10 +7,10 @@ use std::time::{Duration, Instant};
 
 use guideway_model::plan::{GuardSettings, Rate};
 
+use super::visitor::{Fate, dial_from, fate, listener, source};
 use crate::bed::endpoint::Endpoint;
 use crate::bed::recorder::kept;
 use crate::bed::{Bed, DRIVERS, Port, config, eventually, plans};
-use crate::visitor::{Fate, dial_from, fate, listener, source};
 
 /// Sources of the flood; `GUIDEWAY_SOAK` asks for more.
 const SOURCES: u32 = 10_000;

@@ -4,11 +4,11 @@ use std::net::TcpStream;
 
 use guideway_model::plan::{ClientPrefix, ClientSettings, GuardSettings, Refusal, UdpSettings};
 
+use super::visitor::{Fate, at_once, dial_from, expect_closed, fate, listener, settings, source};
 use crate::bed::datagrams::{Gate, Server, answers, client_on, listener as udp_listener, mirror};
 use crate::bed::endpoint::Endpoint;
 use crate::bed::recorder::kept;
 use crate::bed::{Bed, DRIVERS, Port, config, eventually, plans};
-use crate::visitor::{Fate, at_once, dial_from, expect_closed, fate, listener, settings, source};
 
 /// Clients of a listener with a policy; `fourth` is the last byte of their address.
 struct Scene {

@@ -5,11 +5,11 @@ use std::time::Duration;
 use guideway_dataplane::Driver;
 use guideway_model::plan::{BackendSettings, ClientSettings};
 
+use super::visitor::{Fate, expect_closed, expect_reset, expect_silence, fate};
 use crate::bed::endpoint::Endpoint;
 use crate::bed::plans::{self, Share};
 use crate::bed::recorder::kept;
 use crate::bed::{Bed, DRIVERS, PATIENCE, Port, config, dial, read_exactly};
-use crate::visitor::{Fate, expect_closed, expect_reset, expect_silence, fate};
 
 fn start(driver: Driver, shares: &[Share], backend: &BackendSettings) -> (Bed, Port) {
     kept();

@@ -5,13 +5,13 @@ use std::net::Ipv4Addr;
 use guideway_model::diagnosis::{Basis, Cause};
 use guideway_model::plan::{GuardSettings, Refusal, UdpSettings};
 
+use super::visitor::{
+    Fate, dial_from, expect_closed, expect_reset, expect_silence, fate, filter, listener, settings, source,
+};
 use crate::bed::datagrams::{Gate, Server, answers, client_on, listener as udp_listener, mirror};
 use crate::bed::endpoint::Endpoint;
 use crate::bed::recorder::kept;
 use crate::bed::{Bed, DRIVERS, Port, config, plans};
-use crate::visitor::{
-    Fate, dial_from, expect_closed, expect_reset, expect_silence, fate, filter, listener, settings, source,
-};
 
 /// Serves 127.0.0.0/8 less 127.0.6.0/24, of which 127.0.6.7 is served.
 fn mixed() -> GuardSettings {

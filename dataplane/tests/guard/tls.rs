@@ -7,11 +7,11 @@ use std::sync::Arc;
 use guideway_dataplane::{Config, Driver};
 use guideway_model::plan::{GuardSettings, TlsHandling, TlsListener};
 
+use super::visitor::{at_once, dial_from, expect_reset, filter, is_reset, settings, source};
 use crate::bed::endpoint::Endpoint;
 use crate::bed::recorder::kept;
 use crate::bed::tls::{Authority, TlsBed, VERSIONS, client_hello, listener, route};
 use crate::bed::{DRIVERS, PATIENCE, config, eventually, read_exactly};
-use crate::visitor::{at_once, dial_from, expect_reset, filter, is_reset, settings, source};
 
 /// Passes a name through to an endpoint.
 fn guarded(name: &str, endpoint: &Endpoint, guard: &GuardSettings) -> TlsListener {

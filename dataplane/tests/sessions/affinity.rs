@@ -8,12 +8,12 @@ use guideway_dataplane::Config;
 use guideway_model::plan::{Affinity, AffinityKind, Replication, Standing, Why};
 use rustix::net::{AddressFamily, SocketType};
 
+use super::scene::client_ip;
 use crate::bed::datagrams::{Gate, Server, client_on, mirror};
 use crate::bed::endpoint::Endpoint;
 use crate::bed::plans::{self, Phases};
 use crate::bed::recorder::kept;
 use crate::bed::{Bed, DRIVERS, Port, config, eventually, read_exactly, with_deadline};
-use crate::scene::client_ip;
 
 const LONG: Duration = Duration::from_secs(3600);
 

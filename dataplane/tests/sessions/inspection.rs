@@ -192,7 +192,7 @@ fn why_a_session_is_where_it_is() {
         let shares = [live.share()];
         let phases = Phases {
             active: &shares,
-            affinity: crate::scene::client_ip(std::time::Duration::from_secs(60)),
+            affinity: super::scene::client_ip(std::time::Duration::from_secs(60)),
             ..Phases::default()
         };
         let port = Port::reserve();

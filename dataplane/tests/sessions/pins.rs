@@ -8,11 +8,11 @@ use guideway_dataplane::CloseReason;
 use guideway_model::pin::{PinKey, Pins};
 use guideway_model::plan::Standing;
 
+use super::scene::{Scene, by_table, client_ip, key};
 use crate::bed::datagrams::client;
 use crate::bed::endpoint::Endpoint;
 use crate::bed::plans::Phases;
 use crate::bed::{Bed, DRIVERS, Port, config, dial, eventually, read_exactly};
-use crate::scene::{Scene, by_table, client_ip, key};
 
 fn pin(bed: &Bed, pins: impl IntoIterator<Item = (PinKey, SocketAddr)>) {
     bed.plane.set_pins(Arc::new(Pins::from_iter(pins)));

@@ -7,11 +7,11 @@ use std::time::Duration;
 use guideway_model::node::SocketKey;
 use guideway_model::pin::PinKey;
 
+use super::scene::{Scene, by_table, client_ip, key, name, needs};
 use crate::bed::datagrams::{client_on, mirror};
 use crate::bed::endpoint::Endpoint;
 use crate::bed::plans::Phases;
 use crate::bed::{Bed, DRIVERS, Port, config, dial, eventually, read_exactly};
-use crate::scene::{Scene, by_table, client_ip, key, name, needs};
 
 /// Those of the clients that two active tables would send to different endpoints.
 fn moving(scene: &Scene, clients: &[UdpSocket], one: &Phases<'_>, other: &Phases<'_>) -> BTreeSet<PinKey> {

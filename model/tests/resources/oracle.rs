@@ -1,7 +1,10 @@
-//! The upstream CRDs, examples and must-reject manifests as an oracle, where they are present beside the repository.
+//! The upstream CRDs, examples and must-reject manifests as an oracle.
+//!
+//! Needs Go, which downloads the module that they are in.
 
 use std::fs;
 use std::path::{Path, PathBuf};
+use std::process::Command;
 
 use guideway_model::Kind;
 use guideway_model::schema;
@@ -9,19 +12,12 @@ use serde_json::{Map, Value};
 
 use crate::decode;
 
-/// `None`, with a word about it, where the upstream files are not there: the other tests stand without them.
-#[expect(
-    clippy::print_stderr,
-    reason = "tells the reader of the test's output that nothing was compared"
-)]
-fn upstream() -> Option<PathBuf> {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../../shared/gateway-api");
-    let beside = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../shared/gateway-api");
-    let found = [beside, path].into_iter().find(|path| path.is_dir());
-    if found.is_none() {
-        eprintln!("oracle absent: no ../shared/gateway-api beside the repository");
-    }
-    found
+/// The Gateway API module that the conformance suite pins.
+fn upstream() -> PathBuf {
+    let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("../scripts/gateway-api.sh");
+    let output = Command::new(script).output().expect("the script runs");
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    PathBuf::from(String::from_utf8(output.stdout).expect("UTF-8").trim_end())
 }
 
 /// Every object of a kind of ours in the YAML files under `folder`, with the file it is from.
@@ -32,6 +28,9 @@ fn manifests(folder: &Path) -> Vec<(PathBuf, Kind, Value)> {
         let path = entry.expect("a folder entry").path();
         if path.is_dir() {
             found.extend(manifests(&path));
+            continue;
+        }
+        if path.extension().is_none_or(|extension| extension != "yaml") {
             continue;
         }
         let text = fs::read_to_string(&path).expect("a readable file");
@@ -50,7 +49,7 @@ fn manifests(folder: &Path) -> Vec<(PathBuf, Kind, Value)> {
 
 #[test]
 fn upstream_examples_are_accepted() {
-    let Some(upstream) = upstream() else { return };
+    let upstream = upstream();
     let examples = manifests(&upstream.join("examples"));
     assert!(examples.len() > 20, "only {} examples", examples.len());
     for (path, kind, json) in examples {
@@ -62,8 +61,8 @@ fn upstream_examples_are_accepted() {
 
 #[test]
 fn upstream_must_reject_manifests_are_refused() {
-    let Some(upstream) = upstream() else { return };
-    let manifests = manifests(&upstream.join("must-reject"));
+    let upstream = upstream();
+    let manifests = manifests(&upstream.join("hack/invalid-examples/standard"));
     assert!(manifests.len() > 8, "only {} manifests", manifests.len());
     for (path, kind, json) in manifests {
         let causes = decode(kind, json)
@@ -112,7 +111,7 @@ const OFFENDING: [(&str, &[&str]); 14] = [
 
 #[test]
 fn schemas_have_the_fields_and_bounds_of_upstream() {
-    let Some(upstream) = upstream() else { return };
+    let upstream = upstream();
     for (kind, file) in [
         (Kind::GatewayClass, "gatewayclasses"),
         (Kind::Gateway, "gateways"),
@@ -123,7 +122,7 @@ fn schemas_have_the_fields_and_bounds_of_upstream() {
         (Kind::ReferenceGrant, "referencegrants"),
         (Kind::BackendTlsPolicy, "backendtlspolicies"),
     ] {
-        let path = upstream.join(format!("crds/gateway.networking.k8s.io_{file}.yaml"));
+        let path = upstream.join(format!("config/crd/standard/gateway.networking.k8s.io_{file}.yaml"));
         let text = fs::read_to_string(&path).expect("a readable file");
         let definition: Value = serde_saphyr::from_str(&text).expect("YAML");
         let info = kind.info();

@@ -198,8 +198,8 @@ fn clients_of_a_listener_without_a_route(cluster: &Cluster) {
 #[test]
 fn every_cause_on_the_page_has_a_scene() {
     let page = repository::read(Path::new("docs/diagnosis.md"));
-    let tests = ["main.rs", "policies.rs", "proxy.rs", "tls.rs"].map(|file| {
-        let path = format!("chaos-tests/tests/diagnosis/{file}");
+    let tests = ["diagnosis", "diagnosis/policies", "diagnosis/proxy", "diagnosis/tls"].map(|file| {
+        let path = format!("chaos-tests/tests/{file}.rs");
         repository::read(Path::new(&path))
     });
     let mut checked = 0;

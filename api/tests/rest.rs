@@ -7,7 +7,6 @@ mod backups;
 mod bodies;
 mod change_sets;
 mod client;
-mod cluster;
 mod crud;
 mod dashboard;
 mod delete;

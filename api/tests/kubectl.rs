@@ -2,9 +2,6 @@
 //! these tests fail, because nothing else shows that kubectl works unchanged.
 
 mod access;
-#[path = "../rest/cluster.rs"]
-#[expect(dead_code, reason = "this target needs only a part of the cluster")]
-mod cluster;
 mod everyday;
 mod harness;
 mod server_side;

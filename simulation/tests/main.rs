@@ -1,0 +1,4 @@
+//! Simulated clusters, through the public interface.
+
+mod simulation;
+mod sticky;
