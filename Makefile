@@ -1,12 +1,15 @@
 # The two commands of this house are `make demo` and `make test`. What they do is in scripts/.
 
-.PHONY: demo ui test soak chaos simulate bench conformance generate deny
+.PHONY: demo ui check test soak chaos simulate bench conformance generate deny
 
 demo: ## Build, then start three nodes on 127.0.0.1-3 with demo endpoints, traffic and the dashboard
 	@scripts/demo.sh
 
 ui: ## Build the dashboard into web-ui/dist; the next cargo build embeds it
 	@scripts/ui.sh
+
+check: ## Format, lints and unit tests: the quick check before a commit
+	@scripts/check.sh
 
 test: ## Install what the tests need and run all of them
 	@scripts/test.sh

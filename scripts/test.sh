@@ -98,6 +98,7 @@ lint_others() {
   scripts/ui.sh --check || return
   [[ -z $(lacking Python) ]] || return 0
   scripts/generated.sh --check || return
+  scripts/lint.py || [[ $? -eq 3 && $(id -u) -ne 0 ]]
 }
 
 # Of the whole workspace in one call: for a part of it cargo chooses other features, and builds again. Benchmarks and the other

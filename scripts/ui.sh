@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
 # Builds the dashboard into web-ui/dist, from where Cargo embeds it. Nothing is done if it is newer than its sources.
 # With --check it is checked too: types of the API, TypeScript, unit tests, size of a first load.
+# With --unit only TypeScript and the unit tests are checked; with --install only the packages are installed.
 # With --types the types of the API are written anew from target/debug/guideway.
 # With --e2e, after --check and a build of the binary, a browser is driven against a demo; what follows goes to Playwright.
 set -euo pipefail
@@ -55,6 +56,16 @@ case $mode in
   is_fresh || npm run --silent build
   npm run --silent size
   ;;
+--install)
+  need_node
+  install
+  ;;
+--unit)
+  need_node
+  install
+  npm run --silent typecheck
+  npm run --silent test
+  ;;
 --types)
   need_node
   install
@@ -70,6 +81,6 @@ case $mode in
   PATH=$(dirname "$kubectl"):$PATH CHROMIUM=$chromium npm run --silent e2e -- "${@:2}"
   ;;
 *)
-  fail "$mode: must be --check, --types, --e2e, or nothing"
+  fail "$mode: must be --check, --install, --unit, --types, --e2e, or nothing"
   ;;
 esac
