@@ -1,6 +1,6 @@
 # The two commands of this house are `make demo` and `make test`. What they do is in scripts/.
 
-.PHONY: demo ui check test soak chaos simulate bench conformance generate deny
+.PHONY: demo ui check test test-upgrade soak chaos simulate bench conformance generate deny
 
 demo: ## Build, then start three nodes on 127.0.0.1-3 with demo endpoints, traffic and the dashboard
 	@scripts/demo.sh
@@ -13,6 +13,9 @@ check: ## Format, lints and unit tests: the quick check before a commit
 
 test: ## Install what the tests need and run all of them
 	@scripts/test.sh
+
+test-upgrade: ## Upgrade a real cluster from the previous release, built from git or named by PREVIOUS
+	@scripts/test-upgrade.sh
 
 soak: ## The long forms of the tests
 	@scripts/soak.sh

@@ -40,6 +40,7 @@ pub mod process;
 pub mod program;
 mod random;
 pub mod redis;
+pub mod released;
 pub mod repository;
 pub mod samples;
 pub mod tls_server;
@@ -47,6 +48,7 @@ pub mod tmpfs;
 pub mod traffic;
 pub mod trouble;
 pub mod unprivileged;
+pub mod upgrade;
 pub mod visits;
 pub mod wait;
 

@@ -54,6 +54,15 @@ pub fn config_map(name: &str, value: &str) -> Value {
     })
 }
 
+/// A TLS Secret with a certificate and its key, both in PEM.
+pub fn tls_secret(name: &str, certificate: &str, key: &str) -> Value {
+    json!({
+        "apiVersion": "v1", "kind": "Secret", "type": "kubernetes.io/tls",
+        "metadata": {"name": name, "namespace": NAMESPACE},
+        "stringData": {"tls.crt": certificate, "tls.key": key},
+    })
+}
+
 /// An EndpointSlice of `service` with ready endpoints; all of them must serve on the port of the first.
 pub fn slice(name: &str, service: &str, endpoints: &[SocketAddr]) -> Value {
     let port = endpoints.first().map_or(1, SocketAddr::port);

@@ -2,10 +2,13 @@
 
 use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use rustix::process::Signal;
 
 use crate::api::Api;
 use crate::process::Process;
-use crate::{binary, credentials, program, wait};
+use crate::{binary, credentials, http, manifest, program, samples, wait};
 
 /// A node with a folder and an address of its own. Dropping it ends its process.
 #[derive(Debug)]
@@ -14,6 +17,9 @@ pub struct Member {
     address: Ipv4Addr,
     config: PathBuf,
     data_dir: PathBuf,
+    binary: PathBuf,
+    /// More lines of its configuration.
+    settings: String,
     process: Option<Process>,
 }
 
@@ -27,6 +33,8 @@ impl Member {
             address,
             config: own.join("guideway.toml"),
             data_dir: own.join("data"),
+            binary: binary::guideway(),
+            settings: String::new(),
             process: None,
         };
         member.write_config();
@@ -45,6 +53,17 @@ impl Member {
         self.write_config();
     }
 
+    /// Adds a line to its configuration, from its next start on.
+    pub fn set(&mut self, line: &str) {
+        self.settings += &format!("{line}\n");
+        self.write_config();
+    }
+
+    /// Gives it another binary, for commands and from its next start on.
+    pub fn use_binary(&mut self, binary: &Path) {
+        binary.clone_into(&mut self.binary);
+    }
+
     fn write_config(&self) {
         let (name, address, data_dir) = (&self.name, self.address, self.data_dir.display());
         let text = format!(
@@ -56,12 +75,19 @@ impl Member {
              data.address = \"{address}\"\n\
              shutdown.deadline = \"1s\"\n"
         );
-        std::fs::write(&self.config, text).expect("the configuration can be written");
+        std::fs::write(&self.config, text + &self.settings).expect("the configuration can be written");
     }
 
     /// Runs `guideway` with its configuration; standard output, or all that it said when it failed.
     pub fn guideway(&self, arguments: &[&str]) -> Result<String, String> {
-        guideway(&self.config, arguments)
+        program::run(&mut self.command(arguments))
+    }
+
+    /// The command line of `guideway` with its configuration.
+    pub fn command(&self, arguments: &[&str]) -> Command {
+        let mut command = Command::new(&self.binary);
+        command.args(arguments).arg("--config").arg(&self.config);
+        command
     }
 
     /// Joins with a token that a member makes, whose configuration this is.
@@ -73,14 +99,15 @@ impl Member {
 
     /// Starts it and waits until it is ready.
     pub fn start(&mut self) {
-        let mut process = Process::start(
-            binary::guideway(),
-            ["run".as_ref(), "--config".as_ref(), self.config.as_os_str()],
-        );
-        credentials::show(
-            &self.data_dir.join("admin.kubeconfig"),
-            &format!("{}:7443", self.address),
-        );
+        let mut process = self.spawn();
+        let kubeconfig = self.data_dir.join("admin.kubeconfig");
+        if !kubeconfig.exists() {
+            wait::until("a new kubeconfig", || {
+                assert!(process.exited().is_none(), "{} ended:\n{}", self.name, process.tail());
+                self.guideway(&["kubeconfig"])
+            });
+        }
+        credentials::show(&kubeconfig, &format!("{}:7443", self.address));
         let api = self.api();
         wait::until(&format!("{} is ready", self.name), || {
             assert!(process.exited().is_none(), "{} ended:\n{}", self.name, process.tail());
@@ -91,6 +118,43 @@ impl Member {
             }
         });
         self.process = Some(process);
+    }
+
+    /// Starts a process of it that the caller owns, without waiting.
+    pub fn spawn(&self) -> Process {
+        Process::start(
+            &self.binary,
+            ["run".as_ref(), "--config".as_ref(), self.config.as_os_str()],
+        )
+    }
+
+    /// The output of its process so far.
+    pub fn output(&self) -> Vec<String> {
+        self.process.as_ref().map(Process::output).unwrap_or_default()
+    }
+
+    /// Ends its process with `kill -9`.
+    pub fn kill(&mut self) {
+        if let Some(mut process) = self.process.take() {
+            process.end(Signal::KILL);
+        }
+    }
+
+    /// Its Prometheus metrics.
+    pub fn metrics(&self) -> String {
+        let page = http::get(&format!("http://{}:7445/metrics", self.address));
+        page.expect("a running node serves metrics").text()
+    }
+
+    /// Writes until the node has made a snapshot; for a node with a small `store.snapshot_log_bytes`.
+    pub fn force_snapshot(&self) {
+        let (api, filler) = (self.api(), manifest::config_map("filler", &"x".repeat(300_000)));
+        wait::until("a snapshot", || {
+            api.apply(&filler);
+            api.delete(&filler);
+            let bytes = samples::sum(&self.metrics(), "guideway_consensus_snapshot_bytes", &[]);
+            (bytes > 0.0).then_some(()).ok_or("there is none".to_owned())
+        });
     }
 
     /// Ends its process.
@@ -121,7 +185,7 @@ impl Member {
 
 /// Runs `guideway` with a configuration; standard output, or all that it said when it failed.
 pub fn guideway(config: &Path, arguments: &[&str]) -> Result<String, String> {
-    let mut command = std::process::Command::new(binary::guideway());
+    let mut command = Command::new(binary::guideway());
     program::run(command.args(arguments).arg("--config").arg(config))
 }
 

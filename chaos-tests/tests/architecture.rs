@@ -8,7 +8,7 @@ use std::path::PathBuf;
 use guideway_chaos_tests::repository::{self, Graph};
 
 /// Our crates that each of our crates may need directly.
-const MAY_SEE: [(&str, &[&str]); 14] = [
+const MAY_SEE: [(&str, &[&str]); 15] = [
     ("maglev", &[]),
     ("model", &["maglev"]),
     ("identity", &[]),
@@ -32,6 +32,20 @@ const MAY_SEE: [(&str, &[&str]); 14] = [
     ),
     ("chaos-tests", &[]),
     ("mutant", &["model", "node"]),
+    (
+        "released-api",
+        &[
+            "api",
+            "consensus",
+            "dataplane",
+            "duties",
+            "health",
+            "identity",
+            "maglev",
+            "model",
+            "node",
+        ],
+    ),
     ("fuzz", &["api", "consensus", "dataplane", "model"]),
     ("simulation", &["dataplane", "duties", "health", "maglev", "model"]),
     ("bench", &[]),

@@ -34,6 +34,8 @@ mod postgres;
 mod power_cuts;
 mod proxy_protocol;
 mod readme;
+mod released_data;
+mod released_interfaces;
 mod renewals;
 mod replacing;
 mod rolling_restart;

@@ -1,0 +1,9 @@
+//! Uses every public item of each release at its released path and with its released type.
+//!
+//! If this crate stops compiling, a change breaks programs that were written against a release. Keep the item, or re-export it at
+//! its old path; never edit the generated files. `generate.py` writes those of a new release.
+#![forbid(unsafe_code)]
+
+mod v0_1_0 {
+    include!("v0_1_0.rs");
+}

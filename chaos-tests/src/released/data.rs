@@ -1,0 +1,270 @@
+//! Stored data of a release: a data directory with a snapshot and a log tail, a backup, and what the release's API said of them.
+
+use std::net::SocketAddr;
+use std::path::Path;
+
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+
+use super::interfaces::{items, text};
+use crate::crowd::LabelledEndpoint;
+use crate::member::Member;
+use crate::traffic::Session;
+use crate::{Addresses, Api, Endpoint, datagrams, manifest, program, repository, wait};
+
+/// The data directory of the only node, as `kill -9` left it.
+pub const ARCHIVE: &str = "data.tar.gz";
+/// The backup of that directory.
+pub const BACKUP: &str = "cluster.backup";
+/// [`Expected`] as JSON.
+pub const EXPECTED: &str = "expected.json";
+/// Name of the node.
+pub const NODE: &str = "one";
+
+/// Clients with a session on each of two listeners. All sticky ones are pinned, and the UDP flows that a new table would move.
+const PINNED_CLIENTS: u8 = 20;
+
+/// What the release said of its data.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct Expected {
+    /// An API token of the user `jane`, who may read the Services of `default`.
+    pub token: String,
+    /// Every stored object.
+    pub objects: Vec<Value>,
+    /// Every pin, as [`pins`] gives it.
+    pub pins: Vec<String>,
+    /// Listener, client and chosen endpoint of 200 flow keys.
+    pub flows: Vec<[String; 3]>,
+}
+
+/// Every object of every kind that can be stored, in its preferred version.
+pub fn objects(api: &Api) -> Vec<Value> {
+    let get = |path: &str| api.get(path).expect("a response").json();
+    let groups = get("/apis");
+    let versions = items(&groups["groups"]).map(|group| text(&group["preferredVersion"]["groupVersion"]));
+    let mut objects = Vec::new();
+    for version in versions.chain(["v1"]) {
+        let root = format!("/{}/{version}", if version == "v1" { "api" } else { "apis" });
+        for resource in items(&get(&root)["resources"]) {
+            if ["create", "list"]
+                .iter()
+                .all(|wanted| items(&resource["verbs"]).any(|verb| verb == wanted))
+            {
+                let listed = api
+                    .list(&format!("{root}/{}", text(&resource["name"])), 500)
+                    .expect("a list");
+                objects.extend(listed.into_iter().map(|mut object| {
+                    (object["apiVersion"], object["kind"]) = (version.into(), resource["kind"].clone());
+                    object
+                }));
+            }
+        }
+    }
+    objects
+}
+
+/// Route, port, client and endpoint of every pin, sorted.
+pub fn pins(api: &Api) -> Vec<String> {
+    let listed = api.list("/apis/guideway.dev/v1alpha1/pins", 500).expect("a list");
+    let describe = |spec: &Value| {
+        let [route, client, endpoint] = ["route", "client", "endpoint"].map(|field| text(&spec[field]));
+        format!("{route} port {}: {client} -> {endpoint}", spec["port"])
+    };
+    let mut pins: Vec<String> = listed.iter().map(|pin| describe(&pin["spec"])).collect();
+    pins.sort();
+    pins
+}
+
+/// The endpoint that a RouteReview names for a client of a listener.
+pub fn endpoint_of(api: &Api, listener: &str, client: &str) -> String {
+    let review = json!({
+        "apiVersion": "guideway.dev/v1alpha1", "kind": "RouteReview",
+        "metadata": {"name": "asked", "namespace": manifest::NAMESPACE},
+        "spec": {"gateway": "edge", "listener": listener, "client": client},
+    });
+    let response = api.create(&review).expect("a response");
+    let endpoint = response.json()["status"]["endpoint"].as_str().map(str::to_owned);
+    endpoint.unwrap_or_else(|| panic!("{listener}, {client}: {}", response.text()))
+}
+
+/// Writes the fixtures of the binary under test into a directory.
+pub fn record(into: &Path) {
+    let (addresses, directory) = (Addresses::claim(), tempfile::tempdir().expect("a directory"));
+    let mut node = Member::prepare(directory.path(), NODE, addresses.base());
+    node.set("store.snapshot_log_bytes = \"1MiB\"");
+    node.guideway(&["init"]).expect("a cluster");
+    node.start();
+    let api = node.api();
+    let streams: Vec<Endpoint> = (0..4)
+        .map(|number| Endpoint::start("tcp", addresses.endpoint(number)))
+        .collect();
+    let echoes: Vec<_> = (4..8)
+        .map(|number| LabelledEndpoint::start("udp", addresses.endpoint(number)))
+        .collect();
+    let tcp: Vec<SocketAddr> = streams.iter().map(Endpoint::address).collect();
+    let udp: Vec<SocketAddr> = echoes.iter().map(LabelledEndpoint::address).collect();
+    let gateway = configure(&api, &tcp[..3], &udp[..3]);
+    api.wait_condition(&gateway, "Programmed", "True");
+    let printed = node
+        .guideway(&["token", "create", "jane", "--lifetime", "3650d"])
+        .expect("a token");
+    let token = printed
+        .lines()
+        .find(|line| !line.starts_with('#'))
+        .expect("a token")
+        .to_owned();
+
+    let (mut sessions, mut sockets, mut flows) = (Vec::new(), Vec::new(), Vec::new());
+    for number in 0..PINNED_CLIENTS {
+        let from = addresses.client(number);
+        sessions.push(Session::open((node.address(), 15_432).into(), from).expect("a session"));
+        let socket = datagrams::client((node.address(), 15_353).into(), from).expect("a socket");
+        datagrams::ask(&socket, b"x", |_| true).expect("an answer");
+        flows.push(("sticky", format!("{from}:40000")));
+        flows.push(("udp", socket.local_addr().expect("bound").to_string()));
+        sockets.push(socket);
+        if number == PINNED_CLIENTS / 2 {
+            node.force_snapshot();
+        }
+    }
+    // The log tail: changed tables, so that pins and tables disagree, and a Drain.
+    api.apply(&manifest::weighted_backend("tcp", tcp.iter().copied().zip(1..)));
+    api.apply(&manifest::weighted_backend("udp", udp.iter().copied().zip(1..)));
+    api.apply(&manifest::drain("maintenance", tcp[0]));
+    wait::until("pins and active tables", || {
+        let (pinned, nodes) = (pins(&api), api.nodes()?);
+        let has_pins = |route: &&str| pinned.iter().any(|pin| pin.starts_with(route));
+        let is_settled = nodes[0].object["status"]["preparedGeneration"].is_null();
+        (is_settled && ["default/sticky", "default/udp"].iter().all(has_pins))
+            .then_some(())
+            .ok_or(format!("{pinned:?}"))
+    });
+    let more = (flows.len()..200).map(|number| match number % 2 {
+        0 => format!("198.51.100.{number}:{}", 30_000 + number),
+        _ => format!("[2001:db8:{number:x}::7]:{}", 30_000 + number),
+    });
+    flows.extend(["tcp", "udp", "sticky"].into_iter().cycle().zip(more));
+    let choose = |(listener, client): (&str, String)| {
+        [
+            listener.to_owned(),
+            client.clone(),
+            endpoint_of(&api, listener, &client),
+        ]
+    };
+    let flows = flows.into_iter().map(choose).collect();
+    let (objects, pins) = (objects(&api), pins(&api));
+    node.kill();
+    write(
+        into,
+        &node,
+        &Expected {
+            token,
+            objects,
+            pins,
+            flows,
+        },
+    );
+}
+
+fn write(into: &Path, node: &Member, expected: &Expected) {
+    let mut tar = program::command("tar");
+    tar.args([
+        "--create",
+        "--gzip",
+        "--sparse",
+        "--exclude=ballast",
+        "--exclude=audit.log",
+        "--exclude=admin.kubeconfig",
+    ]);
+    program::must(
+        tar.arg("--file")
+            .arg(into.join(ARCHIVE))
+            .arg("--directory")
+            .arg(node.data_dir())
+            .arg("."),
+    );
+    let backup = into.join(BACKUP).display().to_string();
+    node.guideway(&["backup", "--stopped", "--to", &backup])
+        .expect("a backup");
+    let json = serde_json::to_string_pretty(expected).expect("JSON");
+    std::fs::write(into.join(EXPECTED), json + "\n").expect("written");
+}
+
+/// Creates an object of every stored kind but Drain and ApiToken; returns the Gateway.
+fn configure(api: &Api, tcp: &[SocketAddr], udp: &[SocketAddr]) -> Value {
+    let pem = |name: &str| repository::read(&Path::new("model/testdata/certificates").join(name));
+    let gateway_api = |kind: &str, name: &str, spec: Value| {
+        let metadata = json!({"name": name, "namespace": manifest::NAMESPACE});
+        json!({"apiVersion": "gateway.networking.k8s.io/v1", "kind": kind, "metadata": metadata, "spec": spec})
+    };
+    let terminate = json!({"mode": "Terminate", "certificateRefs": [{"name": "tls"}]});
+    let mut gateway = manifest::gateway_with(
+        "edge",
+        json!([
+            {"name": "tcp", "protocol": "TCP", "port": 15_080},
+            {"name": "sticky", "protocol": "TCP", "port": 15_432},
+            {"name": "udp", "protocol": "UDP", "port": 15_353},
+            {"name": "tls", "protocol": "TLS", "port": 15_443, "tls": terminate},
+        ]),
+    );
+    gateway["spec"]["allowedListeners"] = json!({"namespaces": {"from": "Same"}});
+    let mut tls_route = manifest::tcp_route("tls", "edge", "tls", &[("web", 443, 1)]);
+    (tls_route["kind"], tls_route["spec"]["hostnames"]) = ("TLSRoute".into(), json!(["shop.test"]));
+    let mut authority = manifest::config_map("ca", "");
+    authority["data"] = json!({"ca.crt": pem("p256.crt")});
+    let sticky = json!({"affinity": {"type": "ClientIP", "clientIP": {"timeout": "24h"}, "replication": "Always"}});
+    api.apply(&manifest::namespace("shop"));
+    api.apply_all(&manifest::service_with("web", 443, &tcp[1..2]));
+    api.apply_all(&access_control());
+    api.apply_all(&[
+        manifest::tls_secret("tls", &pem("p256.crt"), &pem("p256.pkcs8.key")),
+        authority,
+        gateway.clone(),
+        manifest::backend("tcp", tcp),
+        manifest::backend("udp", udp),
+        manifest::route_to_backend("TCPRoute", "tcp", "edge", "tcp", "tcp"),
+        manifest::route_to_backend("TCPRoute", "sticky", "edge", "sticky", "tcp"),
+        manifest::route_to_backend("UDPRoute", "udp", "edge", "udp", "udp"),
+        tls_route,
+        manifest::backend_traffic_policy("sticky", "TCPRoute", "sticky", sticky),
+        manifest::client_traffic_policy("edge", "udp", json!({"udp": {"idleTimeout": "1h"}})),
+        gateway_api("ListenerSet", "more", json!({
+            "parentRef": {"name": "edge"}, "listeners": [{"name": "more", "protocol": "TCP", "port": 15_081}],
+        })),
+        gateway_api("ReferenceGrant", "shop", json!({
+            "from": [{"group": "gateway.networking.k8s.io", "kind": "TCPRoute", "namespace": "shop"}],
+            "to": [{"group": "", "kind": "Service"}],
+        })),
+        gateway_api("BackendTLSPolicy", "web", json!({
+            "targetRefs": [{"group": "", "kind": "Service", "name": "web"}],
+            "validation": {"hostname": "shop.test", "caCertificateRefs": [{"group": "", "kind": "ConfigMap", "name": "ca"}]},
+        })),
+    ]);
+    gateway
+}
+
+fn access_control() -> [Value; 4] {
+    let group = "rbac.authorization.k8s.io";
+    let object = |kind: &str, mut fields: Value| {
+        (fields["apiVersion"], fields["kind"]) = (format!("{group}/v1").into(), kind.into());
+        fields["metadata"] = json!({"name": "reader"});
+        if !kind.starts_with("Cluster") {
+            fields["metadata"]["namespace"] = manifest::NAMESPACE.into();
+        }
+        fields
+    };
+    let rules =
+        |resource: &str| json!({"rules": [{"apiGroups": [""], "resources": [resource], "verbs": ["get", "list"]}]});
+    let binding = |kind: &str| {
+        json!({
+            "roleRef": {"apiGroup": group, "kind": kind, "name": "reader"},
+            "subjects": [{"apiGroup": group, "kind": "User", "name": "jane"}],
+        })
+    };
+    [
+        object("Role", rules("services")),
+        object("ClusterRole", rules("namespaces")),
+        object("RoleBinding", binding("Role")),
+        object("ClusterRoleBinding", binding("ClusterRole")),
+    ]
+}

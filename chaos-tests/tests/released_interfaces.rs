@@ -1,0 +1,21 @@
+//! Promise: every command, flag, exit code, configuration key, route, schema field, enum value, table column, metric, label and
+//! log field of a release is still there, with its type. `released-api/` does the same for the crates' public items.
+//!
+//! Needs Python and the tools: openssl.
+
+use guideway_chaos_tests::released::{self, interfaces};
+
+#[test]
+fn nothing_that_a_release_offered_is_gone() {
+    let current = interfaces::inventory();
+    for directory in released::directories() {
+        let recorded = std::fs::read_to_string(directory.join(interfaces::FILE)).expect("an inventory");
+        let breaks = interfaces::breaks(&recorded.lines().map(str::to_owned).collect(), &current);
+        assert!(
+            breaks.is_empty(),
+            "programs written against {} would break; see docs/compatibility.md:\n{}",
+            directory.display(),
+            breaks.join("\n")
+        );
+    }
+}
