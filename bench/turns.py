@@ -6,6 +6,8 @@ loaded for many short turns in a random order. Prints a row for each: its median
 range that holds the true one with 95 % confidence. Needs root, for a network namespace. Example:
 
   bench/turns.py /path/to/bench latency nginx haproxy guideway guideway-epoll --turns 200 --seconds 0.05
+
+A peer NAME=BINARY runs that build of Guideway.
 """
 import argparse
 import importlib
@@ -20,6 +22,8 @@ from pathlib import Path
 from statistics import median
 
 from ratios import digits
+
+DEFAULT_BINARY = os.environ.get("GUIDEWAY_BIN", str(Path(__file__).resolve().parents[1] / "target/release/guideway"))
 
 SYSCTLS = ["net.ipv4.ip_local_port_range=20000 65535", "net.core.somaxconn=16384", "net.ipv4.tcp_congestion_control=reno"]
 
@@ -45,6 +49,8 @@ def start_proxy(bench, figure, number, name):
     """Where it listens, and its processes."""
     # The plug-in reads it when it is imported.
     os.environ["GUIDEWAY_API_PORT"] = str(7400 + 10 * number)
+    name, _, binary = name.partition("=")
+    os.environ["GUIDEWAY_BIN"] = binary or DEFAULT_BINARY
     sys.modules.pop("guideway", None)
     [peer], listen = bench.peers(name), f"127.0.0.1:{8000 + number}"
     names = {host: [address] for host, (_, address) in bench.SNI.items()} if figure == "sni" else None
