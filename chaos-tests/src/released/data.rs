@@ -227,7 +227,9 @@ fn configure(api: &Api, tcp: &[SocketAddr], udp: &[SocketAddr]) -> Value {
         manifest::route_to_backend("UDPRoute", "udp", "edge", "udp", "udp"),
         tls_route,
         manifest::backend_traffic_policy("sticky", "TCPRoute", "sticky", sticky),
-        manifest::client_traffic_policy("edge", "udp", json!({"udp": {"idleTimeout": "1h"}})),
+        // Pins of a stopped node last this long, so they outlive any test.
+        manifest::backend_traffic_policy("udp", "UDPRoute", "udp", json!({"udp": {"idleTimeout": "1h"}})),
+        manifest::client_traffic_policy("edge", "udp", json!({"udp": {"maxFlows": 1000}})),
         gateway_api("ListenerSet", "more", json!({
             "parentRef": {"name": "edge"}, "listeners": [{"name": "more", "protocol": "TCP", "port": 15_081}],
         })),

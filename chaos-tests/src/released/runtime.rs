@@ -138,7 +138,7 @@ fn configure_and_send(facts: &mut Inventory, node: &Member, addresses: &Addresse
         manifest::route_to_backend("TCPRoute", "dead", "g", "dead", "dead"),
         tls_route,
         manifest::client_traffic_policy("g", "tls", secured),
-        manifest::client_traffic_policy("g", "udp", json!({"udp": {"idleTimeout": "1s"}})),
+        manifest::backend_traffic_policy("udp", "UDPRoute", "udp", json!({"udp": {"idleTimeout": "1s"}})),
         gateway.clone(),
     ]);
     api.wait_condition(&gateway, "Programmed", "True");
