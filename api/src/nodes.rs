@@ -5,9 +5,9 @@ use std::net::IpAddr;
 
 use axum::body::Body;
 use axum::http::{Response, StatusCode};
-use guideway_model::NodeId;
 use guideway_model::meta::{ObjectMeta, Timestamp, Uid};
 use guideway_model::node::{BindAddress, BindResult, NodeView};
+use guideway_model::{NodeId, State};
 use serde_json::{Map, Value, json};
 
 use crate::answer;
@@ -20,10 +20,10 @@ use crate::target::Target;
 /// Answers `GET` on one node.
 pub(crate) async fn get(server: &Server, target: &Target) -> Result<Response<Body>, Status> {
     let nodes = server.cluster.nodes().await;
-    let level = server.cluster.watch().borrow().state.level();
+    let state = server.cluster.watch().borrow().state.clone();
     let found = nodes.iter().find(|node| node.record.facts.name == target.name());
     found
-        .map(|node| answer::json(StatusCode::OK, &target.view.one(target, encode(node, level, target))))
+        .map(|node| answer::json(StatusCode::OK, &target.view.one(target, encode(node, &state, target))))
         .ok_or_else(|| Status::not_found(&target.resource, target.name()))
 }
 
@@ -31,12 +31,12 @@ pub(crate) async fn get(server: &Server, target: &Target) -> Result<Response<Bod
 pub(crate) async fn find(server: &Server, target: &Target, parameters: &Parameters) -> Result<Listing, Status> {
     let selector = parameters.selector()?;
     let mut nodes = server.cluster.nodes().await;
-    let level = server.cluster.watch().borrow().state.level();
+    let state = server.cluster.watch().borrow().state.clone();
     nodes.sort_by(|one, other| one.record.facts.name.cmp(&other.record.facts.name));
     let items = nodes
         .iter()
         .filter(|node| selector.matches(&metadata(node)))
-        .map(|node| encode(node, level, target))
+        .map(|node| encode(node, &state, target))
         .collect();
     Ok(Listing {
         items,
@@ -59,16 +59,16 @@ fn metadata(node: &NodeView) -> ObjectMeta {
     }
 }
 
-fn encode(node: &NodeView, cluster_level: u32, target: &Target) -> Value {
+fn encode(node: &NodeView, state: &State, target: &Target) -> Value {
     json!({
         "apiVersion": format!("{}/{}", target.resource.group, target.version),
         "kind": target.resource.name,
         "metadata": serde_json::to_value(metadata(node)).unwrap_or_default(),
-        "status": status(node, cluster_level),
+        "status": status(node, state),
     })
 }
 
-fn status(node: &NodeView, cluster_level: u32) -> Value {
+fn status(node: &NodeView, state: &State) -> Value {
     let facts = &node.record.facts;
     let mut status = Map::new();
     let mut set = |field: &str, value: Value| {
@@ -79,7 +79,7 @@ fn status(node: &NodeView, cluster_level: u32) -> Value {
     set("live", Value::from(node.record.live));
     set("version", Value::from(facts.version.as_str()));
     set("supportedLevel", Value::from(facts.level));
-    set("clusterLevel", Value::from(cluster_level));
+    set("clusterLevel", Value::from(state.level()));
     set("peerAddress", Value::from(facts.peer_address.as_str()));
     set("apiURL", Value::from(facts.api_url.as_str()));
     set("metricsURL", Value::from(facts.metrics_url.as_str()));
@@ -100,6 +100,12 @@ fn status(node: &NodeView, cluster_level: u32) -> Value {
         if let Some(driver) = &figures.driver {
             set("driver", json!({ "name": driver.name, "reason": driver.reason }));
         }
+    }
+    if let Some((_, drain)) = state.draining_nodes().find(|(id, _)| *id == node.id) {
+        set(
+            "drain",
+            json!({ "name": drain.metadata.name, "phase": drain.status.phase }),
+        );
     }
     set("conditions", json!([ready(node)]));
     Value::Object(status)

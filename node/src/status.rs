@@ -59,6 +59,8 @@ pub(crate) struct NodeRow {
     sessions: Option<u64>,
     /// What carries its sessions, and why that one; `None` if the node did not answer.
     driver: Option<DriverFacts>,
+    /// Phase of its Drain; `None` if there is none.
+    drain: Option<String>,
 }
 
 /// A condition of a listener that should not be so.
@@ -107,6 +109,7 @@ impl NodeRow {
             applied_index: status["appliedIndex"].as_u64(),
             sessions: status["sessions"].as_u64(),
             driver: serde_json::from_value(status["driver"].clone()).ok(),
+            drain: status["drain"]["phase"].as_str().map(str::to_owned),
         }
     }
 
@@ -120,7 +123,7 @@ impl NodeRow {
         self.leads() || self.role == "follower"
     }
 
-    fn cells(&self) -> [String; 9] {
+    fn cells(&self) -> [String; 10] {
         let number = |value: Option<u64>| value.map_or_else(|| "-".to_owned(), |number| number.to_string());
         let text = |value: &Option<String>| value.clone().unwrap_or_else(|| "-".to_owned());
         let live = match self.live {
@@ -138,6 +141,7 @@ impl NodeRow {
             number(self.applied_index),
             number(self.sessions),
             text(&self.driver.as_ref().map(|driver| driver.name.clone())),
+            text(&self.drain),
         ]
     }
 }
@@ -146,7 +150,7 @@ impl Report {
     /// For people.
     pub(crate) fn table(&self) -> String {
         let head = [
-            "NAME", "ID", "ROLE", "LIVE", "ADDRESS", "VERSION", "APPLIED", "SESSIONS", "DRIVER",
+            "NAME", "ID", "ROLE", "LIVE", "ADDRESS", "VERSION", "APPLIED", "SESSIONS", "DRIVER", "DRAIN",
         ];
         let mut rows = vec![head.map(str::to_owned)];
         rows.extend(self.nodes.iter().map(NodeRow::cells));
@@ -246,7 +250,18 @@ mod tests {
         assert!(row.votes() && !row.leads());
         assert_eq!(
             row.cells(),
-            ["node-2", "2", "follower", "NO", "127.0.0.2", "0.1.0", "-", "-", "-"]
+            [
+                "node-2",
+                "2",
+                "follower",
+                "NO",
+                "127.0.0.2",
+                "0.1.0",
+                "-",
+                "-",
+                "-",
+                "-"
+            ]
         );
     }
 

@@ -299,4 +299,7 @@ static NODE: &[Column] = &[
     }),
     wide("API", "URL of the node's API.", |object| text(object, "/status/apiURL")),
     wide("Sessions", "Live sessions.", |object| text(object, "/status/sessions")),
+    column("Drain", "Phase of the Drain of this node, if there is one.", |object| {
+        text(object, "/status/drain/phase")
+    }),
 ];

@@ -96,7 +96,7 @@ async fn tables_have_the_columns_that_people_know() {
             "guideway guideway.dev/gateway-controller True",
         ),
         ("ns", "NAME STATUS AGE", "default Active"),
-        ("nodes", "NAME STATUS ROLE AGE VERSION", "one Ready leader"),
+        ("nodes", "NAME STATUS ROLE AGE VERSION DRAIN", "one Ready leader"),
     ] {
         let words = |text: &str| text.split_whitespace().collect::<Vec<_>>().join(" ");
         let table = kubectl.ok(&["get", resource]).await;

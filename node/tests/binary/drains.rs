@@ -150,6 +150,21 @@ async fn a_node_that_is_emptied_is_not_ready_and_does_not_lead_until_its_drain_i
         (_, text) => Err(text),
     })
     .await;
+    until("status shows the drain on that node alone", async || {
+        let (table, _) = expect(0, ["status", "--config", &two.config()]).await;
+        let last = |name| {
+            table
+                .lines()
+                .find(|line| line.starts_with(name))?
+                .split_whitespace()
+                .last()
+        };
+        match [last("NAME"), last("one"), last("two")] {
+            [Some("DRAIN"), Some("Drained"), Some("-")] => Ok(()),
+            _ => Err(table.clone()),
+        }
+    })
+    .await;
     two.client()
         .delete(&format!("{DRAINS}/replace-one"))
         .await

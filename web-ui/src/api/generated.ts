@@ -2753,6 +2753,16 @@ export interface components {
                     /** @description Why that one. */
                     reason?: string;
                 };
+                /** @description The Drain of this node; absent if there is none. */
+                drain?: {
+                    /** @description Name of the Drain. */
+                    name?: string;
+                    /**
+                     * @description Phase of the Drain.
+                     * @enum {string}
+                     */
+                    phase?: "Draining" | "Closing" | "Drained" | "Kept";
+                };
                 /** @description Ready: whether the node is live and answers. */
                 conditions?: {
                     /** @description Ready. */

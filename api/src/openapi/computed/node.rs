@@ -101,6 +101,19 @@ pub(super) fn parts_of() -> Parts {
             ),
             ("driver", driver),
             (
+                "drain",
+                object(
+                    "The Drain of this node; absent if there is none.",
+                    [
+                        ("name", text("Name of the Drain.")),
+                        (
+                            "phase",
+                            one_of("Phase of the Drain.", &["Draining", "Closing", "Drained", "Kept"]),
+                        ),
+                    ],
+                ),
+            ),
+            (
                 "conditions",
                 list("Ready: whether the node is live and answers.", condition),
             ),
