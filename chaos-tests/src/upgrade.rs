@@ -52,7 +52,11 @@ impl Workload {
         let streams: Vec<SocketAddr> = workload.streams.iter().map(Endpoint::address).collect();
         let api = nodes[0].api();
         workload.add_endpoint(nodes);
+        // No node has this address. Upgraded nodes would report that with a command that the previous release cannot read.
+        let mut elsewhere = manifest::gateway("elsewhere", &[("main", port)]);
+        elsewhere["spec"]["addresses"] = serde_json::json!([{"value": "192.0.2.100"}]);
         api.apply_together(&[
+            elsewhere,
             manifest::backend("tcp", &streams),
             manifest::route_to_backend("TCPRoute", "tcp", "edge", "tcp", "tcp"),
             manifest::route_to_backend("UDPRoute", "udp", "edge", "udp", "udp"),
@@ -111,6 +115,7 @@ impl Workload {
         self.connections += connections;
         self.rounds += rounds;
         self.check_writes(nodes);
+        check_equal_states(nodes);
     }
 
     /// The totals that the checks covered.
@@ -158,6 +163,18 @@ impl Workload {
             assert!(lost.is_empty(), "{} lacks {lost:?}", node.address());
         }
     }
+}
+
+/// Every node has the same bytes at the same log index, whichever binary it runs.
+fn check_equal_states(nodes: &[Member]) {
+    wait::until("equal backups from every node", || {
+        let backup = |node: &Member| node.api().get("/backup").map_err(|error| error.to_string());
+        let backups = nodes.iter().map(backup).collect::<Result<Vec<_>, _>>()?;
+        let are_equal = backups
+            .iter()
+            .all(|backup| backup.status == 200 && backup.body == backups[0].body);
+        are_equal.then_some(()).ok_or("they differ".to_owned())
+    });
 }
 
 /// Sends on every flow through a node; each must reach the endpoint that it reached first.

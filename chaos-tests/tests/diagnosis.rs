@@ -3,6 +3,7 @@
 //!
 //! Needs root, which drops packets, kubectl and the tools: ip, nft, openssl.
 
+mod addresses;
 mod clients;
 mod policies;
 mod proxy;
@@ -198,7 +199,14 @@ fn clients_of_a_listener_without_a_route(cluster: &Cluster) {
 #[test]
 fn every_cause_on_the_page_has_a_scene() {
     let page = repository::read(Path::new("docs/diagnosis.md"));
-    let tests = ["diagnosis", "diagnosis/policies", "diagnosis/proxy", "diagnosis/tls"].map(|file| {
+    let tests = [
+        "diagnosis",
+        "diagnosis/addresses",
+        "diagnosis/policies",
+        "diagnosis/proxy",
+        "diagnosis/tls",
+    ]
+    .map(|file| {
         let path = format!("chaos-tests/tests/{file}.rs");
         repository::read(Path::new(&path))
     });

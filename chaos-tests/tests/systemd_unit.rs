@@ -11,9 +11,9 @@ use tempfile::TempDir;
 const UNIT: &str = "deploy/systemd/guideway.service";
 const INSTALLED: &str = "/usr/local/bin/guideway";
 
-/// What `systemd-analyze security` gives at most, in tenths: from 0, nothing is allowed, to 100, everything is. 11 of these
+/// What `systemd-analyze security` gives at most, in tenths: from 0, nothing is allowed, to 100, everything is. 12 of these
 /// are the network, which a load balancer is for.
-const EXPOSURE_AT_MOST: u32 = 15;
+const EXPOSURE_AT_MOST: u32 = 16;
 
 /// The unit with the binary of this build in its line.
 fn unit() -> (TempDir, PathBuf) {

@@ -218,6 +218,7 @@ impl Account {
             | Command::Admit { .. }
             | Command::Together(_) => Account::Users,
             Command::ReportBinds { .. }
+            | Command::ReportNonlocal { .. }
             | Command::ReportFindings { .. }
             | Command::Prepared { .. }
             | Command::PassOver { .. }

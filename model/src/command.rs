@@ -1,6 +1,6 @@
 //! What is replicated: every change of the state is one of these.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use serde::{Deserialize, Serialize};
@@ -226,5 +226,14 @@ pub enum Command {
     Finalize {
         /// The new level; one that is not higher than the current level changes nothing.
         level: u32,
+    },
+    /// The listener addresses that a node's kernel does not route as local; replaces its last report. Needs cluster level 7.
+    ReportNonlocal {
+        /// The reporting node.
+        node: NodeId,
+        /// This start of it.
+        incarnation: Incarnation,
+        /// Every such address.
+        addresses: BTreeSet<IpAddr>,
     },
 }

@@ -343,7 +343,7 @@ mod tests {
     use super::*;
 
     /// Reasons that follow from the objects and from binds, without traffic.
-    const WITHOUT_TRAFFIC: [&str; 3] = ["NotAttached", "PortNotBound", "UnsupportedKind"];
+    const WITHOUT_TRAFFIC: [&str; 4] = ["AddressNotUsable", "NotAttached", "PortNotBound", "UnsupportedKind"];
 
     #[test]
     fn the_page_has_every_cause_and_no_other() {

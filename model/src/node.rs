@@ -1,7 +1,9 @@
 //! Nodes of the cluster as the replicated state knows them.
 
+use std::collections::BTreeSet;
 use std::fmt;
 use std::net::IpAddr;
+use std::sync::Arc;
 
 use imbl::OrdMap;
 use serde::{Deserialize, Serialize};
@@ -67,6 +69,9 @@ pub struct NodeRecord {
     /// What it has found in the traffic of its listeners.
     #[serde(default, skip_serializing_if = "OrdMap::is_empty", with = "pairs")]
     pub findings: OrdMap<Subject, Vec<Finding>>,
+    /// Listener addresses that its kernel does not route as local. Always empty at cluster level 6.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub nonlocal_addresses: Arc<BTreeSet<IpAddr>>,
 }
 
 /// Transport protocol of a socket group.

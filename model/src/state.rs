@@ -34,6 +34,7 @@ pub(crate) mod index;
 mod level;
 mod members;
 mod names;
+mod nonlocal;
 pub(crate) mod pools;
 pub(crate) mod ramp;
 mod roles;

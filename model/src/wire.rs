@@ -83,7 +83,7 @@ pub fn decode_proposal(bytes: &[u8]) -> Result<Proposal, WireError> {
 }
 
 /// The names of the commands, as the wire has them.
-const COMMANDS: [&str; 26] = [
+const COMMANDS: [&str; 27] = [
     "InitCluster",
     "Create",
     "Replace",
@@ -110,6 +110,7 @@ const COMMANDS: [&str; 26] = [
     "Together",
     "ReportNames",
     "Finalize",
+    "ReportNonlocal",
 ];
 
 fn explain(json: &[u8], error: &serde_json::Error) -> WireError {
@@ -342,6 +343,11 @@ mod tests {
                 changes: changes_of_names(),
             },
             Command::Finalize { level: 7 },
+            Command::ReportNonlocal {
+                node,
+                incarnation,
+                addresses: [[192, 0, 2, 100].into()].into(),
+            },
         ]
     }
 

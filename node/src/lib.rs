@@ -46,6 +46,7 @@ mod recover;
 mod reference;
 mod reporter;
 mod resolver;
+mod routing;
 mod run;
 mod sessions;
 mod shell;

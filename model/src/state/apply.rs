@@ -209,6 +209,13 @@ impl State {
                 Ok(Effect::Nothing)
             }
             Command::Together(commands) => self.carry_out_together(commands, batch),
+            Command::ReportNonlocal {
+                node,
+                incarnation,
+                addresses,
+            } => self
+                .report_nonlocal(node, incarnation, addresses, events)
+                .map(|()| Effect::Nothing),
             Command::Finalize { level } => {
                 self.finalize(level, batch);
                 Ok(Effect::Nothing)

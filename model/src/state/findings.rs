@@ -193,6 +193,7 @@ impl Events {
     /// What a node has said counts from now on, or no more: of its failed binds and of its findings.
     pub(super) fn said_by(&mut self, record: &NodeRecord) {
         self.subjects.extend(record.findings.keys().cloned());
+        self.locality.extend(record.nonlocal_addresses.iter());
         let failed = record
             .binds
             .iter()

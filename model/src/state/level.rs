@@ -118,6 +118,7 @@ impl Command {
     fn level(&self) -> u32 {
         match self {
             Command::Finalize { level } => *level,
+            Command::ReportNonlocal { .. } => State::NONLOCAL_ADDRESSES,
             Command::Together(commands) => commands.iter().map(Command::level).fold(State::OLDEST_LEVEL, u32::max),
             Command::InitCluster { .. }
             | Command::Create { .. }

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
+use std::sync::Arc;
 
 use imbl::OrdMap;
 
@@ -67,6 +68,7 @@ impl State {
             keys: Vec::new(),
             binds: OrdMap::new(),
             findings: OrdMap::new(),
+            nonlocal_addresses: Arc::default(),
         };
         self.nodes.insert(id, record);
         Ok(id)
@@ -96,6 +98,7 @@ impl State {
             record.incarnation = Some(incarnation);
             record.binds = OrdMap::new();
             record.findings = OrdMap::new();
+            record.nonlocal_addresses = Arc::default();
         }
         if !record.live {
             record.live = true;

@@ -35,6 +35,8 @@ pub(super) struct Events {
     pub(super) sockets: BTreeSet<SocketKey>,
     /// Those of them that a node could not bind, before or now.
     pub(super) failing: BTreeSet<SocketKey>,
+    /// Listener addresses that a node has gained or lost.
+    pub(super) locality: BTreeSet<IpAddr>,
     /// Subjects of which a node has said, or says no more, what it found.
     pub(super) subjects: BTreeSet<Subject>,
     /// Whether the set of live nodes, or what they said of themselves, has changed.
@@ -249,8 +251,9 @@ impl State {
 
     /// Notes who depends on what is not an object.
     fn heed(&mut self, batch: &mut Batch, events: &Events, work: &mut Work) {
-        for socket in &events.sockets {
-            let is_failing = events.failing.contains(socket);
+        let relocated = self.sockets_with_changed_locality(events);
+        for socket in events.sockets.union(&relocated) {
+            let is_failing = events.failing.contains(socket) || relocated.contains(socket);
             for claim in self.index.claims.of(socket) {
                 work.restate.insert(claim.rank.owner.clone());
                 if is_failing {

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use super::condition::enumerate;
-use crate::node::{BindResult, NodeRecord, SocketKey};
+use crate::node::{BindAddress, BindResult, NodeRecord, SocketKey};
 use crate::state::State;
 
 /// What the live nodes have reported about some socket groups.
@@ -12,6 +12,8 @@ pub(crate) struct Binds {
     live: usize,
     /// One sentence for each node and address that failed.
     failed: Vec<String>,
+    /// Addresses that no live node has.
+    nonlocal: Vec<String>,
     /// Names of nodes that have not reported on all of them.
     pending: Vec<String>,
 }
@@ -21,6 +23,8 @@ pub(crate) struct Binds {
 pub(crate) enum Verdict {
     /// At least one live node cannot bind; says which, where and why.
     Failed(String),
+    /// No live node has one of the addresses, so no client reaches it; says which.
+    NotLocal(String),
     /// None has failed, and not all have reported; says who is waited for.
     Pending(String),
     /// Every live node has bound them all.
@@ -35,6 +39,13 @@ impl Binds {
         for (_, node) in state.nodes().filter(|(_, node)| node.live) {
             binds.live += 1;
             binds.ask(node, sockets);
+        }
+        for socket in sockets {
+            if let BindAddress::Exactly(address) = socket.address
+                && state.is_on_no_node(address)
+            {
+                binds.nonlocal.push(address.to_string());
+            }
         }
         binds
     }
@@ -59,6 +70,11 @@ impl Binds {
     pub(crate) fn verdict(&self) -> Verdict {
         if !self.failed.is_empty() {
             Verdict::Failed(enumerate(&self.failed, "; "))
+        } else if !self.nonlocal.is_empty() {
+            Verdict::NotLocal(format!(
+                "no live node has the address {}; assign it to a node (for example with keepalived), or correct spec.addresses",
+                enumerate(&self.nonlocal, ", ")
+            ))
         } else if !self.pending.is_empty() {
             Verdict::Pending(format!(
                 "waiting for node {} to bind it",

@@ -70,6 +70,7 @@ pub(crate) fn accepted<'a, 'b: 'a>(
 /// What the nodes say of all listeners together.
 pub(crate) enum Together {
     Failed(String),
+    NotLocal(String),
     Pending(String),
     Bound,
     /// None of them is served.
@@ -79,10 +80,13 @@ pub(crate) enum Together {
 /// Sums up what the nodes say.
 pub(crate) fn together(views: &[View<'_>]) -> Together {
     let (mut failed, mut pending, mut bound) = (Vec::new(), Vec::new(), 0_usize);
+    let mut not_local = None;
     for view in views {
         let of = |message: &str| format!("listener {:?}: {message}", view.judged.shape.listener.name);
         match &view.binds {
             Some(Verdict::Failed(message)) => failed.push(of(message)),
+            // Listeners share their addresses, so each says the same.
+            Some(Verdict::NotLocal(message)) => not_local = Some(message.clone()),
             Some(Verdict::Pending(message)) => pending.push(of(message)),
             Some(Verdict::Bound) => bound += 1,
             None => {}
@@ -90,6 +94,8 @@ pub(crate) fn together(views: &[View<'_>]) -> Together {
     }
     if !failed.is_empty() {
         Together::Failed(enumerate(&failed, "; "))
+    } else if let Some(message) = not_local {
+        Together::NotLocal(message)
     } else if !pending.is_empty() {
         Together::Pending(enumerate(&pending, "; "))
     } else if bound == 0 {
@@ -107,7 +113,9 @@ fn programmed(gateway: &Gateway, accepted: &Derived, views: &[View<'_>]) -> Deri
         return Derived::fails(PROGRAMMED, "AddressNotUsable", message);
     }
     match together(views) {
-        Together::Failed(message) => Derived::fails(PROGRAMMED, "AddressNotUsable", message),
+        Together::Failed(message) | Together::NotLocal(message) => {
+            Derived::fails(PROGRAMMED, "AddressNotUsable", message)
+        }
         Together::Pending(message) => Derived::fails(PROGRAMMED, "Pending", message),
         Together::Nothing => Derived::fails(PROGRAMMED, "Invalid", "no listener can be served"),
         Together::Bound => Derived::holds(

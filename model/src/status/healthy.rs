@@ -16,6 +16,7 @@ use crate::state::State;
 use crate::state::index::Name;
 
 const UNSUPPORTED_KIND: &str = "UnsupportedKind";
+const ADDRESS_NOT_USABLE: &str = "AddressNotUsable";
 
 /// Of a route at one parent.
 pub(super) fn of_route(
@@ -36,9 +37,16 @@ pub(super) fn of_route(
         }
     };
     let names: BTreeSet<&str> = listeners.iter().map(|(listener, _)| listener.name.as_str()).collect();
-    let unbound = names.iter().filter_map(|name| unbound(state, owner, name));
+    let verdicts: Vec<(&str, Verdict)> = names.iter().map(|name| (*name, verdict(state, owner, name))).collect();
+    let unbound = verdicts.iter().filter_map(|(name, verdict)| match verdict {
+        Verdict::Failed(message) => Some(format!("listener {name:?}: {message}")),
+        Verdict::NotLocal(_) | Verdict::Pending(_) | Verdict::Bound => None,
+    });
     if let Some(message) = unbound.reduce(|all, next| format!("{all}; {next}")) {
         return Some(Derived::fails(HEALTHY, "PortNotBound", message));
+    }
+    if let Some(condition) = not_local(verdicts.iter().map(|(_, verdict)| verdict)) {
+        return Some(condition);
     }
     if let Some(message) = of_unsupported_kind(state, route) {
         return Some(Derived::fails(HEALTHY, UNSUPPORTED_KIND, message));
@@ -74,11 +82,14 @@ pub(super) fn of_listeners(state: &State, owner: &Owner<'_>, views: &[View<'_>])
             Some(Verdict::Failed(message)) => {
                 Some(format!("listener {:?}: {message}", view.judged.shape.listener.name))
             }
-            Some(Verdict::Pending(_) | Verdict::Bound) | None => None,
+            Some(Verdict::NotLocal(_) | Verdict::Pending(_) | Verdict::Bound) | None => None,
         })
         .collect();
     if !failed.is_empty() {
         return Derived::fails(HEALTHY, "PortNotBound", enumerate(&failed, "; "));
+    }
+    if let Some(condition) = not_local(views.iter().filter_map(|view| view.binds.as_ref())) {
+        return condition;
     }
     told(
         state,
@@ -104,14 +115,19 @@ fn of_unsupported_kind(state: &State, route: &AnyRoute<'_>) -> Option<String> {
     (!messages.is_empty()).then(|| enumerate(&messages, "; "))
 }
 
-/// A node that cannot listen for a listener.
-fn unbound(state: &State, owner: &Owner<'_>, listener: &str) -> Option<String> {
+/// Whether the live nodes can receive traffic for a listener.
+fn verdict(state: &State, owner: &Owner<'_>, listener: &str) -> Verdict {
     let claims = state.index().claims_of(&owner.key);
     let sockets = claims.iter().filter(|(_, claim)| claim.listener == listener);
-    match Binds::of(state, &sockets.map(|(socket, _)| *socket).collect()).verdict() {
-        Verdict::Failed(message) => Some(format!("listener {listener:?}: {message}")),
-        Verdict::Pending(_) | Verdict::Bound => None,
-    }
+    Binds::of(state, &sockets.map(|(socket, _)| *socket).collect()).verdict()
+}
+
+/// The condition for listeners with an address that no live node has.
+fn not_local<'a>(mut verdicts: impl Iterator<Item = &'a Verdict>) -> Option<Derived> {
+    verdicts.find_map(|verdict| match verdict {
+        Verdict::NotLocal(message) => Some(Derived::fails(HEALTHY, ADDRESS_NOT_USABLE, message.clone())),
+        Verdict::Failed(_) | Verdict::Pending(_) | Verdict::Bound => None,
+    })
 }
 
 /// Says so if none of the backendRefs with weight has an endpoint that is ready.

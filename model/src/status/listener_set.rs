@@ -48,6 +48,7 @@ fn programmed(accepted: &Derived, views: &[View<'_>]) -> Derived {
     }
     match together(views) {
         Together::Failed(message) => Derived::fails(PROGRAMMED, "PortUnavailable", message),
+        Together::NotLocal(message) => Derived::fails(PROGRAMMED, "ParentNotProgrammed", message),
         Together::Pending(message) => Derived::fails(PROGRAMMED, "Pending", message),
         Together::Nothing => Derived::fails(PROGRAMMED, "Invalid", "no listener can be served"),
         Together::Bound => Derived::holds(

@@ -280,7 +280,9 @@ fn programmed(judged: &Judged<'_>, rejected: bool, binds: Option<&Verdict>) -> D
     }
     match binds {
         Some(Verdict::Bound) => Derived::holds(PROGRAMMED, "Programmed", "every live node listens"),
-        Some(Verdict::Failed(message)) => Derived::fails(PROGRAMMED, "Invalid", message.clone()),
+        Some(Verdict::Failed(message) | Verdict::NotLocal(message)) => {
+            Derived::fails(PROGRAMMED, "Invalid", message.clone())
+        }
         Some(Verdict::Pending(message)) => Derived::fails(PROGRAMMED, "Pending", message.clone()),
         None if judged.shape.kinds.is_empty() => Derived::fails(
             PROGRAMMED,

@@ -92,6 +92,22 @@ fn finalizing_needs_every_member_live_on_the_new_binary() {
 }
 
 #[test]
+fn a_command_of_the_new_level_stays_out_of_the_log_until_finalizing() {
+    let report = Command::ReportNonlocal {
+        node: NodeId(1),
+        incarnation: Incarnation(1),
+        addresses: [].into(),
+    };
+    let mut world = released();
+    assert_eq!(
+        world.state.check_level(&report),
+        Err(Refusal::LevelTooLow { needed: 7, level: 6 })
+    );
+    world.apply(FINALIZE);
+    assert_eq!(world.state.check_level(&report), Ok(()));
+}
+
+#[test]
 fn it_never_falls() {
     let mut world = World::new();
     assert_eq!(world.apply(Command::Finalize { level: 6 }), Outcome::Done);

@@ -286,6 +286,13 @@ fn node_command() -> impl Strategy<Value = Command> {
         }),
         1 => (node.clone(), incarnation.clone()).prop_map(|(node, incarnation)| Command::NodeDown { node, incarnation }),
         1 => node.clone().prop_map(|node| Command::RemoveNode { node }),
+        3 => (node.clone(), incarnation.clone(), subsequence(vec![[10, 0, 0, 1], [10, 0, 0, 2]], 0..=2)).prop_map(
+            |(node, incarnation, addresses)| Command::ReportNonlocal {
+                node,
+                incarnation,
+                addresses: addresses.into_iter().map(IpAddr::from).collect(),
+            }
+        ),
         6 => (node, incarnation, binds).prop_map(|(node, incarnation, binds)| Command::ReportBinds {
             node,
             incarnation,

@@ -3,7 +3,7 @@
 use serde_json::json;
 
 use crate::command::Command;
-use crate::fixture::{World, busy, condition, facts, gateway, socket, socket_at, summary, tcp};
+use crate::fixture::{World, busy, condition, facts, gateway, route, socket, socket_at, summary, tcp};
 use crate::kind::Kind;
 use crate::node::{BindResult, Incarnation, NodeId};
 use crate::outcome::{Outcome, Refusal};
@@ -151,4 +151,49 @@ fn a_stale_start_reports_nothing() {
         Outcome::Refused(Refusal::StaleIncarnation(NodeId(1)))
     );
     assert_eq!(programmed(&world).0, "Programmed=False/Pending");
+}
+
+#[test]
+fn some_live_node_must_have_the_address() {
+    let mut world = World::new();
+    let b = world.add_node("b");
+    let mut json = gateway("g", json!([tcp("pg", 5432)]));
+    json["spec"]["addresses"] = json!([{"value": "192.0.2.100"}]);
+    world.create(json);
+    world.create(route("r", "g", json!([])));
+    let lacks = |world: &mut World, node, addresses: &[[u8; 4]]| {
+        let outcome = world.apply(Command::ReportNonlocal {
+            node: NodeId(node),
+            incarnation: Incarnation(1),
+            addresses: addresses.iter().map(|address| (*address).into()).collect(),
+        });
+        assert_eq!(outcome, Outcome::Done);
+    };
+    let is_usable = |world: &World| {
+        let healthy = [
+            world.gateway("g").status.conditions.clone(),
+            world.parent("r").conditions,
+        ]
+        .map(|conditions| condition(&conditions, "guideway.dev/Healthy").reason != "AddressNotUsable");
+        let usable = programmed(world).0 == "Programmed=True/Programmed";
+        assert_eq!(healthy, [usable; 2]);
+        usable
+    };
+    for node in [1, b] {
+        world.report(node, socket_at("192.0.2.100", 5432), Some(BindResult::Bound));
+    }
+    lacks(&mut world, 1, &[[192, 0, 2, 100]]);
+    assert!(is_usable(&world), "one node is enough, as with keepalived");
+
+    down(&mut world, b, 1);
+    assert!(!is_usable(&world));
+    let (summary, message) = programmed(&world);
+    assert_eq!(summary, "Programmed=False/AddressNotUsable");
+    assert!(
+        message.starts_with("no live node has the address 192.0.2.100;"),
+        "{message}"
+    );
+
+    lacks(&mut world, 1, &[]);
+    assert!(is_usable(&world));
 }
