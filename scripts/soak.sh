@@ -14,7 +14,7 @@ scripts/ui.sh
 cargo build --profile test --workspace --all-targets --locked
 GUIDEWAY_SOAK_ENTRIES=1000000 cargo test --package guideway-consensus --lib --locked bounded
 # 50 000 new affinity entries a second for a minute; the time each waits for its pin is printed.
-GUIDEWAY_SOAK=1 cargo test --package guideway-node --lib --locked pins::flood -- --nocapture
+GUIDEWAY_SOAK=1 cargo test --release --package guideway-node --lib --locked pins::flood -- --nocapture
 # Every reader of bytes from outside, ten minutes each, all at once.
 GUIDEWAY_SOAK=1 cargo test --package guideway-fuzz --locked --test replay
 # Clusters of the pure cores.
