@@ -43,7 +43,7 @@ pub enum FinalizeError {
         level: u32,
         /// The first version that supports it.
         version: &'static str,
-        /// What is wrong with each such member.
+        /// The name and state of each such member.
         members: Vec<String>,
     },
     /// The current members could not be read; nothing was changed.

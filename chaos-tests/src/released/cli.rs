@@ -8,7 +8,7 @@ use crate::{binary, program};
 /// Commands that `--help` does not list.
 const HIDDEN: [&str; 2] = ["metrics-reference", "openapi-reference"];
 
-/// What the binary prints for these arguments.
+/// The standard output of the binary for these arguments.
 pub(super) fn printed(arguments: &[&str]) -> String {
     program::must(Command::new(binary::guideway()).args(arguments))
 }

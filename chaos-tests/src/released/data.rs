@@ -24,7 +24,7 @@ pub const NODE: &str = "one";
 /// Clients with a session on each of two listeners. All sticky ones are pinned, and the UDP flows that a new table would move.
 const PINNED_CLIENTS: u8 = 20;
 
-/// What the release said of its data.
+/// The responses of the release's API for its data.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct Expected {
     /// An API token of the user `jane`, who may read the Services of `default`.

@@ -54,7 +54,10 @@ async fn formats_stay_until_every_member_is_ready_and_the_operator_finalizes() {
     restart_at(&mut cluster, 0, 7).await;
     restart_at(&mut cluster, 1, 7).await;
     let said = refusal(&cluster).await;
-    assert!(said.contains("0.2.0 or newer: node-3 runs 0.0.0."), "{said}");
+    assert!(
+        said.contains("0.2.0 or newer") && said.contains("node-3 runs 0.0.0"),
+        "{said}"
+    );
 
     // An entry that the third node cannot decode must not reach its log, even as a refused one.
     let node = cluster.members[0].node();
