@@ -143,17 +143,18 @@ class Runner:
 
 
 def run_all(tests: list[Test], jobs: int) -> list[Result]:
-    """Runs the tests; those of real clusters start first, because they take longest."""
+    """Runs the tests that need an idle machine one by one, then the rest; the slow ones of real clusters first."""
     runner = Runner()
     signal.signal(signal.SIGINT, runner.stop)
     signal.signal(signal.SIGTERM, runner.stop)
     with ThreadPoolExecutor(jobs) as waiting, ThreadPoolExecutor(CORES) as computing:
-        futures = [
-            computing.submit(runner.run, test, 19)
-            if test.crate.name in COMPUTE_CRATES
-            else waiting.submit(runner.run, test, 0)
-            for test in sorted(tests, key=lambda test: test.crate.name != "chaos-tests")
-        ]
+        futures = [computing.submit(runner.run, test, 19) for test in tests if test.crate.name in COMPUTE_CRATES]
+        others = [test for test in tests if test.crate.name not in COMPUTE_CRATES]
+        alone = [test for test in others if "Runs alone" in header(test.source)]
+        for test in alone:
+            runner.run(test, 0)
+        others.sort(key=lambda test: test.crate.name != "chaos-tests")
+        futures += [waiting.submit(runner.run, test, 0) for test in others if test not in alone]
     for future in futures:
         future.result()
     return runner.results

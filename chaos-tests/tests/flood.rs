@@ -5,7 +5,7 @@
 //! small questions with large answers. `GUIDEWAY_SOAK` asks for three rounds of the flood. What the client that behaves waits for
 //! is printed, and not judged: benchmarks measure it. A second flood never finishes a handshake of TCP.
 //!
-//! Needs root, which drops packets, and the tools: nft.
+//! Needs root, which drops packets, and the tools: nft. Runs alone: it paces itself for an idle machine.
 //!
 //! That the table of clients stays within its bounds is shown by `dataplane/tests/guard/flood.rs`, where it is small enough.
 

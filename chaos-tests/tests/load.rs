@@ -3,6 +3,7 @@
 //!
 //! This is the short form, with small numbers: `make chaos LOAD=sessions` and `LOAD=flows` have the whole load, and run in
 //! `make soak`. Needs root, which makes network namespaces, and the tools: ip, nft.
+//! Runs alone: its load needs both cores.
 
 use guideway_chaos_tests::chaos::{self, Fault, Length, Load, Verdict, Wanted};
 
