@@ -31,7 +31,9 @@ SEED=1 MINUTES=10 LOAD=sessions scripts/chaos.sh
 SEED=1 MINUTES=10 LOAD=flows scripts/chaos.sh
 # The dashboard of a release build with many sessions, and many dashboards.
 GUIDEWAY=${CARGO_TARGET_DIR:-$PWD/target}/release/guideway GUIDEWAY_SOAK=1 scripts/ui.sh --e2e many-sessions huge-table ten-dashboards
+artifacts=${CARGO_TARGET_DIR:-target}/tests.json
+cargo build --profile test --workspace --bins --tests --example schemas --locked --message-format=json-render-diagnostics >"$artifacts"
 for ((round = 1; round <= ${GUIDEWAY_SOAK_ROUNDS:-20}; round++)); do
   echo "==> round $round"
-  cargo test --package guideway-chaos-tests --locked -- --test-threads=2
+  scripts/run_tests.py --artifacts "$artifacts" --filter '^chaos-tests/'
 done
