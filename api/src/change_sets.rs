@@ -224,6 +224,21 @@ impl Item {
     }
 }
 
+/// What the state has against the objects. With an IPAddressPool among them, the state before the set says nothing about addresses.
+fn warnings_of_state(state: &State, items: &[Item], writes: &[Write]) -> Vec<String> {
+    if items.iter().any(|item| item.kind == Kind::IpAddressPool) {
+        return Vec::new();
+    }
+    let of_item = |(item, write): (&Item, &Write)| -> Vec<String> {
+        let (Command::Create { object, .. } | Command::Replace { object, .. }) = &write.command else {
+            return Vec::new();
+        };
+        let warnings = state.warnings_for(object).into_iter();
+        warnings.map(|text| format!("{}: {text}", item.place)).collect()
+    };
+    items.iter().zip(writes).flat_map(of_item).collect()
+}
+
 /// Applies the items; again, if another write came between. Gives what has become of each, and warnings.
 async fn apply(
     server: &Server,
@@ -256,6 +271,7 @@ async fn apply(
             .iter_mut()
             .flat_map(|write| std::mem::take(&mut write.warnings))
             .collect();
+        warnings.extend(warnings_of_state(&state, items, &writes));
         let written = if results.iter().all(|result| *result == UNCHANGED) {
             unchanged(&state, items)?
         } else {

@@ -1,6 +1,7 @@
 //! `Event` of the core group: what has happened, or was done by a user, that no object shows. What has happened is as this
 //! node has applied it; what was done is asked of every node.
 
+mod addresses;
 mod health;
 mod names;
 
@@ -139,6 +140,7 @@ fn happened(event: &Event) -> Option<Value> {
             let told = ("Normal", "LeaderElected", message.as_str());
             encode((&id, &uid), &about_node(*node, name), told, (1, [event.time; 2]))
         }
+        Happening::AddressMoved(address) => addresses::moved(event.time, address)?,
         Happening::Found(sighting) => sighted(event.time, sighting, true),
         Happening::Over(sighting) => sighted(event.time, sighting, false),
     })

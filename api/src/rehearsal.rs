@@ -74,11 +74,14 @@ impl Rehearsal {
             blocking(move || {
                 let after = if few { foresee(&state, commands) } else { None }.unwrap_or(after);
                 let deadlines = Deadlines::new(&state, &after);
+                let moves = state
+                    .nodes()
+                    .any(|(node, _)| !state.addresses_leaving(&after, node).is_empty());
                 let before = plan::compile(&state, running.as_deref());
                 let after = plan::compile(&after, Some(&before));
                 let impact = impact(&before, &after);
                 // A Drain of a node changes no plan.
-                let differ = before.listeners != after.listeners || !deadlines.is_empty();
+                let differ = before.listeners != after.listeners || !deadlines.is_empty() || moves;
                 differ.then(|| (Arc::new(before), Arc::new(after), impact))
             })
         };
@@ -115,10 +118,9 @@ fn foresee(state: &State, commands: Vec<Command>) -> Option<State> {
 
 /// What becomes of the live sessions, node by node.
 fn of_sessions(state: &State, impact: &SessionImpact) -> Vec<String> {
-    let touched = impact
-        .nodes
-        .iter()
-        .filter(|(_, counts)| counts.pinned + counts.moved + counts.closed + counts.closed_at_deadline > 0);
+    let touched = impact.nodes.iter().filter(|(_, counts)| {
+        counts.pinned + counts.moved + counts.closed + counts.closed_at_deadline + counts.reset > 0
+    });
     let touched: Vec<_> = touched.collect();
     let named = touched.iter().take(NODES);
     let named = named.map(|(node, counts)| format!("on node {}: {}", node_name(state, *node), in_words(*counts)));
@@ -145,6 +147,12 @@ fn in_words(counts: EffectCounts) -> String {
         "of the live sessions {} would move to another endpoint, {} be pinned, {} be closed",
         counts.moved, counts.pinned, counts.closed
     );
+    if counts.reset > 0 {
+        words.push_str(&format!(
+            ", {} be reset because their floating address leaves the node",
+            counts.reset
+        ));
+    }
     if counts.closed_at_deadline > 0 {
         words.push_str(&format!(", {} be closed at the deadline", counts.closed_at_deadline));
     }

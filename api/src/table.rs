@@ -2,6 +2,7 @@
 //!
 //! Cells are read from the JSON of an object, which is what the columns of Kubernetes are written against too.
 
+mod addresses;
 mod age;
 mod cells;
 mod kinds;

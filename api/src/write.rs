@@ -135,7 +135,7 @@ async fn seen_state(server: &Server, key: &ObjectKey, seen: &Preconditions) -> R
 pub(crate) struct Written {
     /// The object as it then is.
     pub(crate) object: Object,
-    /// Of a write that was only tried: what it would do to the traffic.
+    /// What the state has against it; for a dry run also what it would do to the traffic.
     pub(crate) warnings: Vec<String>,
 }
 
@@ -147,6 +147,7 @@ pub(crate) async fn submit(
     command: Command,
     dry_run: bool,
 ) -> Result<Written, Status> {
+    let mut warnings = Vec::new();
     if let Command::Create { object, .. }
     | Command::Replace {
         object,
@@ -156,6 +157,7 @@ pub(crate) async fn submit(
     {
         let state = server.state(Freshness::Local).await?;
         permission::check_grant(&state, target, object)?;
+        warnings = state.warnings_for(object);
     }
     let command = {
         let state = server.state(Freshness::Local).await?;
@@ -172,7 +174,7 @@ pub(crate) async fn submit(
             } else {
                 server.opened(&object)?.into_owned()
             },
-            warnings: rehearsal.warnings(server).await?,
+            warnings: [warnings, rehearsal.warnings(server).await?].concat(),
         });
     }
     let mut slot = server.audit.admit().await?;
@@ -199,7 +201,7 @@ pub(crate) async fn submit(
             Verb::Delete => server.opened_last(result?.0),
             _ => server.opened(&result?.0)?.into_owned(),
         },
-        warnings: Vec::new(),
+        warnings,
     })
 }
 

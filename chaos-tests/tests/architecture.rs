@@ -8,13 +8,14 @@ use std::path::PathBuf;
 use guideway_chaos_tests::repository::{self, Graph};
 
 /// Our crates that each of our crates may need directly.
-const MAY_SEE: [(&str, &[&str]); 15] = [
+const MAY_SEE: [(&str, &[&str]); 16] = [
     ("maglev", &[]),
     ("model", &["maglev"]),
     ("identity", &[]),
     ("consensus", &["identity", "model"]),
     ("dataplane", &["maglev", "model"]),
     ("health", &["model"]),
+    ("vip", &["model"]),
     ("duties", &["model"]),
     ("api", &["identity", "model"]),
     (
@@ -28,6 +29,7 @@ const MAY_SEE: [(&str, &[&str]); 15] = [
             "identity",
             "maglev",
             "model",
+            "vip",
         ],
     ),
     ("chaos-tests", &[]),
@@ -46,13 +48,16 @@ const MAY_SEE: [(&str, &[&str]); 15] = [
             "node",
         ],
     ),
-    ("fuzz", &["api", "consensus", "dataplane", "model"]),
-    ("simulation", &["dataplane", "duties", "health", "maglev", "model"]),
+    ("fuzz", &["api", "consensus", "dataplane", "model", "vip"]),
+    (
+        "simulation",
+        &["dataplane", "duties", "health", "maglev", "model", "vip"],
+    ),
     ("bench", &[]),
 ];
 
 /// What a crate never reaches, through however many dependencies.
-const NEVER_REACHES: [(&str, &[&str]); 6] = [
+const NEVER_REACHES: [(&str, &[&str]); 7] = [
     (
         "maglev",
         &[
@@ -84,6 +89,7 @@ const NEVER_REACHES: [(&str, &[&str]); 6] = [
     ),
     ("dataplane", &["tokio", "hyper", "axum", "h2", "openraft", "sled"]),
     ("health", &["hyper", "axum", "h2", "openraft", "sled"]),
+    ("vip", &["tokio", "hyper", "openraft", "sled", "tracing"]),
     ("api", &["openraft", "sled"]),
 ];
 
@@ -91,7 +97,12 @@ const NEVER_REACHES: [(&str, &[&str]); 6] = [
 const ONE_OWNER: [(&str, &str); 2] = [("openraft", "consensus"), ("sled", "consensus")];
 
 /// Text that never appears in the code of a crate, and why.
-const NEVER_SAYS: [(&str, &[&str], &str); 6] = [
+const NEVER_SAYS: [(&str, &[&str], &str); 7] = [
+    (
+        "vip/src/core",
+        &["Instant", "SystemTime", "Socket", "thread::"],
+        "the core of vip is given times and packets",
+    ),
     (
         "maglev/src",
         &["SystemTime", "Instant::now", "std::net::Tcp", "std::fs", "thread::"],

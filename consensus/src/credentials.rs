@@ -111,8 +111,8 @@ struct Shared {
     subject: NodeSubject,
     life: Duration,
     current: watch::Sender<Arc<NodeCertificate>>,
-    /// Held while a certificate is changed, so that file and use agree.
-    changing: Mutex<()>,
+    /// The API's floating addresses, which the certificate names too. Held while a certificate is changed, so that file and use agree.
+    changing: Mutex<Vec<IpAddr>>,
 }
 
 impl Credentials {
@@ -175,9 +175,28 @@ impl Credentials {
 
     /// Uses this key from now on. Blocks on the disk.
     pub(crate) fn take(&self, key: &Key) -> Result<Arc<NodeCertificate>, CredentialsError> {
+        let floating = self.shared.changing.lock().unwrap_or_else(PoisonError::into_inner);
+        self.install(key, &floating)
+    }
+
+    /// Makes the certificate name these floating addresses, in place of the previous ones. Blocks on the disk.
+    ///
+    /// # Errors
+    /// The new certificate could not be signed or stored; the previous one stays in use.
+    pub fn set_floating_addresses(&self, addresses: Vec<IpAddr>) -> Result<(), CredentialsError> {
+        let mut floating = self.shared.changing.lock().unwrap_or_else(PoisonError::into_inner);
+        if *floating != addresses {
+            self.install(&self.shared.folder.key()?, &addresses)?;
+            *floating = addresses;
+        }
+        Ok(())
+    }
+
+    fn install(&self, key: &Key, floating: &[IpAddr]) -> Result<Arc<NodeCertificate>, CredentialsError> {
         let shared = &self.shared;
-        let _changing = shared.changing.lock().unwrap_or_else(PoisonError::into_inner);
-        let (pem, certificate) = issue(&shared.authority, &shared.subject, key, shared.life)?;
+        let mut subject = shared.subject.clone();
+        subject.ips.extend(floating);
+        let (pem, certificate) = issue(&shared.authority, &subject, key, shared.life)?;
         // In this order: whoever starts between the two signs a certificate for the key that is there.
         shared.folder.write_secret(folder::NODE_KEY, &key.pem())?;
         shared.folder.write(folder::NODE_CERTIFICATE, &pem)?;

@@ -219,6 +219,7 @@ impl Account {
             | Command::Together(_) => Account::Users,
             Command::ReportBinds { .. }
             | Command::ReportNonlocal { .. }
+            | Command::ReportAddresses { .. }
             | Command::ReportFindings { .. }
             | Command::Prepared { .. }
             | Command::PassOver { .. }

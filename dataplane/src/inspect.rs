@@ -6,7 +6,7 @@
 //! costs nothing. A reply holds as many rows as there are sessions at most; one that no one waits for is not gone on with.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -25,6 +25,8 @@ pub(crate) enum Question {
     List,
     /// How many sessions go to each of these.
     Count(Arc<BTreeSet<SocketAddr>>),
+    /// The sessions whose clients dialled one of these addresses.
+    At(Arc<BTreeSet<IpAddr>>),
     /// All about one.
     Detail(LocalSessionId),
     /// Close these.

@@ -8,6 +8,7 @@
 
 mod api_body;
 mod client_hello;
+mod neighbour;
 mod proxy_header;
 mod raft;
 mod snapshot;
@@ -22,7 +23,7 @@ pub struct Target {
 }
 
 /// Every reader.
-pub const TARGETS: [Target; 6] = [
+pub const TARGETS: [Target; 7] = [
     Target {
         name: "client_hello",
         enter: client_hello::enter,
@@ -46,6 +47,10 @@ pub const TARGETS: [Target; 6] = [
     Target {
         name: "snapshot",
         enter: snapshot::enter,
+    },
+    Target {
+        name: "neighbour",
+        enter: neighbour::enter,
     },
 ];
 

@@ -49,7 +49,10 @@ fn every_reader_takes_its_corpus_and_what_becomes_of_it() {
 #[test]
 fn every_corpus_has_inputs_that_are_taken() {
     // A reader that refuses everything would pass the other test.
-    let taken: [(&str, IsTaken); 4] = [
+    let taken: [(&str, IsTaken); 5] = [
+        ("neighbour", |input| {
+            guideway_vip::wire::parse_arp(input, [2; 6]).is_some()
+        }),
         ("api_body", |input| {
             guideway_api::read_body("application/yaml", input).is_ok_and(|json| json["kind"].is_string())
         }),

@@ -11,6 +11,7 @@ mod authority;
 mod cookie_key;
 mod der;
 mod digest;
+mod heartbeat_secret;
 mod join_token;
 mod joiner;
 mod key;

@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::diagnosis::{Finding, Subject};
 use crate::digest::Digest;
+use crate::floating::AddressReport;
 use crate::health::{Opinion, Watched};
 use crate::meta::{Uid, UnixMillis};
 use crate::naming::NameReport;
@@ -235,5 +236,14 @@ pub enum Command {
         incarnation: Incarnation,
         /// Every such address.
         addresses: BTreeSet<IpAddr>,
+    },
+    /// What a node sees of floating addresses, where it differs from its last report. Needs cluster level 7.
+    ReportAddresses {
+        /// The reporting node.
+        node: NodeId,
+        /// This start of it.
+        incarnation: Incarnation,
+        /// `None` withdraws the report.
+        reports: Vec<(IpAddr, Option<AddressReport>)>,
     },
 }

@@ -45,6 +45,8 @@ pub struct EffectCounts {
     pub closed: u64,
     /// Those that end when the deadline of a Drain passes, if they live so long.
     pub closed_at_deadline: u64,
+    /// TCP connections that are reset because their floating address leaves the node; in none of the other counts.
+    pub reset: u64,
 }
 
 /// What a change means for tables.
@@ -272,6 +274,7 @@ impl AddAssign for EffectCounts {
         self.stays = self.stays.saturating_add(other.stays);
         self.pinned = self.pinned.saturating_add(other.pinned);
         self.moved = self.moved.saturating_add(other.moved);
+        self.reset = self.reset.saturating_add(other.reset);
         self.closed = self.closed.saturating_add(other.closed);
         self.closed_at_deadline = self.closed_at_deadline.saturating_add(other.closed_at_deadline);
     }

@@ -53,6 +53,11 @@ pub enum Kind {
     ClusterRoleBinding,
     /// guideway.dev/v1alpha1 ApiToken
     ApiToken,
+    /// guideway.dev/v1alpha1 IPAddressPool
+    #[serde(rename = "IPAddressPool")]
+    IpAddressPool,
+    /// guideway.dev/v1alpha1 FloatingAddress
+    FloatingAddress,
 }
 
 /// How the API names a kind.
@@ -342,6 +347,30 @@ const KINDS: &[KindInfo] = &[
         plural: "apitokens",
         singular: "apitoken",
         short_names: &[],
+        namespaced: false,
+        has_status: false,
+    },
+    KindInfo {
+        kind: Kind::IpAddressPool,
+        group: "guideway.dev",
+        version: "v1alpha1",
+        accepted_versions: &[],
+        name: "IPAddressPool",
+        plural: "ipaddresspools",
+        singular: "ipaddresspool",
+        short_names: &["ippool"],
+        namespaced: false,
+        has_status: false,
+    },
+    KindInfo {
+        kind: Kind::FloatingAddress,
+        group: "guideway.dev",
+        version: "v1alpha1",
+        accepted_versions: &[],
+        name: "FloatingAddress",
+        plural: "floatingaddresses",
+        singular: "floatingaddress",
+        short_names: &["vip"],
         namespaced: false,
         has_status: false,
     },

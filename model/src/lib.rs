@@ -16,6 +16,7 @@ pub mod errand;
 mod faults;
 #[cfg(test)]
 mod fixture;
+pub mod floating;
 pub mod flow;
 mod format;
 pub mod health;

@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::diagnosis::{Finding, Subject};
 use crate::digest::Digest;
+use crate::floating::AddressReport;
 use crate::meta::UnixMillis;
 
 /// A member's number; given by the cluster at `init` or `join`, never used twice.
@@ -72,6 +73,9 @@ pub struct NodeRecord {
     /// Listener addresses that its kernel does not route as local. Always empty at cluster level 6.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub nonlocal_addresses: Arc<BTreeSet<IpAddr>>,
+    /// What it reports about floating addresses. Always empty at cluster level 6.
+    #[serde(default, skip_serializing_if = "OrdMap::is_empty", with = "pairs")]
+    pub addresses: OrdMap<IpAddr, AddressReport>,
 }
 
 /// Transport protocol of a socket group.

@@ -16,8 +16,9 @@ use crate::outcome::Cause;
 use crate::resource::rules::{IMMUTABLE, Rules};
 use crate::resource::{
     AnyPolicy, AnyRoute, ApiToken, Backend, BackendTlsPolicy, BackendTrafficPolicy, ClientTrafficPolicy, ClusterRole,
-    ClusterRoleBinding, ConfigMap, Drain, EndpointSlice, Gateway, GatewayClass, ListenerSet, Namespace, PolicyStatus,
-    ReferenceGrant, Role, RoleBinding, RouteStatus, Secret, Service, TcpRoute, TlsRoute, UdpRoute,
+    ClusterRoleBinding, ConfigMap, Drain, EndpointSlice, FloatingAddress, Gateway, GatewayClass, IpAddressPool,
+    ListenerSet, Namespace, PolicyStatus, ReferenceGrant, Role, RoleBinding, RouteStatus, Secret, Service, TcpRoute,
+    TlsRoute, UdpRoute,
 };
 
 pub(crate) use variants::{for_each_pair, for_each_type, for_each_variant};
@@ -85,6 +86,11 @@ pub enum Object {
     ClusterRoleBinding(Arc<ClusterRoleBinding>),
     /// guideway.dev/v1alpha1
     ApiToken(Arc<ApiToken>),
+    /// guideway.dev/v1alpha1
+    #[serde(rename = "IPAddressPool")]
+    IpAddressPool(Arc<IpAddressPool>),
+    /// guideway.dev/v1alpha1
+    FloatingAddress(Arc<FloatingAddress>),
 }
 
 /// What to do with fields that the type does not have, or has twice (Kubernetes `fieldValidation`).
@@ -134,6 +140,8 @@ impl Object {
             Object::RoleBinding(_) => Kind::RoleBinding,
             Object::ClusterRoleBinding(_) => Kind::ClusterRoleBinding,
             Object::ApiToken(_) => Kind::ApiToken,
+            Object::IpAddressPool(_) => Kind::IpAddressPool,
+            Object::FloatingAddress(_) => Kind::FloatingAddress,
         }
     }
 

@@ -4,6 +4,7 @@
 //! published schemas and decoding use them. What needs more than one field is in `rules` and each kind's part
 //! of it.
 
+mod address_range;
 mod api_token;
 mod backend;
 mod backend_tls_policy;
@@ -15,9 +16,11 @@ mod config_map;
 mod data;
 mod drain;
 mod endpoint_slice;
+mod floating_address;
 mod gateway;
 mod gateway_class;
 mod health_check;
+mod ip_address_pool;
 mod keepalive;
 mod listener;
 mod listener_set;
@@ -36,6 +39,7 @@ mod time_span;
 mod tls_route;
 mod udp_route;
 
+pub use address_range::{AddressRange, InvalidAddressRange};
 pub use api_token::{ApiToken, ApiTokenSpec};
 pub use backend::{Backend, BackendEndpoint, BackendSpec, BackendStatus};
 pub use backend_tls_policy::{
@@ -62,6 +66,9 @@ pub use drain::{
 pub use endpoint_slice::{
     AddressType, EndpointConditions, EndpointHints, EndpointPort, EndpointSlice, ForNode, ForZone, SliceEndpoint,
 };
+pub use floating_address::{
+    AddressMove, AddressUser, AddressUserKind, FloatingAddress, FloatingAddressSpec, FloatingAddressStatus,
+};
 pub use gateway::address::{GatewayAddress, GatewayStatusAddress};
 pub use gateway::tls::{
     FrontendTls, FrontendTlsConfig, FrontendValidation, FrontendValidationMode, GatewayBackendTls, GatewayTls,
@@ -77,6 +84,7 @@ pub use health_check::{
     HealthCheckPayload, HealthCheckPayloadType, HttpActiveHealthCheck, PassiveHealthCheck, SessionsOnDown, SlowStart,
     TcpActiveHealthCheck, TlsActiveHealthCheck, UdpActiveHealthCheck,
 };
+pub use ip_address_pool::{Announce, IpAddressPool, IpAddressPoolSpec, IpAddressPoolStatus, PoolPurpose};
 pub use keepalive::TcpKeepalive;
 pub use listener::{
     AllowedRoutes, Listener, ListenerTls, RouteGroupKind, RouteNamespaceScope, RouteNamespaces, TlsMode,

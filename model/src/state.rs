@@ -5,7 +5,7 @@ use std::ops::Bound;
 use std::sync::Arc;
 
 use guideway_maglev::Seed;
-use imbl::OrdMap;
+use imbl::{OrdMap, OrdSet};
 
 use crate::kind::Kind;
 use crate::meta::{Uid, UnixMillis};
@@ -15,6 +15,7 @@ use crate::pin::Pins;
 use crate::resource::{AnyRoute, Gateway, GatewayClass, Namespace};
 use crate::status::class;
 
+pub(crate) mod addresses;
 mod apply;
 mod batch;
 mod changes;
@@ -70,6 +71,8 @@ pub struct State {
     join_tokens: OrdMap<String, JoinTokenRecord>,
     sealing_key: Option<String>,
     resolved: OrdMap<String, Arc<[IpAddr]>>,
+    /// Gateways and Services that get a floating address without asking for one.
+    auto_assigned: OrdSet<ObjectKey>,
     names: Names,
     pools: Pools,
     generations: Generations,

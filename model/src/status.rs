@@ -6,7 +6,7 @@
 //!
 //! No derived status depends on another one, so their order does not matter.
 
-mod addresses;
+pub(crate) mod addresses;
 pub(crate) mod attach;
 pub(crate) mod backend;
 pub(crate) mod backend_ref;
@@ -20,11 +20,13 @@ mod client_certificate;
 pub(crate) mod client_traffic;
 pub mod condition;
 pub(crate) mod drain;
+pub(crate) mod floating_address;
 pub(crate) mod gateway;
 mod grants;
 mod healthy;
 pub(crate) mod listener;
 pub(crate) mod listener_set;
+mod load_balancer;
 pub(crate) mod overlap;
 pub(crate) mod overlay;
 pub(crate) mod owner;

@@ -83,7 +83,7 @@ pub fn decode_proposal(bytes: &[u8]) -> Result<Proposal, WireError> {
 }
 
 /// The names of the commands, as the wire has them.
-const COMMANDS: [&str; 27] = [
+const COMMANDS: [&str; 28] = [
     "InitCluster",
     "Create",
     "Replace",
@@ -111,6 +111,7 @@ const COMMANDS: [&str; 27] = [
     "ReportNames",
     "Finalize",
     "ReportNonlocal",
+    "ReportAddresses",
 ];
 
 fn explain(json: &[u8], error: &serde_json::Error) -> WireError {
@@ -146,6 +147,7 @@ mod tests {
     use crate::diagnosis::{Cause, Finding, Subject};
     use crate::digest::Digest;
     use crate::fixture::{busy, facts_at, init_cluster_at, key, object, route, service, socket, socket_at};
+    use crate::floating::{AddressProblem, AddressReport, MoveReason, Ownership, ProblemKind};
     use crate::flow::FlowKey;
     use crate::health::{Check, Exchange, HttpProbe, Opinion, Probe, Watched};
     use crate::kind::Kind;
@@ -348,7 +350,30 @@ mod tests {
                 incarnation,
                 addresses: [[192, 0, 2, 100].into()].into(),
             },
+            Command::ReportAddresses {
+                node,
+                incarnation,
+                reports: vec![
+                    ([192, 0, 2, 100].into(), Some(address_report(node))),
+                    ([192, 0, 2, 101].into(), None),
+                ],
+            },
         ]
+    }
+
+    fn address_report(node: NodeId) -> AddressReport {
+        AddressReport {
+            owner: Some(Ownership {
+                node,
+                epoch: 3,
+                reason: MoveReason::OwnerLost,
+            }),
+            problem: Some(AddressProblem {
+                kind: ProblemKind::AddressInUse,
+                message: "m".to_owned(),
+            }),
+            unheard: vec![node],
+        }
     }
 
     #[test]

@@ -72,7 +72,10 @@ impl BindReporter {
         let actual = self.data_plane.binds();
         // Before the binds, so that a Gateway whose address nobody has is not Programmed for a moment.
         if state.level() >= State::NONLOCAL_ADDRESSES {
-            let addresses = locality.nonlocal(actual.keys());
+            let addresses = locality.nonlocal(actual.keys().filter(|socket| match socket.address {
+                BindAddress::Exactly(address) => !state.is_announced(address),
+                BindAddress::NodeDefault => false,
+            }));
             if addresses != *record.nonlocal_addresses {
                 return Some(Command::ReportNonlocal {
                     node,

@@ -3,6 +3,7 @@
 
 mod clock;
 mod disk;
+mod floating;
 mod item;
 mod kernel;
 
@@ -40,10 +41,11 @@ pub(crate) struct Report {
 
 impl Report {
     /// Looks at this machine, for a node with this configuration.
-    pub(crate) fn of(config: &Config) -> Report {
+    pub(crate) async fn of(config: &Config) -> Report {
         let mut items = kernel::items();
         items.push(clock::item());
         items.extend(disk::items(&config.data_dir, config.store.free_space_mark));
+        items.extend(floating::items(config).await);
         Report { items }
     }
 
@@ -74,7 +76,10 @@ impl Report {
 
 /// What is looked at, as the rows of a table in Markdown.
 pub(crate) fn explain() -> String {
-    let all = kernel::subjects().chain([&clock::CLOCK]).chain(disk::subjects());
+    let all = kernel::subjects()
+        .chain([&clock::CLOCK])
+        .chain(disk::subjects())
+        .chain(floating::SUBJECTS);
     let mut text = "| what | wanted | why | how |\n|---|---|---|---|\n".to_owned();
     for subject in all {
         let set = subject.set.replace('|', "\\|");

@@ -21,7 +21,9 @@ use crate::config::{self, Config, LoadError};
 use crate::demo::{self, DemoOptions};
 use crate::membership::ADMIN_KUBECONFIG;
 use crate::parts::{Parts, Product};
-use crate::{apply, egress_policy, membership, owner, reference, run, sessions, status, tokens};
+use crate::{
+    address_commands, apply, bgp_config, egress_policy, membership, owner, reference, run, sessions, status, tokens,
+};
 use answer::print;
 use exit::Failure;
 
@@ -68,8 +70,12 @@ enum Command {
         #[command(subcommand)]
         task: cluster::Task,
     },
-    /// Show the nodes of the cluster, and listeners with problems
+    /// Show the nodes of the cluster, its floating addresses, and listeners with problems
     Status(StatusArgs),
+    /// List and move floating addresses
+    Address(AddressArgs),
+    /// Print the BIRD or FRR configuration that announces the addresses of BGP pools
+    BgpConfig(BgpConfigArgs),
     /// Create and change the objects of files, all at one moment or none
     Apply(ApplyCommand),
     /// Show and close live sessions of the whole cluster
@@ -156,6 +162,22 @@ struct ServerArgs {
     /// latter
     #[arg(long, value_name = "FILE", global = true)]
     kubeconfig: Option<PathBuf>,
+}
+
+#[derive(Debug, Args)]
+struct AddressArgs {
+    #[command(flatten)]
+    server: ServerArgs,
+    #[command(subcommand)]
+    task: address_commands::Task,
+}
+
+#[derive(Debug, Args)]
+struct BgpConfigArgs {
+    #[command(flatten)]
+    server: ServerArgs,
+    #[command(flatten)]
+    bgp: bgp_config::BgpArgs,
 }
 
 #[derive(Debug, Args)]
@@ -282,6 +304,8 @@ async fn execute(command: Command, parts: Arc<dyn Parts>) -> Result<(), Failure>
                 Output::Json => report.json(),
             })
         }
+        Command::Address(args) => print(&address_commands::execute(access(&args.server)?, args.task).await?),
+        Command::BgpConfig(args) => print(&bgp_config::print(access(&args.server)?, &args.bgp).await?),
         Command::Apply(args) => {
             let report = apply::execute(access(&args.server)?, &args.objects).await?;
             client::warn(&report.warnings);
@@ -299,7 +323,7 @@ async fn execute(command: Command, parts: Arc<dyn Parts>) -> Result<(), Failure>
         }
         Command::CheckHost(args) if args.host.explain => print(&check_host::explain()),
         Command::CheckHost(args) => {
-            let report = check_host::Report::of(&config_or_default(args.config.as_deref())?);
+            let report = check_host::Report::of(&config_or_default(args.config.as_deref())?).await;
             print(&if args.host.json { report.json() } else { report.text() })?;
             Ok(report.result()?)
         }

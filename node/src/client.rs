@@ -129,6 +129,12 @@ impl Client {
         self.send(Method::PUT, path, Bytes::from(body.to_string())).await
     }
 
+    /// Applies a JSON merge patch to the object at `path`; gives the answer, and what the server warns of.
+    pub async fn merge_patch(&self, path: &str, patch: &Value) -> Result<(Value, Vec<String>), RequestError> {
+        self.send_warned(Method::PATCH, path, Bytes::from(patch.to_string()))
+            .await
+    }
+
     /// The bytes at `path`, which may be many.
     pub async fn download(&self, path: &str) -> Result<Bytes, RequestError> {
         let url = format!("{}{path}", self.access.server);
@@ -181,12 +187,17 @@ impl Client {
             .parse()
             .map_err(|error: hyper::http::uri::InvalidUri| unusable(error.to_string()))?;
         let authority = target.authority().map(ToString::to_string).unwrap_or_default();
+        let content_type = if method == Method::PATCH {
+            "application/merge-patch+json"
+        } else {
+            "application/json"
+        };
         let mut request = Request::builder()
             .method(method)
             .uri(target.path_and_query().map_or("/", |path| path.as_str()))
             .header(HOST, authority)
             .header(ACCEPT, "application/json")
-            .header(CONTENT_TYPE, "application/json");
+            .header(CONTENT_TYPE, content_type);
         if let Some(token) = &self.access.token {
             request = request.header(AUTHORIZATION, format!("Bearer {token}"));
         }

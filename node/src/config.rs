@@ -42,6 +42,8 @@ pub struct Config {
     pub metrics_listen: SocketAddr,
     /// What the data plane is told.
     pub data: Data,
+    /// Heartbeats of floating addresses.
+    pub failover: Failover,
     /// How DNS names of endpoints are looked up.
     pub dns: Dns,
     /// Where session records go.
@@ -83,6 +85,15 @@ pub struct Data {
     pub max_affinity_entries: u32,
     /// What carries datagrams and messages.
     pub driver: Driver,
+}
+
+/// Heartbeats of Layer 2 floating addresses.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Failover {
+    /// Their UDP port.
+    pub port: u16,
+    /// The time between them.
+    pub heartbeat_interval: Duration,
 }
 
 /// How DNS names of endpoints are looked up.
@@ -233,6 +244,8 @@ fn read(reader: &mut Reader<'_>) -> Option<Config> {
     let api_plain_http = reader.read(&keys::API_PLAIN_HTTP, value::boolean);
     let metrics_listen = reader.read(&keys::METRICS_LISTEN, value::loopback);
     let data = read_data(reader);
+    let failover_port = reader.read(&keys::FAILOVER_PORT, value::port);
+    let heartbeat_interval = reader.read(&keys::FAILOVER_INTERVAL, value::heartbeat_interval);
     let name_servers = reader.read(&keys::DNS_SERVERS, value::name_servers);
     let keep_names = reader.read(&keys::DNS_KEEP, value::keep_names);
     let access_target = reader.read(&keys::ACCESS_LOG_TO, value::access_log_target);
@@ -254,6 +267,10 @@ fn read(reader: &mut Reader<'_>) -> Option<Config> {
         audit: audit?,
         metrics_listen: metrics_listen?,
         data: data?,
+        failover: Failover {
+            port: failover_port?,
+            heartbeat_interval: heartbeat_interval?,
+        },
         dns: Dns {
             servers: name_servers?,
             keep: keep_names?,

@@ -9,8 +9,10 @@ pub mod config;
 pub mod node;
 pub mod parts;
 
+mod address_commands;
 mod apply;
 mod backup;
+mod bgp_config;
 mod binds;
 mod check_host;
 pub mod client;
@@ -27,6 +29,7 @@ mod exporter;
 mod facts;
 #[cfg(test)]
 mod fixture;
+mod floating;
 mod guardian;
 mod health;
 mod leader;

@@ -2,6 +2,7 @@
 
 use std::fs::{self, OpenOptions};
 use std::io::{self, Write};
+use std::net::SocketAddr;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -14,6 +15,9 @@ use rustix::rand::{GetRandomFlags, getrandom};
 use rustls_pki_types::UnixTime;
 use uuid::Uuid;
 
+use guideway_model::resource::AddressUserKind;
+
+use crate::address_commands;
 use crate::client::{Access, AccessError, Client, RequestError};
 use crate::config::Config;
 use crate::facts;
@@ -187,7 +191,8 @@ fn administrator_here(config: &Config) -> Result<String, AdminError> {
 pub(crate) async fn kubeconfig_of_all(config: &Config) -> Result<String, KubeconfigError> {
     let path = config.data_dir.join(ADMIN_KUBECONFIG);
     let access = Access::from_text(&path, &administrator_here(config)?, None)?;
-    let nodes = Client::new(access, NODES_TIMEOUT).get(NODES).await?;
+    let client = Client::new(access, NODES_TIMEOUT);
+    let nodes = client.get(NODES).await?;
     let named = |node: &serde_json::Value| KubeconfigServer {
         name: node["metadata"]["name"].as_str().unwrap_or_default().to_owned(),
         url: node["status"]["apiURL"].as_str().unwrap_or_default().to_owned(),
@@ -195,6 +200,20 @@ pub(crate) async fn kubeconfig_of_all(config: &Config) -> Result<String, Kubecon
     let nodes = nodes["items"].as_array().map(Vec::as_slice).unwrap_or_default();
     let mut servers: Vec<KubeconfigServer> = nodes.iter().map(named).collect();
     servers.sort_by_key(|server| server.name != config.name);
+    for floating in address_commands::visible(&client).await? {
+        if let Some(address) = floating.address().filter(|_| {
+            floating
+                .status
+                .users
+                .iter()
+                .any(|user| user.kind == AddressUserKind::Api)
+        }) {
+            servers.push(KubeconfigServer {
+                name: format!("floating/{}", floating.status.pool),
+                url: format!("https://{}", SocketAddr::new(address, config.api_listen.port())),
+            });
+        }
+    }
     Ok(administrator(&config.data_dir, &servers)?)
 }
 

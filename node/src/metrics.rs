@@ -16,6 +16,7 @@
 //! | `guideway_node_names_beyond` | count | names that it does not look up because there are more than 4 096 |
 //! | `guideway_node_name_reports_total{result}` | count | reports of what names stand for, `committed` or `failed` |
 //! | `guideway_node_bind_reports_total{result}` | count | reports of bind results, `committed` or `failed` |
+//! | `guideway_node_address_reports_total{result}` | count | reports about floating addresses, `committed` or `failed` |
 //! | `guideway_node_findings` | count | likely causes of trouble that this node sees in its traffic |
 //! | `guideway_node_finding_reports_total{result}` | count | reports of them to the cluster, `committed` or `failed` |
 //! | `guideway_node_pins` | count | pins of the cluster, as this node has applied them |
@@ -156,6 +157,13 @@ impl NodeMetrics {
             max_fds: metrics::gauge!("guideway_process_max_fds"),
             threads: metrics::gauge!("guideway_process_threads"),
         }
+    }
+
+    /// Reports about floating addresses.
+    pub(crate) fn address_reports(consensus: &Consensus) -> Reporter {
+        let [committed, failed] = ["committed", "failed"]
+            .map(|result| metrics::counter!("guideway_node_address_reports_total", "result" => result));
+        reporter(consensus, "a report about floating addresses", (&committed, &failed))
     }
 
     /// Reports of bind results.
@@ -299,6 +307,11 @@ pub(crate) fn describe() {
         "guideway_node_resolve_failures_total",
         Unit::Count,
         "Names of endpoints that did not resolve"
+    );
+    metrics::describe_counter!(
+        "guideway_node_address_reports_total",
+        Unit::Count,
+        "Reports about floating addresses to the cluster, by result (committed, failed)"
     );
     metrics::describe_counter!(
         "guideway_node_bind_reports_total",

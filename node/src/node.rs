@@ -5,10 +5,12 @@
 //!
 //! Tasks, all of which run until the stop signal fires: the metrics server and its upkeep
 //! (`exporter`), the plan task (`planner`), the bind reporter (`binds`), the diagnosis (`diagnosis`), the pin task (`pins`), the
-//! leader's task (`leader`), the drain task (`drains`), the health task (`health`), the resolver (`resolver`), the one that looks on
+//! leader's task (`leader`), the drain task (`drains`), the health task (`health`), the resolver (`resolver`), those of floating addresses (`floating`),
+//! the one that looks on
 //! for a leader after a stale start, and the API server. The servers end last, so that `/readyz` can say
 //! no while sessions drain.
 
+mod api;
 mod slot;
 mod start;
 mod stop;
@@ -25,6 +27,7 @@ use tokio::sync::watch;
 use tokio::task::{JoinError, JoinSet};
 
 use crate::exporter::ExporterError;
+use crate::floating::Floating;
 use crate::readiness::Readiness;
 pub(crate) use slot::Slot;
 
@@ -35,6 +38,7 @@ pub struct Node {
     id: NodeId,
     consensus: Consensus,
     data_plane: Arc<DataPlane>,
+    floating: Floating,
     slot: Slot,
     readiness: Readiness,
     workers: Tasks,
@@ -77,6 +81,9 @@ pub enum StartError {
     /// The first plan could not be compiled.
     #[error("the replicated state could not be made into a plan: {0}")]
     Plan(JoinError),
+    /// The threads of floating addresses could not be started.
+    #[error("cannot start the threads of floating addresses: {0}")]
+    Floating(io::Error),
 }
 
 /// A task ended although nobody asked it to.

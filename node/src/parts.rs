@@ -4,6 +4,7 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
+use guideway_model::floating::Assignment;
 use guideway_model::pin::PinKey;
 use guideway_model::state::Applied;
 use guideway_model::{Plan, Proposal};
@@ -18,6 +19,11 @@ pub trait Parts: Send + Sync {
     /// A compiled plan, on its way to the data plane.
     fn serve(&self, plan: Arc<Plan>) -> Arc<Plan> {
         plan
+    }
+
+    /// The floating addresses, on their way to the announcer.
+    fn assignments(&self, assignments: Vec<Assignment>) -> Vec<Assignment> {
+        assignments
     }
 
     /// An entry of the log, on its way to the state.

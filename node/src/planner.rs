@@ -75,6 +75,7 @@ impl Planner {
     /// Compiles the newest state and hands the plan over. An error is a panic of the compiler.
     pub(crate) async fn activate(&mut self) -> Result<(), JoinError> {
         let applied = self.applied.borrow_and_update().clone();
+        let index = applied.index;
         let previous = self.previous.clone();
         let data_plane = self.data_plane.clone();
         let pins = self.pins.clone();
@@ -129,7 +130,7 @@ impl Planner {
             self.is_clear = is_clear;
             self.tell_refused(refused);
         }
-        self.slot.set_plan(plan.clone());
+        self.slot.set_plan(plan.clone(), index);
         self.previous = Some(plan);
         Ok(())
     }

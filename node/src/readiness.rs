@@ -46,6 +46,11 @@ impl Readiness {
         self.set(&self.inner.caught_up, true);
     }
 
+    /// Whether [`Readiness::caught_up`] has been called.
+    pub(crate) fn is_caught_up(&self) -> bool {
+        self.inner.caught_up.load(Ordering::Acquire)
+    }
+
     /// The data plane runs a plan.
     pub(crate) fn data_plane_runs(&self) {
         self.set(&self.inner.data_plane, true);

@@ -19,6 +19,7 @@ pub(crate) fn metrics_page() -> String {
         guideway_api::describe_metrics();
         guideway_consensus::describe_metrics();
         guideway_health::metrics::describe_metrics();
+        guideway_vip::metrics::describe_metrics();
         crate::metrics::describe();
     });
     for metric in guideway_dataplane::metrics::ALL {

@@ -5,11 +5,12 @@ use std::time::Duration;
 
 use guideway_dataplane::Driver;
 use guideway_model::node::DriverFacts;
+use guideway_model::resource::FloatingAddress;
 use serde::Serialize;
 use serde_json::Value;
 
 use crate::client::{Access, Client, RequestError};
-use crate::columns;
+use crate::{address_commands, columns};
 
 const NODES: &str = "/apis/guideway.dev/v1alpha1/nodes";
 const GATEWAYS: &str = "/apis/gateway.networking.k8s.io/v1/gateways";
@@ -33,6 +34,8 @@ pub(crate) struct StatusError {
 pub(crate) struct Report {
     server: String,
     nodes: Vec<NodeRow>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    addresses: Vec<FloatingAddress>,
     problems: Vec<Problem>,
 }
 
@@ -80,9 +83,11 @@ pub(crate) async fn fetch(access: Access) -> Result<Report, StatusError> {
     let nodes = nodes(&client).await?;
     // Local state is enough, and it is there also without a quorum, when the status is wanted most.
     let gateways = client.get(&format!("{GATEWAYS}?resourceVersion=0")).await?;
+    let addresses = address_commands::visible(&client).await?;
     Ok(Report {
         server: client.server().to_owned(),
         nodes,
+        addresses,
         problems: items(&gateways).flat_map(problems).collect(),
     })
 }
@@ -166,6 +171,9 @@ impl Report {
             }
         }
         text += &self.upgrade_notice().unwrap_or_default();
+        if !self.addresses.is_empty() {
+            text += &format!("\n{}", address_commands::table(&self.addresses));
+        }
         if self.problems.is_empty() {
             return text + "\nNo listener has a problem.\n";
         }
@@ -279,6 +287,7 @@ mod tests {
                 node("node-1", "io_uring", "the kernel has all it needs"),
                 node("node-2", "epoll", "io_uring cannot be had: Operation not permitted"),
             ],
+            addresses: Vec::new(),
             problems: Vec::new(),
         };
         let table = report.table();
@@ -299,6 +308,7 @@ mod tests {
             let report = Report {
                 server: String::new(),
                 nodes: ["a", "b"].into_iter().zip(supported).map(node).collect(),
+                addresses: Vec::new(),
                 problems: Vec::new(),
             };
             report.upgrade_notice()

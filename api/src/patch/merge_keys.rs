@@ -89,7 +89,9 @@ pub(crate) fn fields_of(resource: &Resource) -> &'static [Field] {
             | Kind::ClusterRole
             | Kind::RoleBinding
             | Kind::ClusterRoleBinding
-            | Kind::ApiToken,
+            | Kind::ApiToken
+            | Kind::IpAddressPool
+            | Kind::FloatingAddress,
         )
         | Source::Computed(_) => &[METADATA],
     }

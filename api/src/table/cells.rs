@@ -18,11 +18,14 @@ pub(super) fn name(object: &Value) -> Value {
 
 /// Time since `metadata.creationTimestamp`.
 pub(super) fn age(object: &Value) -> Value {
-    let created: Option<Timestamp> = serde_json::from_value(object["metadata"]["creationTimestamp"].clone()).ok();
-    let seconds = created.map(|created| now().unix_seconds.saturating_sub(created.unix_seconds));
-    Value::from(seconds.map_or("<unknown>".to_owned(), |seconds| {
-        human(u64::try_from(seconds).unwrap_or(0))
-    }))
+    since(object, "/metadata/creationTimestamp", "<unknown>")
+}
+
+/// Time since the moment at a pointer; `absent` if there is none.
+pub(super) fn since(object: &Value, pointer: &str, absent: &str) -> Value {
+    let moment: Option<Timestamp> = serde_json::from_value(object.pointer(pointer).cloned().unwrap_or_default()).ok();
+    let seconds = moment.map(|moment| now().unix_seconds.saturating_sub(moment.unix_seconds));
+    Value::from(seconds.map_or(absent.to_owned(), |seconds| human(u64::try_from(seconds).unwrap_or(0))))
 }
 
 /// Time until the moment at a pointer, `behind` when it has passed; `absent` if there is none.

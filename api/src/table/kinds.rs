@@ -3,7 +3,7 @@
 use serde_json::Value;
 
 use super::cells::{age, agreed, all, condition, few, items, name, plain, port, reference, socket, text, until};
-use super::{CellType, Column, live};
+use super::{CellType, Column, addresses, live};
 use crate::resource::Resource;
 
 /// The columns of a resource; of kinds without a table here, name and age.
@@ -27,6 +27,8 @@ pub(super) fn columns(resource: &Resource) -> &'static [Column] {
         ("guideway.dev", "AuditRecord") => live::AUDIT_RECORD,
         ("guideway.dev", "Drain") => live::DRAIN,
         ("guideway.dev", "EndpointHealth") => live::ENDPOINT_HEALTH,
+        ("guideway.dev", "FloatingAddress") => addresses::FLOATING_ADDRESS,
+        ("guideway.dev", "IPAddressPool") => addresses::POOL,
         ("guideway.dev", "Node") => NODE,
         ("guideway.dev", "Pin") => live::PIN,
         ("guideway.dev", "RouteReview") => live::ROUTE_REVIEW,
@@ -133,15 +135,21 @@ static SERVICE: &[Column] = &[
             if address == "" { Value::from("<none>") } else { address }
         },
     ),
-    column(
-        "External-IP",
-        "Kept from the manifest; a Gateway opens listeners.",
-        |object| {
-            let ingress = items(object, "/status/loadBalancer/ingress");
-            let ingress = ingress.map(|entry| plain(entry.get("ip").unwrap_or(&entry["hostname"])));
-            all(ingress.chain(items(object, "/spec/externalIPs").map(plain)))
-        },
-    ),
+    column("External-IP", "The addresses of the load balancer.", |object| {
+        let ingress = items(object, "/status/loadBalancer/ingress");
+        let ingress = ingress.map(|entry| plain(entry.get("ip").unwrap_or(&entry["hostname"])));
+        let mut addresses: Vec<String> = ingress.collect();
+        let external = items(object, "/spec/externalIPs").map(plain);
+        addresses.extend(
+            external
+                .filter(|address| !addresses.contains(address))
+                .collect::<Vec<_>>(),
+        );
+        if addresses.is_empty() && object["spec"]["type"] == "LoadBalancer" {
+            return Value::from("<pending>");
+        }
+        all(addresses.into_iter())
+    }),
     column("Port(s)", "Ports that routes name.", |object| {
         all(items(object, "/spec/ports").map(port))
     }),

@@ -66,6 +66,7 @@ async fn what_would_become_of_the_traffic_is_a_warning() {
         (
             NodeId(1),
             EffectCounts {
+                reset: 0,
                 stays: 7,
                 moved: 3,
                 pinned: 12,

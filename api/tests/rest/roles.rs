@@ -48,6 +48,9 @@ const ROWS: &[Row] = &[
     row("clienttrafficpolicies.guideway.dev", "caevo", "cae"),
     row("backendtrafficpolicies.guideway.dev", "caevo", "cae"),
     row("drains.guideway.dev", "caevo", "co"),
+    row("ipaddresspools.guideway.dev", "caevo", "c"),
+    // `operator` may change them, which moves them, and neither create nor delete them.
+    row("floatingaddresses.guideway.dev", "caevo", "c"),
     row("apitokens.guideway.dev", "c", "c"),
     row("nodes.guideway.dev", "caevo", ""),
     row("auditrecords.guideway.dev", "c", ""),
@@ -234,6 +237,8 @@ fn places(listed: &Listed, verb: &str) -> Vec<Option<&'static str>> {
 fn may(someone: &Someone, row: &Row, listed: &Listed, verb: &str, namespace: Option<&str>) -> bool {
     let who = if READ.contains(&verb) && !listed.subresource {
         row.read
+    } else if listed.qualified == "floatingaddresses.guideway.dev" && ["update", "patch"].contains(&verb) {
+        "co"
     } else {
         row.write
     };

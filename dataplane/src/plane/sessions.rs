@@ -2,7 +2,7 @@
 //! seconds at most; they answer between their other work.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
 use guideway_model::session::{LocalSessionId, SessionDetail, SessionRow};
@@ -38,6 +38,20 @@ impl DataPlane {
         let silent = self.visit_sessions(|row| {
             if wanted(&row) {
                 found.push(row);
+            }
+        });
+        Answer { found, silent }
+    }
+
+    /// The live sessions whose clients dialled one of these local addresses, in no order. Blocks.
+    pub fn sessions_at(&self, addresses: BTreeSet<IpAddr>) -> Answer<Vec<SessionRow>> {
+        let mut found = Vec::new();
+        if addresses.is_empty() {
+            return Answer { found, silent: 0 };
+        }
+        let silent = self.ask_all(Question::At(Arc::new(addresses)), |piece| {
+            if let Piece::Rows(rows) = piece {
+                found.extend(rows);
             }
         });
         Answer { found, silent }

@@ -66,6 +66,18 @@ impl RelayThread {
                 let rows = range.filter_map(|(protocol, index)| self.row(protocol, index));
                 (Piece::Rows(rows.collect()), over)
             }
+            Question::At(addresses) => {
+                let (range, over) = self.slice(protocol, next);
+                let range = range.filter(|(protocol, index)| {
+                    let local = match protocol {
+                        Protocol::Tcp => self.sessions.dialled(*index),
+                        Protocol::Udp => self.flows.dialled(*index),
+                    };
+                    local.is_some_and(|local| addresses.contains(&local.ip().to_canonical()))
+                });
+                let rows = range.filter_map(|(protocol, index)| self.row(protocol, index));
+                (Piece::Rows(rows.collect()), over)
+            }
             Question::Count(endpoints) => {
                 let endpoints = Arc::clone(endpoints);
                 let (range, over) = self.slice(protocol, next);

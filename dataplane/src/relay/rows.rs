@@ -62,6 +62,16 @@ impl Sessions {
         record.account.endpoint.as_ref().map(|endpoint| endpoint.address)
     }
 
+    /// The local address that the client of the session at a place connected to.
+    pub(super) fn dialled(&self, index: u32) -> Option<SocketAddr> {
+        let record = self.records.tenant(index)?;
+        Some(
+            record
+                .account
+                .local_address(self.shared.config.data_address, &record.client.socket),
+        )
+    }
+
     /// All about a session.
     pub(super) fn detail(&self, key: Key) -> Option<SessionDetail> {
         let mut row = self.row(key)?;

@@ -2,6 +2,7 @@
 
 use crate::kind::Kind;
 use crate::resource::PolicyRule;
+use crate::state::State;
 
 /// Their names, from the mightiest down.
 pub const BUILT_IN_ROLES: [&str; 5] = ["cluster-admin", "admin", "edit", "view", "operator"];
@@ -26,8 +27,7 @@ const OWN_GROUP: &str = "guideway.dev";
 /// - `admin`, for one namespace: what `edit` allows, its Roles and RoleBindings, and closing sessions.
 /// - `edit`, for one namespace: its configuration, Secrets among it.
 /// - `view`: reads configuration, Secrets left out, sessions, pins, nodes, health of endpoints and metrics.
-/// - `operator`: what `view` allows, drains, and closing sessions; no configuration.
-#[expect(clippy::only_used_in_recursion, reason = "levels 6 and 7 have the same rules")]
+/// - `operator`: what `view` allows, drains, moving floating addresses and closing sessions; no configuration.
 pub fn rules_of(name: &str, level: u32) -> Vec<PolicyRule> {
     match name {
         "cluster-admin" => vec![
@@ -62,6 +62,9 @@ pub fn rules_of(name: &str, level: u32) -> Vec<PolicyRule> {
             rules.push(rule(READ, &[OWN_GROUP], &["endpointhealths", "pools"]));
             rules.push(rule(&["list", "watch"], &[OWN_GROUP], &["sessiongroups"]));
             rules.push(rule(&["create"], &[OWN_GROUP], &["poolreviews"]));
+            if level >= State::FLOATING_ADDRESSES {
+                rules.push(rule(READ, &[OWN_GROUP], &["ipaddresspools", "floatingaddresses"]));
+            }
             rules.push(PolicyRule {
                 verbs: words(&["get"]),
                 non_resource_urls: words(&["/metrics"]),
@@ -72,6 +75,9 @@ pub fn rules_of(name: &str, level: u32) -> Vec<PolicyRule> {
         "operator" => {
             let mut rules = rules_of("view", level);
             rules.push(rule(WRITE, &[OWN_GROUP], &["drains"]));
+            if level >= State::FLOATING_ADDRESSES {
+                rules.push(rule(&["patch", "update"], &[OWN_GROUP], &["floatingaddresses"]));
+            }
             rules.push(rule(&["delete", "deletecollection"], &[OWN_GROUP], &["sessions"]));
             rules
         }
@@ -108,7 +114,9 @@ fn is_configuration(kind: Kind) -> bool {
         | Kind::ClusterRole
         | Kind::RoleBinding
         | Kind::ClusterRoleBinding
-        | Kind::ApiToken => false,
+        | Kind::ApiToken
+        | Kind::IpAddressPool
+        | Kind::FloatingAddress => false,
     }
 }
 

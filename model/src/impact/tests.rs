@@ -90,6 +90,7 @@ fn effects(world: &World, json: Value) -> ([EffectCounts; 2], Impact) {
 }
 
 const STAY: EffectCounts = EffectCounts {
+    reset: 0,
     stays: 399,
     pinned: 0,
     moved: 0,

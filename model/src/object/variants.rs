@@ -26,6 +26,8 @@ macro_rules! for_each_variant {
             $crate::object::Object::RoleBinding($inner) => $body,
             $crate::object::Object::ClusterRoleBinding($inner) => $body,
             $crate::object::Object::ApiToken($inner) => $body,
+            $crate::object::Object::IpAddressPool($inner) => $body,
+            $crate::object::Object::FloatingAddress($inner) => $body,
         }
     };
 }
@@ -67,6 +69,10 @@ macro_rules! for_each_pair {
                 $crate::object::Object::ClusterRoleBinding($second),
             ) => $body,
             ($crate::object::Object::ApiToken($first), $crate::object::Object::ApiToken($second)) => $body,
+            ($crate::object::Object::IpAddressPool($first), $crate::object::Object::IpAddressPool($second)) => $body,
+            ($crate::object::Object::FloatingAddress($first), $crate::object::Object::FloatingAddress($second)) => {
+                $body
+            }
             _ => $otherwise,
         }
     };
@@ -164,6 +170,14 @@ macro_rules! for_each_type {
                 type $inner = $crate::resource::ApiToken;
                 $body
             }
+            $crate::kind::Kind::IpAddressPool => {
+                type $inner = $crate::resource::IpAddressPool;
+                $body
+            }
+            $crate::kind::Kind::FloatingAddress => {
+                type $inner = $crate::resource::FloatingAddress;
+                $body
+            }
         }
     };
 }
@@ -202,6 +216,8 @@ impl_from_each! {
     RoleBinding
     ClusterRoleBinding
     ApiToken
+    IpAddressPool
+    FloatingAddress
 }
 
 pub(crate) use for_each_pair;

@@ -10,7 +10,7 @@ use crate::certificate;
 use crate::meta::Uid;
 use crate::node::SocketKey;
 use crate::object::ObjectKey;
-use crate::resource::{ClientTrafficPolicy, Listener, Secret};
+use crate::resource::{ClientTrafficPolicy, Listener, Secret, Service};
 use crate::sealing::{self, Sealer};
 use crate::state::State;
 use crate::state::host::HostKey;
@@ -210,7 +210,19 @@ impl Drawing<'_> {
         routes
     }
 
+    /// The listener's policy. On the Gateway of a Service, a client must also be in the Service's source ranges.
     fn settings(&mut self, owner: &Owner<'_>, listener: &Listener) -> Arc<ClientSettings> {
+        let mut settings = self.policy_settings(owner, listener);
+        let service = self.state.generating_service(&owner.gateway.metadata);
+        if let Some(ranges) = service.and_then(Service::source_filter) {
+            let sources = &mut Arc::make_mut(&mut settings).guard.sources;
+            let both = sources.as_ref().map(|policy| policy.intersection(&ranges));
+            *sources = Some(Arc::new(both.unwrap_or(ranges)));
+        }
+        settings
+    }
+
+    fn policy_settings(&mut self, owner: &Owner<'_>, listener: &Listener) -> Arc<ClientSettings> {
         let Some(policy) = client_traffic::policy_of(self.state, owner, &listener.name) else {
             return Arc::clone(&self.unset);
         };

@@ -145,6 +145,9 @@ impl Touched {
         let same_spec = old
             .zip(new)
             .is_some_and(|(old, new)| old.meta().uid == new.meta().uid && spec_equal(old, new));
+        if let (Some(Object::Service(old)), Some(Object::Service(new))) = (old, new) {
+            self.listeners |= old.source_ranges() != new.source_ranges();
+        }
         for object in old.into_iter().chain(new) {
             self.by_object(state, object, same_spec);
         }
@@ -197,6 +200,8 @@ impl Touched {
             | Object::ClusterRole(_)
             | Object::RoleBinding(_)
             | Object::ClusterRoleBinding(_)
+            | Object::IpAddressPool(_)
+            | Object::FloatingAddress(_)
             | Object::ApiToken(_) => {}
         }
     }

@@ -54,6 +54,23 @@ impl SourceFilter {
         }
     }
 
+    /// The filter that admits the clients that both admit.
+    pub(crate) fn intersection(&self, other: &SourceFilter) -> SourceFilter {
+        fn merge<T: Copy + Ord>(lists: [&[T]; 2], mut admits: bool, at: impl Fn(T) -> bool) -> Box<[T]> {
+            let mut points = lists.concat();
+            points.sort_unstable();
+            points.retain(|point| std::mem::replace(&mut admits, at(*point)) != admits);
+            points.into()
+        }
+        let both = |client: IpAddr| self.admits(client) && other.admits(client);
+        let admits = self.admits && other.admits;
+        SourceFilter {
+            admits,
+            v4: merge([&self.v4, &other.v4], admits, |bits| both(IpAddr::V4(bits.into()))),
+            v6: merge([&self.v6, &other.v6], admits, |bits| both(IpAddr::V6(bits.into()))),
+        }
+    }
+
     /// Whether a client is served. IPv4-mapped addresses count as IPv4.
     pub fn admits(&self, client: IpAddr) -> bool {
         let changes = match client.to_canonical() {

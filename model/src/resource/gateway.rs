@@ -41,7 +41,7 @@ pub struct GatewaySpec {
     /// Listeners, by unique name.
     #[schemars(length(min = 1, max = 64), extend("x-kubernetes-list-type" = "map", "x-kubernetes-list-map-keys" = ["name"]))]
     pub listeners: Vec<Listener>,
-    /// Addresses that clients dial; none means the data address of each node.
+    /// Addresses that clients dial; none means one from an IPAddressPool with `autoAssign`, or else the data address of each node.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 16))]
     pub addresses: Vec<GatewayAddress>,

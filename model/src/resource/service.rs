@@ -1,9 +1,10 @@
 //! core/v1 Service: a name for ports, served by the endpoints of its EndpointSlices.
 //!
-//! All fields of core/v1 are there, so that manifests written for Kubernetes pass strict validation. Only `ports` and
-//! `type` have meaning here; nothing selects pods and no cluster address is given out.
+//! All fields of core/v1 are there, so that manifests written for Kubernetes pass strict validation. Nothing selects pods, and
+//! no cluster address is given out. A Service of type LoadBalancer gets a floating address.
 
 mod defaults;
+mod load_balancer;
 pub(crate) mod port;
 mod rules;
 pub(crate) mod status;
@@ -55,15 +56,15 @@ pub struct ServiceSpec {
     /// How the Service is exposed; `ExternalName` cannot be a backend.
     #[serde(rename = "type")]
     pub service_type: ServiceType,
-    /// Kept.
+    /// More addresses at which a Service of type LoadBalancer is served.
     #[serde(rename = "externalIPs", skip_serializing_if = "Vec::is_empty")]
     pub external_ips: Vec<String>,
-    /// Kept; affinity is a policy of the route.
+    /// Client-IP affinity at the addresses of a Service of type LoadBalancer. Other routes take theirs from a policy.
     pub session_affinity: SessionAffinity,
-    /// Kept.
+    /// The address that a Service of type LoadBalancer asks for; default a free one.
     #[serde(rename = "loadBalancerIP", skip_serializing_if = "String::is_empty")]
     pub load_balancer_ip: String,
-    /// Kept.
+    /// CIDRs of the clients that may connect to the load balancer; default all.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub load_balancer_source_ranges: Vec<String>,
     /// DNS name that stands in for the Service when `type` is `ExternalName`.
@@ -78,20 +79,20 @@ pub struct ServiceSpec {
     /// Whether endpoints that are not ready are published as if they were; kept.
     #[serde(skip_serializing_if = "is_default")]
     pub publish_not_ready_addresses: bool,
-    /// Kept.
+    /// The timeout of `sessionAffinity`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub session_affinity_config: Option<SessionAffinityConfig>,
-    /// Kept.
+    /// Address families of the load balancer, the primary one first.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 2))]
     pub ip_families: Vec<IpFamily>,
-    /// Kept.
+    /// Whether the load balancer gets an address of each family.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub ip_family_policy: Option<IpFamilyPolicy>,
     /// Kept.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub allocate_load_balancer_node_ports: Option<bool>,
-    /// Kept.
+    /// `guideway.dev/load-balancer`, or absent; a Service of another class gets no address.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub load_balancer_class: Option<String>,
     /// Kept.

@@ -83,6 +83,7 @@ impl State {
     fn carry_out(&mut self, command: Command, batch: &mut Batch) -> Result<Effect, Refusal> {
         let mut events = Events::default();
         let effect = self.execute(command, batch, &mut events)?;
+        self.allocate_addresses(batch, &mut events);
         self.settle(batch, &events);
         Ok(effect)
     }
@@ -216,8 +217,15 @@ impl State {
             } => self
                 .report_nonlocal(node, incarnation, addresses, events)
                 .map(|()| Effect::Nothing),
+            Command::ReportAddresses {
+                node,
+                incarnation,
+                reports,
+            } => self
+                .report_addresses(node, incarnation, reports, events)
+                .map(|()| Effect::Nothing),
             Command::Finalize { level } => {
-                self.finalize(level, batch);
+                self.finalize(level, batch, events);
                 Ok(Effect::Nothing)
             }
         }
@@ -268,6 +276,7 @@ impl State {
             });
         }
         self.admit_drain(&object, None)?;
+        self.admit_addresses(&object, None)?;
         self.insert_new(batch, object, uid);
         Ok(key)
     }
@@ -318,6 +327,7 @@ impl State {
                 }
                 check_built_in_role(stored, &object)?;
                 self.admit_drain(&object, Some(stored))?;
+                self.admit_addresses(&object, Some(stored))?;
                 halves::with_main(stored, labelled(object))
             }
             Part::Status => keep_ours(self, stored, halves::with_status(stored, &object)),
@@ -334,7 +344,7 @@ impl State {
         expected: Option<u64>,
         uid: Option<&Uid>,
     ) -> Result<(), Refusal> {
-        self.expect(key, expected, uid)?;
+        self.admit_address_deletion(self.expect(key, expected, uid)?)?;
         check_not_built_in(key)?;
         if key.kind == Kind::Namespace {
             for content in self.contents_of(&key.name) {

@@ -4,6 +4,7 @@
 //! a snapshot; on nodes that have applied the same, they are the same.
 
 use std::net::IpAddr;
+use std::sync::Arc;
 
 use imbl::Vector;
 
@@ -14,6 +15,7 @@ use crate::meta::{Uid, UnixMillis};
 use crate::node::NodeId;
 use crate::object::ObjectKey;
 use crate::outcome::Refusal;
+use crate::resource::FloatingAddress;
 
 /// The last events, oldest first. When there are too many the oldest goes: they are for people who look soon.
 #[derive(Clone, Debug, Default)]
@@ -89,6 +91,8 @@ pub enum Happening {
     },
     /// A DNS name of endpoints stands for other addresses.
     Renamed(Renaming),
+    /// A floating address has a new owner; its `status.lastMove` has the details.
+    AddressMoved(Arc<FloatingAddress>),
 }
 
 impl Happening {
@@ -238,6 +242,7 @@ mod tests {
                 | Happening::Found(_)
                 | Happening::Over(_)
                 | Happening::Health { .. }
+                | Happening::AddressMoved(_)
                 | Happening::Renamed(_) => "",
             })
             .collect();

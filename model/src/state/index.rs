@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use imbl::{OrdMap, OrdSet};
 
+use super::addresses::Allocations;
 use super::edges::Edges;
 use super::host::HostKey;
 use crate::meta::UnixMillis;
@@ -87,6 +88,8 @@ pub(crate) struct Index {
     pub(crate) drained: Edges<SocketAddr, Drainer>,
     /// What each Drain empties.
     pub(super) drained_by: OrdMap<ObjectKey, (Drainer, Arc<BTreeSet<SocketAddr>>)>,
+    /// Floating addresses and their users.
+    pub(crate) allocations: Allocations,
     /// Gateways whose class is ours, and ListenerSets whose Gateway is.
     pub(crate) ours: OrdSet<ObjectKey>,
     /// ListenerSets that their Gateway lets in, whether they are accepted or not.

@@ -5,7 +5,9 @@
 
 use super::State;
 use super::batch::Batch;
+use super::settle::Events;
 use crate::command::Command;
+use crate::kind::Kind;
 use crate::node::NodeFacts;
 use crate::outcome::Refusal;
 
@@ -85,9 +87,10 @@ impl State {
 
     /// Raises the level; never lowers it. [`State::check_level`] has checked the members. They are not checked again, because
     /// older binaries cannot read past this entry whether it is refused or not.
-    pub(super) fn finalize(&mut self, level: u32, batch: &mut Batch) {
+    pub(super) fn finalize(&mut self, level: u32, batch: &mut Batch, events: &mut Events) {
         if level > self.level {
             self.level = level;
+            events.finalized = true;
             self.renew_built_in_roles(batch);
         }
     }
@@ -112,6 +115,16 @@ fn check_supports(facts: &NodeFacts, needed: u32) -> Result<(), Refusal> {
     })
 }
 
+impl Kind {
+    /// The cluster level that introduced the kind.
+    pub fn level(self) -> u32 {
+        match self {
+            Kind::IpAddressPool | Kind::FloatingAddress => State::FLOATING_ADDRESSES,
+            _ => State::OLDEST_LEVEL,
+        }
+    }
+}
+
 impl Command {
     /// The lowest cluster level whose binaries decode this command without loss. A match without a default arm, so that a new
     /// command cannot be forgotten.
@@ -119,11 +132,11 @@ impl Command {
         match self {
             Command::Finalize { level } => *level,
             Command::ReportNonlocal { .. } => State::NONLOCAL_ADDRESSES,
+            Command::ReportAddresses { .. } => State::FLOATING_ADDRESSES,
+            Command::Create { object, .. } | Command::Replace { object, .. } => object.kind().level(),
+            Command::Delete { key, .. } => key.kind.level(),
             Command::Together(commands) => commands.iter().map(Command::level).fold(State::OLDEST_LEVEL, u32::max),
             Command::InitCluster { .. }
-            | Command::Create { .. }
-            | Command::Replace { .. }
-            | Command::Delete { .. }
             | Command::JoinNode { .. }
             | Command::CreateJoinToken { .. }
             | Command::RevokeJoinToken { .. }

@@ -69,6 +69,7 @@ impl State {
             binds: OrdMap::new(),
             findings: OrdMap::new(),
             nonlocal_addresses: Arc::default(),
+            addresses: OrdMap::new(),
         };
         self.nodes.insert(id, record);
         Ok(id)
@@ -93,12 +94,14 @@ impl State {
             events.said_by(record);
         }
         let before = record.clone();
+        let is_renamed = before.facts.name != facts.name;
         let is_restart = before.incarnation != Some(incarnation);
         if record.incarnation != Some(incarnation) {
             record.incarnation = Some(incarnation);
             record.binds = OrdMap::new();
             record.findings = OrdMap::new();
             record.nonlocal_addresses = Arc::default();
+            record.addresses = OrdMap::new();
         }
         if !record.live {
             record.live = true;
@@ -124,6 +127,9 @@ impl State {
             self.recount_names(id, events);
         } else if !before.live {
             self.recount_votes();
+            self.recount_names(id, events);
+        } else if is_renamed && self.level > State::OLDEST_LEVEL {
+            // Conditions of Backends name the nodes that cannot resolve them.
             self.recount_names(id, events);
         }
         self.pins.adopt(Holder { node: id, incarnation });

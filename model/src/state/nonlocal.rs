@@ -46,10 +46,11 @@ impl State {
         Ok(())
     }
 
-    /// The socket groups on addresses for which [`State::is_on_no_node`] may have changed.
+    /// The socket groups on addresses that may have become reachable or unreachable.
     pub(super) fn sockets_with_changed_locality(&self, events: &Events) -> BTreeSet<SocketKey> {
         let mut addresses = events.locality.clone();
         if events.members {
+            addresses.extend(self.index.allocations.all.iter());
             addresses.extend(self.nodes().flat_map(|(_, node)| node.nonlocal_addresses.iter()));
         }
         if addresses.is_empty() {

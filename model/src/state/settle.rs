@@ -7,6 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
+use self::addresses::readdress;
 use super::State;
 use super::batch::Batch;
 use super::host::HostKey;
@@ -23,6 +24,7 @@ use crate::status::drain::phase;
 use crate::status::listener_set;
 use crate::status::owner::Owner;
 
+mod addresses;
 mod certify;
 mod merge;
 mod relink;
@@ -37,6 +39,12 @@ pub(super) struct Events {
     pub(super) failing: BTreeSet<SocketKey>,
     /// Listener addresses that a node has gained or lost.
     pub(super) locality: BTreeSet<IpAddr>,
+    /// Floating addresses whose status may have changed.
+    pub(super) floating: BTreeSet<IpAddr>,
+    /// Gateways, Services and pools whose allocations, or reasons for lacking one, have changed.
+    pub(super) readdressed: BTreeSet<ObjectKey>,
+    /// Whether the cluster level has risen.
+    pub(super) finalized: bool,
     /// Subjects of which a node has said, or says no more, what it found.
     pub(super) subjects: BTreeSet<Subject>,
     /// Whether the set of live nodes, or what they said of themselves, has changed.
@@ -88,6 +96,7 @@ impl State {
             self.relink(key, before, now.as_ref(), &mut work);
             self.forget_names(before);
         }
+        readdress(events, &mut work);
         let (lost, freed) = self.reclaim(&mut work);
         for key in lost {
             self.reset_status(batch, &key);
@@ -115,6 +124,7 @@ impl State {
         }
         // Whether there is an endpoint is said on the route.
         work.restate.extend(work.touched.routes.iter().cloned());
+        self.restate_addresses(events, &freed, &mut work);
         for key in std::mem::take(&mut work.restate) {
             self.restate(batch, &key);
         }
@@ -133,6 +143,7 @@ impl State {
                 self.index.names_of_ip.insert(*ip, name.clone());
             }
         }
+        self.index_allocations();
         let mut work = Work::default();
         for (key, object) in self.objects.clone() {
             self.relink(&key, None, Some(&object), &mut work);
@@ -292,6 +303,7 @@ impl State {
                 // Whether its deadline is waited for is in its status.
                 self.index.relink(self.objects.get(key), Some(&stated));
             }
+            self.note_move(&stated);
             self.put(batch, stated);
         }
     }

@@ -1,7 +1,7 @@
 //! The state as records for a snapshot, and back.
 //!
 //! Records come in this order: header, nodes, binds, tokens to join with, resolved names and what is said of them,
-//! objects in key order, generations, pools, pins,
+//! objects in key order, those of them that get an address automatically, generations, pools, pins,
 //! verdicts about the health of endpoints.
 //! Each is JSON behind one byte that says whether the next record goes on with it, so that no record passes
 //! [`RECORD_BYTES`].
@@ -15,7 +15,7 @@ use super::changes::ChangeRing;
 use super::{Cluster, JoinTokenRecord, State};
 use crate::meta::{Uid, UnixMillis};
 use crate::node::{BindResult, NodeId, NodeRecord, SocketKey};
-use crate::object::Object;
+use crate::object::{Object, ObjectKey};
 
 mod health;
 mod names;
@@ -58,6 +58,7 @@ enum Record {
     Pool(phases::PoolRecordV2),
     Holds(phases::HoldsRecord),
     Verdict(health::VerdictRecord),
+    AutoAssigned(Vec<ObjectKey>),
 }
 
 #[derive(Serialize, Deserialize)]
@@ -80,6 +81,8 @@ struct Header {
     #[serde(default, skip_serializing_if = "is_none")]
     names: usize,
     objects: usize,
+    #[serde(default, skip_serializing_if = "is_none")]
+    auto_assigned: usize,
     phases: phases::Counts,
     health: health::HealthHeader,
 }
@@ -121,6 +124,7 @@ impl State {
             resolved: self.resolved.len(),
             names: self.names.records.len(),
             objects: self.objects.len(),
+            auto_assigned: self.auto_assigned.len(),
             phases: phases::counts(self),
             health: health::header(self),
         };
@@ -145,12 +149,16 @@ impl State {
             .clone()
             .into_iter()
             .map(|(_, object)| Record::Object(object));
+        let auto_assigned: Vec<ObjectKey> = self.auto_assigned.iter().cloned().collect();
+        let auto_assigned = auto_assigned.chunks(GROUPED).map(<[ObjectKey]>::to_vec);
+        let auto_assigned: Vec<Record> = auto_assigned.map(Record::AutoAssigned).collect();
         std::iter::once(Record::Header(header))
             .chain(nodes)
             .chain(tokens)
             .chain(names)
             .chain(names::records(self))
             .chain(objects)
+            .chain(auto_assigned)
             .chain(phases::records(self))
             .chain(health::records(self))
             .flat_map(|record| encode(&record))
@@ -261,6 +269,7 @@ impl Reader {
             Record::Object(object) => {
                 self.state.objects.insert(object.key(), object);
             }
+            Record::AutoAssigned(keys) => self.state.auto_assigned.extend(keys),
             Record::Phases(record) => self.phases.phases(record)?,
             Record::Pool(record) => self.phases.pool(record),
             Record::Holds(record) => self.phases.holds(record),
@@ -281,6 +290,11 @@ impl Reader {
             ("resolved names", header.resolved, state.resolved.len()),
             ("names with something to say", header.names, self.names.len()),
             ("objects", header.objects, state.objects.len()),
+            (
+                "objects with automatic addresses",
+                header.auto_assigned,
+                state.auto_assigned.len(),
+            ),
         ] {
             if announced != found {
                 return Err(format!("the header announces {announced} {what}, {found} were found"));

@@ -1,5 +1,6 @@
 //! The transition function from outside, and its properties.
 
+mod addresses;
 mod drains;
 mod findings;
 mod health;

@@ -4,19 +4,30 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 use super::condition::enumerate;
+use super::owner::gateway_key;
 use crate::node::{BindAddress, BindResult, NodeRecord, SocketKey};
 use crate::resource::{Gateway, GatewayAddress, GatewayStatusAddress};
 use crate::state::State;
+use crate::state::addresses::services;
 
 /// Most addresses in a status.
 const ADDRESSES: usize = 16;
 
 /// Which entries of `spec.addresses` are of a kind that cannot be bound.
-pub(crate) fn unsupported(gateway: &Gateway) -> Option<String> {
-    let unsupported = named(gateway, |address| !is_supported(address));
+pub(crate) fn unsupported(state: &State, gateway: &Gateway) -> Option<String> {
+    let has_pools = state.level() >= State::FLOATING_ADDRESSES;
+    let names_pool = |address: &GatewayAddress| {
+        has_pools && address.address_type == GatewayAddress::NAMED_ADDRESS && address.value.is_some()
+    };
+    let unsupported = named(gateway, |address| !is_supported(address) && !names_pool(address));
+    let pools = if has_pools {
+        ", or NamedAddress with the name of an IPAddressPool,"
+    } else {
+        ""
+    };
     (!unsupported.is_empty()).then(|| {
         format!(
-            "only addresses of type IPAddress can be bound, not {}",
+            "only addresses of type IPAddress{pools} can be bound, not {}",
             enumerate(&unsupported, ", ")
         )
     })
@@ -33,22 +44,26 @@ pub(crate) fn unusable(gateway: &Gateway) -> Option<String> {
     })
 }
 
-/// Where the listeners bind. Without addresses, and for an address without a value, that is the nodes' data address.
-pub(crate) fn bind_addresses(gateway: &Gateway) -> BTreeSet<BindAddress> {
-    if gateway.spec.addresses.is_empty() {
-        return BTreeSet::from([BindAddress::NodeDefault]);
-    }
-    let addresses = gateway.spec.addresses.iter();
-    addresses
-        .filter_map(|address| match &address.value {
-            None => Some(BindAddress::NodeDefault),
-            Some(_) => value(address).filter(|ip| is_usable(*ip)).map(BindAddress::Exactly),
-        })
-        .collect()
+/// Where the listeners bind. Without addresses, and for an address without a value, that is the nodes' data address, unless the
+/// Gateway takes from a pool. An address of a pool is bound only while it is allocated to the Gateway or to its Service.
+pub(crate) fn bind_addresses(state: &State, gateway: &Gateway) -> BTreeSet<BindAddress> {
+    let key = gateway_key(gateway);
+    let entries = &gateway.spec.addresses;
+    let is_generated = services::generator(&gateway.metadata).is_some();
+    let named = entries
+        .iter()
+        .filter(|entry| entry.address_type == GatewayAddress::IP_ADDRESS);
+    let named = named.filter_map(usable_value);
+    let unmanaged = named.filter(|address| is_generated || state.address_pool_of(*address).is_none());
+    let exact = unmanaged.chain(state.addresses_of_user(&key));
+    let is_open = entries.is_empty() || entries.iter().any(|entry| entry.value.is_none());
+    let default = (is_open && !state.is_auto_assigned(&key)).then_some(BindAddress::NodeDefault);
+    exact.map(BindAddress::Exactly).chain(default).collect()
 }
 
-/// The addresses that clients can dial: each on which some live node has bound one of `held`.
-pub(crate) fn dialled(state: &State, held: &BTreeSet<SocketKey>) -> Vec<GatewayStatusAddress> {
+/// The addresses that clients should dial: the Gateway's floating addresses, and each other one that a live node has and on which
+/// one has bound some of `held`.
+pub(crate) fn dialled(state: &State, gateway: &Gateway, held: &BTreeSet<SocketKey>) -> Vec<GatewayStatusAddress> {
     let mut addresses = BTreeSet::new();
     for (_, node) in state.nodes().filter(|(_, node)| node.live) {
         for socket in held {
@@ -57,6 +72,9 @@ pub(crate) fn dialled(state: &State, held: &BTreeSet<SocketKey>) -> Vec<GatewayS
             }
         }
     }
+    addresses.retain(|address| !state.is_on_no_node(*address));
+    let user = services::generator(&gateway.metadata).unwrap_or_else(|| gateway_key(gateway));
+    addresses.extend(state.addresses_of_user(&user));
     addresses
         .into_iter()
         .take(ADDRESSES)
@@ -65,6 +83,11 @@ pub(crate) fn dialled(state: &State, held: &BTreeSet<SocketKey>) -> Vec<GatewayS
             value: address.to_string(),
         })
         .collect()
+}
+
+/// The value of an entry, if it is an address on which one can listen.
+pub(crate) fn usable_value(address: &GatewayAddress) -> Option<IpAddr> {
+    value(address).filter(|ip| is_usable(*ip))
 }
 
 fn named(gateway: &Gateway, wanted: impl Fn(&GatewayAddress) -> bool) -> Vec<String> {
@@ -87,7 +110,7 @@ fn value(address: &GatewayAddress) -> Option<IpAddr> {
     Some(ip.to_canonical())
 }
 
-fn is_usable(ip: IpAddr) -> bool {
+pub(crate) fn is_usable(ip: IpAddr) -> bool {
     let broadcast = match ip {
         IpAddr::V4(v4) => v4.is_broadcast(),
         IpAddr::V6(_) => false,

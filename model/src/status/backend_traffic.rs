@@ -5,8 +5,8 @@ use super::condition::{ACCEPTED, Derived, Moment};
 use super::policy::{as_ancestor, conflicted, rival, status, winner};
 use crate::kind::Kind;
 use crate::object::{Object, ObjectKey};
-use crate::plan::{Affinity, BackendSettings};
-use crate::resource::{AnyPolicy, AnyRoute, BackendTrafficPolicy, HealthCheck, PolicyStatus, PolicyTarget};
+use crate::plan::{Affinity, AffinityKind, BackendSettings};
+use crate::resource::{AnyPolicy, AnyRoute, BackendTrafficPolicy, HealthCheck, PolicyStatus, PolicyTarget, Service};
 use crate::state::State;
 use crate::state::index::{Name, target_key};
 
@@ -24,7 +24,14 @@ pub(crate) fn affinity(state: &State, route: &AnyRoute<'_>) -> Affinity {
         let mut refs = route.spec.backend_refs().iter();
         refs.find_map(|backend| of_referent(state, &resolve(state, &key, backend).ok()?))
     });
-    policy.map(|policy| policy.spec.affinity.settings()).unwrap_or_default()
+    let mut affinity = policy.map(|policy| policy.spec.affinity.settings()).unwrap_or_default();
+    // A policy that asks for client-IP affinity itself has the finer settings.
+    if affinity.kind == AffinityKind::FiveTuple
+        && let Some(kind) = state.generating_service(route.metadata).and_then(Service::affinity)
+    {
+        affinity.kind = kind;
+    }
+    affinity
 }
 
 /// How endpoints of `referent` are checked for a route's first rule: as the policy says that sets most about them, if it

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use super::condition::enumerate;
+use super::floating_address::{PENDING, announced};
 use crate::node::{BindAddress, BindResult, NodeRecord, SocketKey};
 use crate::state::State;
 
@@ -14,6 +15,10 @@ pub(crate) struct Binds {
     failed: Vec<String>,
     /// Addresses that no live node has.
     nonlocal: Vec<String>,
+    /// Why floating addresses cannot be announced.
+    unannounceable: Vec<String>,
+    /// A floating address that no node announces yet.
+    unannounced: Option<String>,
     /// Names of nodes that have not reported on all of them.
     pending: Vec<String>,
 }
@@ -41,9 +46,18 @@ impl Binds {
             binds.ask(node, sockets);
         }
         for socket in sockets {
-            if let BindAddress::Exactly(address) = socket.address
-                && state.is_on_no_node(address)
-            {
+            let BindAddress::Exactly(address) = socket.address else {
+                continue;
+            };
+            if state.is_announced(address) {
+                let announced = announced(state, address);
+                let message = format!("floating address {address}: {}", announced.message);
+                if announced.reason == PENDING {
+                    binds.unannounced = Some(message);
+                } else if !announced.is_true() {
+                    binds.unannounceable.push(message);
+                }
+            } else if state.is_on_no_node(address) {
                 binds.nonlocal.push(address.to_string());
             }
         }
@@ -70,9 +84,11 @@ impl Binds {
     pub(crate) fn verdict(&self) -> Verdict {
         if !self.failed.is_empty() {
             Verdict::Failed(enumerate(&self.failed, "; "))
+        } else if !self.unannounceable.is_empty() {
+            Verdict::NotLocal(enumerate(&self.unannounceable, "; "))
         } else if !self.nonlocal.is_empty() {
             Verdict::NotLocal(format!(
-                "no live node has the address {}; assign it to a node (for example with keepalived), or correct spec.addresses",
+                "no live node has the address {}; add it to an IPAddressPool, assign it to a node yourself, or correct spec.addresses",
                 enumerate(&self.nonlocal, ", ")
             ))
         } else if !self.pending.is_empty() {
@@ -80,6 +96,8 @@ impl Binds {
                 "waiting for node {} to bind it",
                 enumerate(&self.pending, ", ")
             ))
+        } else if let Some(message) = &self.unannounced {
+            Verdict::Pending(message.clone())
         } else if self.live == 0 {
             Verdict::Pending("no node is live".to_owned())
         } else {

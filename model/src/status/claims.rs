@@ -15,7 +15,7 @@ pub(crate) fn claims(state: &State, owner: &Owner<'_>) -> Claims {
     if owner.fault(state).is_some() {
         return claims;
     }
-    let addresses = bind_addresses(owner.gateway);
+    let addresses = bind_addresses(state, owner.gateway);
     let rank = owner.rank();
     let listeners = owner.placed(state);
     for listener in listeners {

@@ -37,6 +37,13 @@ pub const HEALTHY: &str = "guideway.dev/Healthy";
 /// No one selects pods here: a Service is served from the EndpointSlices that carry its name, whoever writes them.
 pub const NO_ENDPOINT_SLICES: &str = "guideway.dev/NoEndpointSlices";
 
+/// Whether a Service of type LoadBalancer is served at all its addresses and ports.
+pub const LOAD_BALANCER_READY: &str = "guideway.dev/LoadBalancerReady";
+/// Whether a node announces a floating address.
+pub const ANNOUNCED: &str = "Announced";
+/// Whether a floating address would survive the loss of a node, and no live node has a problem with it.
+pub const FAILOVER_READY: &str = "FailoverReady";
+
 /// Most conditions in one list; what others have written beyond it is dropped.
 const CONDITIONS: usize = 8;
 /// Most bytes of a message (the schema's bound); the rest is cut off.

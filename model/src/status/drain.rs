@@ -64,6 +64,10 @@ fn accepted(state: &State, drain: &Drain) -> Derived {
             let message = match target {
                 Drained::Endpoint(_) => format!("{target} takes no new sessions"),
                 Drained::Backend { .. } => format!("the endpoints of {target} take no new sessions"),
+                Drained::Node(_) if state.level() >= State::FLOATING_ADDRESSES => format!(
+                    "{target} gives up its floating addresses, is not ready (/readyz) and does not lead; clients that use its \
+                     own address must go elsewhere"
+                ),
                 Drained::Node(_) => {
                     format!("{target} is not ready (/readyz) and does not lead; whoever sends clients there must stop")
                 }
@@ -91,12 +95,31 @@ fn uncounted(state: &State, drain: &Drain) -> Option<(&'static str, String)> {
     }
 }
 
+/// The floating addresses that a drained node has not handed over yet.
+fn addresses_held(state: &State, drain: &Drain) -> Option<String> {
+    let target @ Drained::Node(name) = drain.spec.target.drained()? else {
+        return None;
+    };
+    let held: Vec<_> = state.addresses_held_by(state.node_named(name)?).into_iter().collect();
+    (!held.is_empty()).then(|| {
+        format!(
+            "{target} keeps {} until another node can take over; see `kubectl get floatingaddresses`",
+            enumerate(&held, ", ")
+        )
+    })
+}
+
 /// Whether no session is left.
 fn drained(state: &State, drain: &Drain, phase: DrainPhase) -> Derived {
     if phase != DrainPhase::Drained
         && let Some((reason, message)) = uncounted(state, drain)
     {
         return Derived::unknown(DRAINED, reason, message);
+    }
+    if phase != DrainPhase::Drained
+        && let Some(message) = addresses_held(state, drain)
+    {
+        return Derived::fails(DRAINED, "AddressesHeld", message);
     }
     let left = || {
         let nodes = drain.status.remaining.iter().filter(|node| node.sessions > 0);

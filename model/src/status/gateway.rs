@@ -6,7 +6,7 @@ use super::addresses::{dialled, unusable};
 use super::binds::Verdict;
 use super::condition::{ACCEPTED, Derived, HEALTHY, Moment, PROGRAMMED, enumerate, merge, waiting};
 use super::healthy;
-use super::owner::Owner;
+use super::owner::{Owner, gateway_key};
 use super::view::{Judged, View};
 use crate::node::SocketKey;
 use crate::resource::{Gateway, GatewayStatus};
@@ -30,13 +30,13 @@ pub(crate) fn derive(state: &State, owner: &Owner<'_>, moment: Moment) -> Gatewa
     let fault = owner.fault(state);
     let views = View::all(state, owner, fault.is_some());
     let accepted = accepted(fault, views.iter().map(|view| &view.judged));
-    let programmed = programmed(gateway, &accepted, &views);
+    let programmed = programmed(state, gateway, &accepted, &views);
     let healthy = accepted.is_true().then(|| healthy::of_listeners(state, owner, &views));
     let mut conditions = vec![accepted, programmed];
     conditions.extend(healthy);
     let held: BTreeSet<SocketKey> = views.iter().flat_map(|view| view.judged.sockets()).collect();
     GatewayStatus {
-        addresses: dialled(state, &held),
+        addresses: dialled(state, gateway, &held),
         conditions: merge(&gateway.status.conditions, &OWN, conditions, moment),
         listeners: views
             .into_iter()
@@ -105,12 +105,15 @@ pub(crate) fn together(views: &[View<'_>]) -> Together {
     }
 }
 
-fn programmed(gateway: &Gateway, accepted: &Derived, views: &[View<'_>]) -> Derived {
+fn programmed(state: &State, gateway: &Gateway, accepted: &Derived, views: &[View<'_>]) -> Derived {
     if !accepted.is_true() {
         return Derived::fails(PROGRAMMED, "Invalid", accepted.message.clone());
     }
     if let Some(message) = unusable(gateway) {
         return Derived::fails(PROGRAMMED, "AddressNotUsable", message);
+    }
+    if let Some((reason, message)) = state.address_shortfall(&gateway_key(gateway)) {
+        return Derived::fails(PROGRAMMED, reason, message);
     }
     match together(views) {
         Together::Failed(message) | Together::NotLocal(message) => {

@@ -7,7 +7,7 @@ use super::backend_ref::{RefReason, resolve};
 use super::binds::{Binds, Verdict};
 use super::condition::{Derived, HEALTHY, enumerate};
 use super::listener::shape;
-use super::owner::Owner;
+use super::owner::{Owner, gateway_key};
 use super::view::View;
 use crate::diagnosis::{Cause, Finding, Subject, advice, explain};
 use crate::plan::{ListenerName, undrained};
@@ -46,6 +46,9 @@ pub(super) fn of_route(
         return Some(Derived::fails(HEALTHY, "PortNotBound", message));
     }
     if let Some(condition) = not_local(verdicts.iter().map(|(_, verdict)| verdict)) {
+        return Some(condition);
+    }
+    if let Some(condition) = unassigned(state, owner) {
         return Some(condition);
     }
     if let Some(message) = of_unsupported_kind(state, route) {
@@ -91,12 +94,21 @@ pub(super) fn of_listeners(state: &State, owner: &Owner<'_>, views: &[View<'_>])
     if let Some(condition) = not_local(views.iter().filter_map(|view| view.binds.as_ref())) {
         return condition;
     }
+    if let Some(condition) = unassigned(state, owner) {
+        return condition;
+    }
     told(
         state,
         owner,
         |_| true,
         "no cause of trouble is seen in the traffic of its listeners",
     )
+}
+
+/// The condition for listeners whose Gateway lacks an address from a pool.
+fn unassigned(state: &State, owner: &Owner<'_>) -> Option<Derived> {
+    let (reason, message) = state.address_shortfall(&gateway_key(owner.gateway))?;
+    Some(Derived::fails(HEALTHY, reason, message))
 }
 
 /// Whether one of the listeners that a parentRef selects is of a protocol that carries routes of this kind.

@@ -35,7 +35,11 @@ pub(crate) fn keep_ours(state: &State, stored: &Object, mut written: Object) -> 
         }
         (Object::Service(stored), Object::Service(written)) => {
             let written = Arc::make_mut(written);
-            keep_own(&stored.status.conditions, &service::OWN, &mut written.status.conditions);
+            keep_own(
+                &stored.status.conditions,
+                service::own(state),
+                &mut written.status.conditions,
+            );
         }
         (Object::Backend(stored), Object::Backend(written)) => {
             let written = Arc::make_mut(written);

@@ -104,7 +104,7 @@ fn gateway_fault(state: &State, gateway: &Gateway) -> Option<(&'static str, Stri
         );
         return Some(("InvalidParameters", message));
     }
-    addresses::unsupported(gateway).map(|message| ("UnsupportedAddress", message))
+    addresses::unsupported(state, gateway).map(|message| ("UnsupportedAddress", message))
 }
 
 /// Why a Gateway does not let a ListenerSet in.

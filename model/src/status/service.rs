@@ -1,12 +1,19 @@
-//! Status of a Service: what people and other controllers have written, and one condition of ours.
+//! Status of a Service: what people and other controllers have written, and our conditions and addresses.
 
-use super::condition::{Derived, Moment, NO_ENDPOINT_SLICES, merge};
-use crate::resource::{Service, ServiceStatus};
+use super::condition::{Derived, LOAD_BALANCER_READY, Moment, NO_ENDPOINT_SLICES, merge};
+use super::load_balancer;
+use crate::resource::{LoadBalancerStatus, Service, ServiceStatus};
 use crate::state::State;
 use crate::state::index::Name;
 
 /// Types that are ours in a Service.
-pub(crate) const OWN: [&str; 1] = [NO_ENDPOINT_SLICES];
+pub(crate) fn own(state: &State) -> &'static [&'static str] {
+    if state.level() >= State::FLOATING_ADDRESSES {
+        &[NO_ENDPOINT_SLICES, LOAD_BALANCER_READY]
+    } else {
+        &[NO_ENDPOINT_SLICES]
+    }
+}
 
 /// The status of a Service.
 pub(crate) fn derive(state: &State, service: &Service, moment: Moment) -> ServiceStatus {
@@ -21,9 +28,17 @@ pub(crate) fn derive(state: &State, service: &Service, moment: Moment) -> Servic
         );
         Derived::holds(NO_ENDPOINT_SLICES, "SelectorWithoutSlices", message)
     });
-    let conditions = merge(&service.status.conditions, &OWN, derived.into_iter().collect(), moment);
+    let (ready, addresses) = load_balancer::derive(state, service, moment).unzip();
+    let was_exposed = state.level() >= State::FLOATING_ADDRESSES
+        && (service.status.conditions.iter())
+            .any(|old| old.condition_type == LOAD_BALANCER_READY && old.reason != load_balancer::NOT_EXPOSED);
+    let derived = derived.into_iter().chain(ready).collect();
     ServiceStatus {
-        conditions,
-        ..service.status.clone()
+        conditions: merge(&service.status.conditions, own(state), derived, moment),
+        load_balancer: match addresses.flatten() {
+            Some(addresses) => addresses,
+            None if was_exposed => LoadBalancerStatus::default(),
+            None => service.status.load_balancer.clone(),
+        },
     }
 }

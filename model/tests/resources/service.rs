@@ -39,19 +39,32 @@ fn defaults_are_those_of_kubernetes() {
 }
 
 #[test]
-fn a_load_balancer_says_what_opens_a_listener_here() {
+fn a_load_balancer_warns_of_settings_without_effect() {
     let warnings = |spec: &str| {
         let json = object(Kind::Service, &format!("spec: {spec}"));
         let decoded = Object::decode(Kind::Service, json, FieldValidation::Ignore).expect("accepted");
         decoded.warnings
     };
-    assert_eq!(
-        warnings("{type: LoadBalancer, ports: [{port: 53, protocol: UDP}]}"),
-        [
-            "spec.type: LoadBalancer opens no listener here: create a Gateway with a listener for each port, and a TCPRoute, \
-             UDPRoute or TLSRoute with a backendRef to Service \"it\""
-        ]
-    );
+    for (fields, expected) in [
+        ("ports: [{port: 53, protocol: UDP}]", None),
+        ("ports: [{port: 53, protocol: SCTP}]", Some("spec.ports[].protocol")),
+        ("ports: [{port: 53, nodePort: 30053}]", Some("spec.ports[].nodePort")),
+        (
+            "ports: [{port: 53}], externalTrafficPolicy: Local",
+            Some("spec.externalTrafficPolicy"),
+        ),
+        (
+            "ports: [{port: 53}], loadBalancerClass: example.com/other",
+            Some("spec.loadBalancerClass"),
+        ),
+    ] {
+        let found = warnings(&format!("{{type: LoadBalancer, {fields}}}"));
+        let named: Vec<&str> = found
+            .iter()
+            .filter_map(|warning| warning.split([':', ' ']).next())
+            .collect();
+        assert_eq!(named, expected.as_slice(), "{found:?}");
+    }
     for spec in ["{ports: [{port: 1}]}", "{type: NodePort, ports: [{port: 1}]}"] {
         assert_eq!(warnings(spec), [""; 0]);
     }

@@ -6,8 +6,10 @@ use std::process::ExitCode;
 use guideway_consensus::{BesideError, InviteError, StartError as ConsensusStartError};
 use guideway_identity::TokenError;
 
+use crate::address_commands::AddressError;
 use crate::apply::ApplyError;
 use crate::backup::BackupCommandError;
+use crate::bgp_config::BgpError;
 use crate::check_host::HostError;
 use crate::client::AccessError;
 use crate::config::LoadError;
@@ -62,6 +64,10 @@ pub(super) enum Failure {
     #[error(transparent)]
     Status(#[from] StatusError),
     #[error(transparent)]
+    Address(#[from] AddressError),
+    #[error(transparent)]
+    Bgp(#[from] BgpError),
+    #[error(transparent)]
     Apply(#[from] ApplyError),
     #[error(transparent)]
     Sessions(#[from] SessionsError),
@@ -88,7 +94,9 @@ impl Failure {
             Failure::Join(JoinError::Folder { .. }) => DATA_FOLDER,
             Failure::Tokens(TokensError::Request(_) | TokensError::NotFound { .. }) => CLUSTER,
             Failure::Tokens(TokensError::Token(_) | TokensError::Output(_)) => FAILED,
-            Failure::EgressPolicy(_) => CLUSTER,
+            Failure::EgressPolicy(_) | Failure::Address(_) | Failure::Bgp(BgpError::Request(_)) => CLUSTER,
+            Failure::Bgp(BgpError::NoPool) => FAILED,
+            Failure::Bgp(_) => USAGE,
             Failure::Access(_) => CONFIGURATION,
             Failure::Backup(BackupCommandError::Request(_)) => CLUSTER,
             Failure::Backup(BackupCommandError::Folder(_) | BackupCommandError::Restore(_)) => DATA_FOLDER,

@@ -186,6 +186,20 @@ pub(crate) const DATA_DRIVER: Key = Key {
     meaning: "What carries datagrams and, on a busy thread, new connections and the messages of sessions: an io_uring of each relay thread, or system calls around epoll. \"auto\" takes io_uring where the kernel has it (Linux 6.1 or newer) and nothing forbids it; `guideway status` says which one runs and why. Lone sessions, bulk transfers and TLS that ends at the node are carried by system calls either way.",
 };
 
+pub(crate) const FAILOVER_PORT: Key = Key {
+    name: "failover.port",
+    default: Some("7446"),
+    rule: "a port from 1 to 65535",
+    meaning: "UDP port of the heartbeats that nodes broadcast on the interface of each Layer2 floating address. The same on every node.",
+};
+
+pub(crate) const FAILOVER_INTERVAL: Key = Key {
+    name: "failover.heartbeat_interval",
+    default: Some("\"100ms\""),
+    rule: "a duration such as \"100ms\", from 20ms to 300ms",
+    meaning: "Time between those heartbeats. An address fails over when its owner has missed three. The same on every node.",
+};
+
 pub(crate) const DNS_SERVERS: Key = Key {
     name: "dns.servers",
     default: Some("[]"),
@@ -277,6 +291,8 @@ pub(crate) const ALL: &[&Key] = &[
     &DATA_UDP_MAX_FLOWS_PER_CLIENT,
     &DATA_MAX_AFFINITY_ENTRIES,
     &DATA_DRIVER,
+    &FAILOVER_PORT,
+    &FAILOVER_INTERVAL,
     &DNS_SERVERS,
     &DNS_KEEP,
     &ACCESS_LOG_TO,

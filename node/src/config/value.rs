@@ -152,6 +152,15 @@ pub(super) fn flows(value: &DeValue<'_>) -> Option<u32> {
     number(value, 1, MOST_FLOWS)
 }
 
+pub(super) fn port(value: &DeValue<'_>) -> Option<u16> {
+    u16::try_from(number(value, 1, u16::MAX.into())?).ok()
+}
+
+/// Failure detection must end well within the lease of an address.
+pub(super) fn heartbeat_interval(value: &DeValue<'_>) -> Option<Duration> {
+    duration(value, Duration::from_millis(20), Duration::from_millis(300))
+}
+
 pub(super) fn tries(value: &DeValue<'_>) -> Option<u8> {
     u8::try_from(number(value, 1, u8::MAX.into())?).ok()
 }

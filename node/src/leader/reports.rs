@@ -54,6 +54,10 @@ fn remaining(state: &State, drain: &Drain, counted: &BTreeMap<NodeId, Counted>) 
     });
     let left = concerned.map(|(node, _)| {
         let left = match (counted.get(&node), target) {
+            // A node that still has floating addresses gets new sessions, so it is not empty.
+            (Some(Counted { all: 0, .. }), Some(Drained::Node(_))) if !state.addresses_held_by(node).is_empty() => {
+                return None;
+            }
             (Some(counted), Some(Drained::Node(_))) => counted.all,
             (Some(counted), _) => {
                 // What was not asked about is not known: the Drain, or an endpoint of it, is newer than the question.

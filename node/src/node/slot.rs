@@ -31,6 +31,7 @@ struct Sources {
     node: Option<NodeId>,
     applied: Option<watch::Receiver<Applied>>,
     plan: Option<Arc<Plan>>,
+    planned: u64,
     data_plane: Option<Arc<DataPlane>>,
     prober: Option<Prober>,
     /// `data.source_addresses`
@@ -83,9 +84,15 @@ impl Slot {
         }
     }
 
-    /// From now on this is the plan.
-    pub(crate) fn set_plan(&self, plan: Arc<Plan>) {
-        self.sources().plan = Some(plan);
+    /// From now on this is the plan, compiled from the state at this log index.
+    pub(crate) fn set_plan(&self, plan: Arc<Plan>, index: u64) {
+        let mut sources = self.sources();
+        (sources.plan, sources.planned) = (Some(plan), index);
+    }
+
+    /// The log index of the plan that was last compiled.
+    pub(crate) fn planned(&self) -> u64 {
+        self.sources().planned
     }
 
     /// This node's number, once that is known.

@@ -3,18 +3,17 @@
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use guideway_api::{AuditConfig, AuditLog, Limits, Options, ServerTls, Transport};
+use guideway_api::{AuditConfig, AuditLog};
 use guideway_consensus::{Consensus, Tuning};
 use guideway_dataplane::DataPlane;
 use guideway_health::Prober;
 use guideway_model::pin::Holder;
 use guideway_model::{Incarnation, NodeId};
-use tokio::net::TcpListener;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use uuid::Uuid;
 
-use super::{Node, Slot, StartError, Tasks};
+use super::{Node, Slot, StartError, Tasks, api};
 use crate::binds::BindReporter;
 use crate::cluster::ConsensusCluster;
 use crate::config::{AccessLogTarget, AuditTarget, Config};
@@ -22,7 +21,8 @@ use crate::deeds::DeedLog;
 use crate::diagnosis::Diagnosis;
 use crate::drains::DrainTask;
 use crate::exporter;
-use crate::facts::{self, VERSION};
+use crate::facts;
+use crate::floating::{Floating, Sources};
 use crate::health::HealthTask;
 use crate::leader::LeaderTask;
 use crate::metrics::NodeMetrics;
@@ -165,12 +165,22 @@ impl Node {
             let metrics = metrics_of_api;
             Arc::new(move || exporter::render(&recorder, &metrics))
         };
-        let cluster = ConsensusCluster::new(consensus.clone(), readiness.clone(), slot.clone(), deeds, parts);
-        serve_api(config, &consensus, (cluster, text, audit), &mut servers).await?;
+        let cluster = ConsensusCluster::new(consensus.clone(), readiness.clone(), slot.clone(), deeds, parts.clone());
+        let sources = Sources {
+            parts,
+            api: api::serve(config, &consensus, (cluster, text, audit), &mut servers).await?,
+            consensus: consensus.clone(),
+            data_plane: data_plane.clone(),
+            slot: slot.clone(),
+            readiness: readiness.clone(),
+        };
+        let own = (config.failover, incarnation);
+        let floating = Floating::start(own, sources, &mut workers.running, &workers.stop);
         Ok(Node {
             id: consensus.node_id(),
             consensus,
             data_plane,
+            floating: floating.map_err(StartError::Floating)?,
             slot,
             readiness,
             workers,
@@ -314,67 +324,6 @@ async fn look_on(consensus: Consensus, readiness: Readiness, mut stop: watch::Re
         () = caught_up => {}
         _ = stop.wait_for(|stop| *stop) => {}
     }
-}
-
-async fn serve_api(
-    config: &Config,
-    consensus: &Consensus,
-    (cluster, metrics, audit): (ConsensusCluster, Arc<dyn Fn() -> String + Send + Sync>, AuditLog),
-    servers: &mut Tasks,
-) -> Result<(), StartError> {
-    let transport = transport(config, consensus, servers)?;
-    let address = config.api_listen;
-    let listener = TcpListener::bind(address)
-        .await
-        .map_err(|source| StartError::ApiBind { address, source })?;
-    let limits = Limits::default();
-    let options = Options {
-        version: VERSION.to_owned(),
-        limits: limits.clone(),
-        audit: audit.clone(),
-        cookie_key: consensus.credentials().authority().cookie_key(),
-        metrics: Some(metrics),
-    };
-    let router = guideway_api::router(Arc::new(cluster), options);
-    let mut stop = servers.stop.subscribe();
-    servers.running.spawn(async move {
-        let stopped = async move {
-            // A sender that is gone means the node is gone.
-            if stop.wait_for(|stop| *stop).await.is_err() {
-                tracing::debug!("API: the node went away without saying stop");
-            }
-        };
-        guideway_api::serve(listener, (router, transport, audit), limits, stopped).await;
-    });
-    Ok(())
-}
-
-/// TLS with the certificate that members know this node by, and with each that follows it; beside it plain HTTP, if that is
-/// wanted.
-fn transport(config: &Config, consensus: &Consensus, servers: &mut Tasks) -> Result<Transport, StartError> {
-    let credentials = consensus.credentials();
-    let mut current = credentials.watch();
-    let certified = Arc::clone(&current.borrow_and_update().certified);
-    let tls = ServerTls::new(credentials.authority().certificate_pem(), certified)?;
-    let (shown, mut stop) = (tls.clone(), servers.stop.subscribe());
-    servers.running.spawn(async move {
-        let follow = async {
-            while current.changed().await.is_ok() {
-                shown.show(Arc::clone(&current.borrow_and_update().certified));
-            }
-            // Without consensus there are no new certificates, and the node is about to stop.
-            std::future::pending::<()>().await;
-        };
-        tokio::select! {
-            () = follow => {}
-            _ = stop.wait_for(|stop| *stop) => {}
-        }
-    });
-    if config.api_plain_http {
-        tracing::warn!(address = %config.api_listen, "the API is served without TLS, too, as api.plain_http asks");
-        return Ok(Transport::Both(tls));
-    }
-    Ok(Transport::Tls(tls))
 }
 
 fn audit(config: &Config) -> Result<AuditLog, StartError> {

@@ -31,14 +31,19 @@ pub struct StopReport {
 }
 
 impl Node {
-    /// `/readyz` says no, listeners close, sessions drain within `shutdown.deadline` while leadership moves to another
+    /// `/readyz` says no, floating addresses move, listeners close, sessions drain within `shutdown.deadline` while leadership moves to another
     /// node; then the API, the store and the transport close.
-    pub async fn stop(self) -> StopReport {
+    pub async fn stop(mut self) -> StopReport {
         let deadline = self.shutdown_deadline;
         self.readiness.stopping();
+        self.floating.leave(&self.slot).await;
         self.workers.end(WORKERS_DEADLINE, "workers").await;
         self.slot.empty().await;
         let (drained, ()) = tokio::join!(drain(self.data_plane, deadline), hand_over(&self.consensus));
+        // Removing addresses may wait for the kernel.
+        if let Err(error) = tokio::task::spawn_blocking(move || drop(self.floating)).await {
+            tracing::warn!(%error, "floating addresses were not removed; their leases expire");
+        }
         self.servers.end(SERVERS_DEADLINE, "servers").await;
         if timeout(CONSENSUS_DEADLINE, self.consensus.shutdown()).await.is_err() {
             tracing::warn!("consensus did not close in time; nothing acknowledged is lost");

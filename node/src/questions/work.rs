@@ -1,6 +1,7 @@
 //! The answering side.
 
-use std::net::SocketAddr;
+use std::collections::BTreeSet;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -12,6 +13,7 @@ use guideway_api::ports::AuditQuery;
 use guideway_dataplane::{CloseReason, DataPlane};
 use guideway_model::health::{Met, Watched};
 use guideway_model::impact::{Comparison, Deadlines, EffectCounts};
+use guideway_model::node::Protocol;
 use guideway_model::session::{LocalSessionId, Look, Mark, Rates, SessionDetail, SessionEvents, SessionQuery};
 use guideway_model::{Command, Incarnation, Proposal, State, plan};
 use tokio::time::sleep;
@@ -112,7 +114,10 @@ impl Answerer {
             Question::Session { .. } => Some(Answer::Session(None)),
             Question::Close { incarnation, ids } if incarnation == self.incarnation => close(data_plane, &ids),
             Question::Close { .. } => Some(Answer::Closed(0)),
-            Question::Count { endpoints } => count(data_plane, &endpoints),
+            Question::Count { endpoints } => {
+                let gone = self.slot.state()?.addresses_not_held_by(self.slot.node()?);
+                count(data_plane, &endpoints, gone)
+            }
             Question::Deeds => Some(Answer::Deeds(self.deeds.kept())),
             // No data plane is needed for it.
             Question::AuditLines(_) => None,
@@ -156,9 +161,19 @@ impl Answerer {
         let after = plan::compile(&tried, Some(&before));
         let deadlines = Deadlines::new(&state, &tried);
         let comparison = Comparison::new(&before, &after).with_deadlines(deadlines, self.slot.node()?);
+        let leaving = data_plane.sessions_at(state.addresses_leaving(&tried, self.slot.node()?));
+        let reset = leaving
+            .found
+            .iter()
+            .map(|row| row.id)
+            .filter(|id| id.protocol == Protocol::Tcp);
+        let reset: BTreeSet<LocalSessionId> = reset.collect();
         let mut counts = EffectCounts::default();
-        let silent = data_plane.visit_sessions(|row| counts.add(comparison.effect(&row)));
-        (silent == 0).then_some(Answer::Impact(counts))
+        let silent = data_plane.visit_sessions(|row| match reset.contains(&row.id) {
+            true => counts.reset += 1,
+            false => counts.add(comparison.effect(&row)),
+        });
+        (silent + leaving.silent == 0).then_some(Answer::Impact(counts))
     }
 }
 
@@ -173,10 +188,17 @@ fn close(data_plane: &DataPlane, ids: &[LocalSessionId]) -> Option<Answer> {
     (answer.silent == 0).then_some(Answer::Closed(answer.found))
 }
 
-fn count(data_plane: &DataPlane, endpoints: &[SocketAddr]) -> Option<Answer> {
+/// `all` leaves out the UDP flows on addresses that are `gone` from this node: they only keep their pins until they expire.
+fn count(data_plane: &DataPlane, endpoints: &[SocketAddr], gone: BTreeSet<IpAddr>) -> Option<Answer> {
     let answer = data_plane.count_at(endpoints);
-    (answer.silent == 0).then(|| Answer::Count {
-        all: data_plane.figures().sessions,
+    let stranded = data_plane.sessions_at(gone);
+    let flows = stranded
+        .found
+        .iter()
+        .filter(|row| row.id.protocol == Protocol::Udp)
+        .count();
+    (answer.silent + stranded.silent == 0).then(|| Answer::Count {
+        all: data_plane.figures().sessions.saturating_sub(flows as u64),
         at: answer.found.into_iter().collect(),
     })
 }

@@ -207,16 +207,16 @@ export interface components {
              * @default ClusterIP
              */
             type: components["schemas"]["io.k8s.api.core.v1.ServiceType"];
-            /** @description Kept. */
+            /** @description More addresses at which a Service of type LoadBalancer is served. */
             externalIPs?: string[];
             /**
-             * @description Kept; affinity is a policy of the route.
+             * @description Client-IP affinity at the addresses of a Service of type LoadBalancer. Other routes take theirs from a policy.
              * @default None
              */
             sessionAffinity: components["schemas"]["io.k8s.api.core.v1.SessionAffinity"];
-            /** @description Kept. */
+            /** @description The address that a Service of type LoadBalancer asks for; default a free one. */
             loadBalancerIP?: string;
-            /** @description Kept. */
+            /** @description CIDRs of the clients that may connect to the load balancer; default all. */
             loadBalancerSourceRanges?: string[];
             /** @description DNS name that stands in for the Service when `type` is `ExternalName`. */
             externalName?: string;
@@ -229,15 +229,15 @@ export interface components {
             healthCheckNodePort?: number;
             /** @description Whether endpoints that are not ready are published as if they were; kept. */
             publishNotReadyAddresses?: boolean;
-            /** @description Kept. */
+            /** @description The timeout of `sessionAffinity`. */
             sessionAffinityConfig?: components["schemas"]["io.k8s.api.core.v1.SessionAffinityConfig"];
-            /** @description Kept. */
+            /** @description Address families of the load balancer, the primary one first. */
             ipFamilies?: components["schemas"]["io.k8s.api.core.v1.IpFamily"][];
-            /** @description Kept. */
+            /** @description Whether the load balancer gets an address of each family. */
             ipFamilyPolicy?: components["schemas"]["io.k8s.api.core.v1.IpFamilyPolicy"];
             /** @description Kept. */
             allocateLoadBalancerNodePorts?: boolean;
-            /** @description Kept. */
+            /** @description `guideway.dev/load-balancer`, or absent; a Service of another class gets no address. */
             loadBalancerClass?: string;
             /** @description Kept. */
             internalTrafficPolicy?: components["schemas"]["io.k8s.api.core.v1.InternalTrafficPolicy"];
@@ -1071,7 +1071,7 @@ export interface components {
             gatewayClassName: string;
             /** @description Listeners, by unique name. */
             listeners: components["schemas"]["io.k8s.networking.gateway.v1.Listener"][];
-            /** @description Addresses that clients dial; none means the data address of each node. */
+            /** @description Addresses that clients dial; none means one from an IPAddressPool with `autoAssign`, or else the data address of each node. */
             addresses?: components["schemas"]["io.k8s.networking.gateway.v1.GatewayAddress"][];
             /** @description Labels, annotations and parameters of what an implementation creates. */
             infrastructure?: components["schemas"]["io.k8s.networking.gateway.v1.GatewayInfrastructure"];
@@ -2662,6 +2662,185 @@ export interface components {
             /** @description When it ends. */
             expirationTimestamp: components["schemas"]["dev.guideway.v1alpha1.Time"];
         };
+        /** @description guideway.dev/v1alpha1 IPAddressPool: floating addresses for Gateways, Services of type LoadBalancer and the API. */
+        "dev.guideway.v1alpha1.IPAddressPool": {
+            /** @description Group and version of the object's schema. */
+            apiVersion?: string;
+            /** @description Kind of the object. */
+            kind?: string;
+            /**
+             * @description Name, labels, versions.
+             * @default {}
+             */
+            metadata: components["schemas"]["dev.guideway.v1alpha1.ObjectMeta"];
+            /** @description The addresses and how they are announced. */
+            spec: components["schemas"]["dev.guideway.v1alpha1.IPAddressPoolSpec"];
+            /** @description How many are in use. */
+            status?: components["schemas"]["dev.guideway.v1alpha1.IPAddressPoolStatus"];
+        };
+        /** @description `spec` of an IPAddressPool. */
+        "dev.guideway.v1alpha1.IPAddressPoolSpec": {
+            /** @description Single addresses, CIDRs or ranges (`192.0.2.100-192.0.2.109`), IPv4 and IPv6. */
+            addresses: components["schemas"]["dev.guideway.v1alpha1.AddressRange"][];
+            /**
+             * @description How traffic for the addresses reaches the nodes.
+             * @default Layer2
+             */
+            announce: components["schemas"]["dev.guideway.v1alpha1.Announce"];
+            /**
+             * @description What the addresses are for.
+             * @default Listener
+             */
+            purpose: components["schemas"]["dev.guideway.v1alpha1.PoolPurpose"];
+            /**
+             * @description Whether Gateways and Services that name neither an address nor a pool get an address from this one.
+             * @default true
+             */
+            autoAssign: boolean;
+            /** @description The namespaces that may take addresses; default all. An object keeps an address that it already has. */
+            namespaceSelector?: components["schemas"]["dev.guideway.v1alpha1.LabelSelector"];
+            /** @description The network interface, for Layer2. Default: on each node, the interface whose subnet contains the address. */
+            interface?: string;
+            /**
+             * Format: ip
+             * @description An address of this pool on which the nodes also serve the API and the dashboard, at the port of their `api.listen`.
+             */
+            apiAddress?: string;
+        };
+        "dev.guideway.v1alpha1.AddressRange": string;
+        /**
+         * @description How traffic for an address reaches the nodes.
+         * @enum {string}
+         */
+        "dev.guideway.v1alpha1.Announce": "Layer2" | "BGP" | "None";
+        /**
+         * @description What the addresses of a pool are for.
+         * @enum {string}
+         */
+        "dev.guideway.v1alpha1.PoolPurpose": "Listener" | "Source";
+        /** @description Kubernetes label selector; empty selects everything. */
+        "dev.guideway.v1alpha1.LabelSelector": {
+            /** @description Labels that must be equal. */
+            matchLabels?: {
+                [key: string]: string;
+            };
+            /** @description Requirements that must all hold. */
+            matchExpressions?: components["schemas"]["dev.guideway.v1alpha1.LabelSelectorRequirement"][];
+        };
+        /** @description One requirement of a label selector. */
+        "dev.guideway.v1alpha1.LabelSelectorRequirement": {
+            /** @description Label key. */
+            key: string;
+            /** @description `In`, `NotIn`, `Exists` or `DoesNotExist`. */
+            operator: string;
+            /** @description Values for `In` and `NotIn`. */
+            values?: string[];
+        };
+        /** @description `status` of an IPAddressPool. */
+        "dev.guideway.v1alpha1.IPAddressPoolStatus": {
+            /**
+             * Format: int32
+             * @description Addresses in use.
+             * @default 0
+             */
+            assigned: number;
+            /**
+             * Format: int32
+             * @description Addresses not in use; at most 2147483647 is shown.
+             * @default 0
+             */
+            available: number;
+        };
+        /**
+         * @description guideway.dev/v1alpha1 FloatingAddress: an assigned address of an IPAddressPool, which is its name. The cluster creates and
+         *     deletes these objects.
+         */
+        "dev.guideway.v1alpha1.FloatingAddress": {
+            /** @description Group and version of the object's schema. */
+            apiVersion?: string;
+            /** @description Kind of the object. */
+            kind?: string;
+            /**
+             * @description Name, labels, versions.
+             * @default {}
+             */
+            metadata: components["schemas"]["dev.guideway.v1alpha1.ObjectMeta"];
+            /**
+             * @description A pending move.
+             * @default {}
+             */
+            spec: components["schemas"]["dev.guideway.v1alpha1.FloatingAddressSpec"];
+            /** @description Who uses the address and which node has it. */
+            status?: components["schemas"]["dev.guideway.v1alpha1.FloatingAddressStatus"];
+        };
+        /** @description `spec` of a FloatingAddress. */
+        "dev.guideway.v1alpha1.FloatingAddressSpec": {
+            /**
+             * @description Moves a Layer2 address to the node of this name, once. The cluster clears the field when the address has moved, or when
+             *     that node is down or drained.
+             */
+            moveTo?: string;
+        };
+        /** @description `status` of a FloatingAddress. */
+        "dev.guideway.v1alpha1.FloatingAddressStatus": {
+            /**
+             * @description Name of the IPAddressPool.
+             * @default
+             */
+            pool: string;
+            /**
+             * @description How the pool announces it.
+             * @default Layer2
+             */
+            announce: components["schemas"]["dev.guideway.v1alpha1.Announce"];
+            /** @description The objects that use it. */
+            users?: components["schemas"]["dev.guideway.v1alpha1.AddressUser"][];
+            /** @description Layer2: the node that answers for it. */
+            owner?: string;
+            /**
+             * Format: int32
+             * @description Layer2: rises with each change of owner. In a conflict the higher epoch wins.
+             */
+            epoch?: number;
+            /** @description Layer2: the nodes that can take over, in order. */
+            successors?: string[];
+            /** @description The nodes that have it on an interface: the owner, or with BGP every eligible node. */
+            nodes?: string[];
+            /** @description Layer2: the last change of owner. */
+            lastMove?: components["schemas"]["dev.guideway.v1alpha1.AddressMove"];
+            /** @description `Announced` and `FailoverReady`; none if the pool's `announce` is None. */
+            conditions?: components["schemas"]["dev.guideway.v1alpha1.Condition"][];
+        };
+        /** @description An object that uses a floating address. */
+        "dev.guideway.v1alpha1.AddressUser": {
+            /** @description Its kind. */
+            kind: components["schemas"]["dev.guideway.v1alpha1.AddressUserKind"];
+            /** @description Its namespace; absent for the API. */
+            namespace?: string;
+            /** @description Its name; for the API, the name of the pool. */
+            name: string;
+        };
+        /**
+         * @description What can use a floating address.
+         * @enum {string}
+         */
+        "dev.guideway.v1alpha1.AddressUserKind": "Gateway" | "Service" | "API";
+        /** @description A change of owner. */
+        "dev.guideway.v1alpha1.AddressMove": {
+            /** @description When the cluster recorded it. */
+            time: components["schemas"]["dev.guideway.v1alpha1.Time"];
+            /** @description The previous owner; absent for the first. */
+            from?: string;
+            /** @description The new owner. */
+            to: string;
+            /** @description Why. */
+            reason: components["schemas"]["dev.guideway.v1alpha1.MoveReason"];
+        };
+        /**
+         * @description Why an address changed its owner.
+         * @enum {string}
+         */
+        "dev.guideway.v1alpha1.MoveReason": "Assigned" | "OwnerLost" | "Drained" | "Shutdown" | "Requested" | "OwnerBehind";
         /** @description One Guideway process of the cluster, as it is at the moment of reading. */
         "dev.guideway.v1alpha1.Node": {
             /** @description Group and version of the object's schema. */

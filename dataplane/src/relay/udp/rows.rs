@@ -74,6 +74,11 @@ impl Flows {
         self.records.tenant(index).map(|record| record.endpoint.address)
     }
 
+    /// The local address that the client of the flow at a place sends to.
+    pub(in crate::relay) fn dialled(&self, index: u32) -> Option<SocketAddr> {
+        self.records.tenant(index).map(|record| record.id.dialled())
+    }
+
     /// All about a flow.
     pub(in crate::relay) fn detail(&self, key: Key) -> Option<SessionDetail> {
         let row = self.row(key)?;

@@ -35,6 +35,8 @@ pub struct GatewayStatusAddress {
 impl GatewayAddress {
     /// Address type of IPv4 and IPv6 addresses.
     pub const IP_ADDRESS: &'static str = "IPAddress";
+    /// Address type whose value is the name of an IPAddressPool.
+    pub const NAMED_ADDRESS: &'static str = "NamedAddress";
     /// Address type of DNS names.
     pub const HOSTNAME: &'static str = "Hostname";
 }

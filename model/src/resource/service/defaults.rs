@@ -6,7 +6,7 @@ use super::{
 };
 
 /// How long client-IP affinity lasts unless something else is asked for: three hours.
-const AFFINITY_TIMEOUT_SECONDS: u32 = 10_800;
+pub(super) const AFFINITY_TIMEOUT_SECONDS: u32 = 10_800;
 
 impl Service {
     pub(super) fn fill_spec(&mut self) {

@@ -41,14 +41,7 @@ impl Rules for Service {
     }
 
     fn warnings(&self) -> Vec<String> {
-        if self.spec.service_type != ServiceType::LoadBalancer {
-            return Vec::new();
-        }
-        vec![format!(
-            "spec.type: LoadBalancer opens no listener here: create a Gateway with a listener for each port, and a \
-             TCPRoute, UDPRoute or TLSRoute with a backendRef to Service {:?}",
-            self.metadata.name
-        )]
+        self.load_balancer_warnings()
     }
 
     fn wants_same(&self, other: &Self) -> bool {

@@ -76,6 +76,8 @@ impl State {
                     }
                 }
             }
+            // Allocation has already dealt with them.
+            Kind::IpAddressPool | Kind::FloatingAddress => {}
             // They say who may do what, and nothing of traffic.
             Kind::Role | Kind::ClusterRole | Kind::RoleBinding | Kind::ClusterRoleBinding | Kind::ApiToken => {}
         }

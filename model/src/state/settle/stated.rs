@@ -10,7 +10,8 @@ use crate::state::batch::Batch;
 use crate::status::condition::Moment;
 use crate::status::owner::Owner;
 use crate::status::{
-    backend, backend_tls, backend_traffic, class, client_traffic, drain, gateway, listener_set, route, service,
+    backend, backend_tls, backend_traffic, class, client_traffic, drain, floating_address, gateway, listener_set,
+    route, service,
 };
 
 /// The object with `$status` in place of its own, if they differ; an object is copied only then.
@@ -68,6 +69,11 @@ impl State {
                     policy,
                     backend_traffic::derive(self, policy, moment)
                 )
+            }
+            Object::IpAddressPool(pool) => replaced!(IpAddressPool, pool, floating_address::derive_pool(self, pool)),
+            Object::FloatingAddress(stored) => {
+                let derived = floating_address::derive(self, stored, moment)?;
+                (derived != **stored).then(|| Object::FloatingAddress(Arc::new(derived)))
             }
             Object::TcpRoute(_) | Object::UdpRoute(_) | Object::TlsRoute(_) => self.stated_route(object, moment),
             Object::Secret(_)

@@ -1,0 +1,69 @@
+//! The columns of IPAddressPools and FloatingAddresses.
+
+use serde_json::Value;
+
+use super::Column;
+use super::cells::{condition, few, items, plain, since, text};
+use super::kinds::{AGE, NAME, column, wide};
+
+pub(super) static POOL: &[Column] = &[
+    NAME,
+    column("Addresses", "Its addresses, ranges and CIDRs.", |object| {
+        few(items(object, "/spec/addresses").map(plain))
+    }),
+    column("Announce", "How traffic reaches the nodes.", |object| {
+        text(object, "/spec/announce")
+    }),
+    column("Assigned", "Addresses in use.", |object| count(object, "assigned")),
+    column("Available", "Addresses not in use.", |object| {
+        count(object, "available")
+    }),
+    AGE,
+];
+
+pub(super) static FLOATING_ADDRESS: &[Column] = &[
+    NAME,
+    column("Pool", "Its IPAddressPool.", |object| text(object, "/status/pool")),
+    column("User", "The objects that use it.", |object| {
+        few(
+            items(object, "/status/users").map(|user| match user["namespace"].as_str() {
+                Some(namespace) => format!("{}/{namespace}/{}", plain(&user["kind"]), plain(&user["name"])),
+                None => plain(&user["kind"]),
+            }),
+        )
+    }),
+    column(
+        "Owner",
+        "The node that answers for it; with BGP, every node that announces it.",
+        |object| few(items(object, "/status/nodes").map(plain)),
+    ),
+    column(
+        "Status",
+        "Announced, or the reason of the first condition that is not True.",
+        |object| {
+            let failed = items(object, "/status/conditions").find(|condition| condition["status"] != "True");
+            match failed {
+                Some(failed) => text(failed, "/reason"),
+                None if object["status"]["announce"] == "None" => Value::from("External"),
+                None => Value::from("Announced"),
+            }
+        },
+    ),
+    column("Last Move", "Time since the owner last changed.", |object| {
+        since(object, "/status/lastMove/time", "<none>")
+    }),
+    column("Reason", "Why it changed.", |object| {
+        text(object, "/status/lastMove/reason")
+    }),
+    AGE,
+    wide("Successors", "The nodes that can take over, in order.", |object| {
+        few(items(object, "/status/successors").map(plain))
+    }),
+    wide("Announced", "Whether clients reach the cluster at it.", |object| {
+        condition(object, "/status/conditions", "Announced")
+    }),
+];
+
+fn count(object: &Value, field: &str) -> Value {
+    Value::from(object["status"][field].as_u64().unwrap_or(0).to_string())
+}

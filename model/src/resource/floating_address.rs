@@ -1,0 +1,130 @@
+//! guideway.dev/v1alpha1 FloatingAddress: one assigned address of an IPAddressPool.
+
+use std::net::IpAddr;
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use super::ip_address_pool::Announce;
+use super::rules::Rules;
+use crate::faults::Faults;
+use crate::floating::MoveReason;
+use crate::meta::rules::NameRule;
+use crate::meta::{Condition, ObjectMeta, Timestamp, is_default};
+
+/// guideway.dev/v1alpha1 FloatingAddress: an assigned address of an IPAddressPool, which is its name. The cluster creates and
+/// deletes these objects.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct FloatingAddress {
+    /// Name, labels, versions.
+    #[serde(default)]
+    pub metadata: ObjectMeta,
+    /// A pending move.
+    #[serde(default)]
+    pub spec: FloatingAddressSpec,
+    /// Who uses the address and which node has it.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub status: FloatingAddressStatus,
+}
+
+/// `spec` of a FloatingAddress.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase", default)]
+pub struct FloatingAddressSpec {
+    /// Moves a Layer2 address to the node of this name, once. The cluster clears the field when the address has moved, or when
+    /// that node is down or drained.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(length(min = 1, max = 63))]
+    pub move_to: Option<String>,
+}
+
+/// `status` of a FloatingAddress.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase", default)]
+pub struct FloatingAddressStatus {
+    /// Name of the IPAddressPool.
+    pub pool: String,
+    /// How the pool announces it.
+    pub announce: Announce,
+    /// The objects that use it.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub users: Vec<AddressUser>,
+    /// Layer2: the node that answers for it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub owner: Option<String>,
+    /// Layer2: rises with each change of owner. In a conflict the higher epoch wins.
+    #[serde(skip_serializing_if = "is_default")]
+    pub epoch: u32,
+    /// Layer2: the nodes that can take over, in order.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub successors: Vec<String>,
+    /// The nodes that have it on an interface: the owner, or with BGP every eligible node.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub nodes: Vec<String>,
+    /// Layer2: the last change of owner.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub last_move: Option<AddressMove>,
+    /// `Announced` and `FailoverReady`; none if the pool's `announce` is None.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    #[schemars(length(max = 8), extend("x-kubernetes-list-type" = "map", "x-kubernetes-list-map-keys" = ["type"]))]
+    pub conditions: Vec<Condition>,
+}
+
+/// An object that uses a floating address.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct AddressUser {
+    /// Its kind.
+    pub kind: AddressUserKind,
+    /// Its namespace; absent for the API.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub namespace: String,
+    /// Its name; for the API, the name of the pool.
+    pub name: String,
+}
+
+/// What can use a floating address.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
+pub enum AddressUserKind {
+    /// A Gateway.
+    Gateway,
+    /// A Service of type LoadBalancer.
+    Service,
+    /// The API and the dashboard, through a pool's `apiAddress`.
+    #[serde(rename = "API")]
+    Api,
+}
+
+/// A change of owner.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct AddressMove {
+    /// When the cluster recorded it.
+    pub time: Timestamp,
+    /// The previous owner; absent for the first.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub from: Option<String>,
+    /// The new owner.
+    pub to: String,
+    /// Why.
+    pub reason: MoveReason,
+}
+
+impl FloatingAddress {
+    /// The address; `None` if the name is not one, which admission refuses.
+    pub fn address(&self) -> Option<IpAddr> {
+        self.metadata.name.parse().ok()
+    }
+}
+
+impl Rules for FloatingAddress {
+    const NAMES: NameRule = NameRule::PathSegment;
+
+    /// Only the cluster creates these objects, and the state checks `spec.moveTo` against its members.
+    fn check(&self, _version: &str, _faults: &mut Faults) {}
+
+    fn wants_same(&self, other: &Self) -> bool {
+        self.spec == other.spec
+    }
+}

@@ -1,0 +1,179 @@
+//! The shell around the core.
+//!
+//! Two threads live here, and end when the [`Announcer`] is dropped. The heartbeat thread (`heartbeats.rs`) owns the cores and the
+//! sockets; it never touches a disk, a log or netlink. The lease thread (`leases.rs`) makes the kernel's addresses match what the
+//! first one wants. They share one mailbox that holds only the latest value of everything, so nothing queues.
+
+mod heartbeats;
+mod leases;
+mod link;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+use std::net::{IpAddr, Ipv4Addr};
+use std::os::fd::OwnedFd;
+use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
+use std::thread::{self, JoinHandle};
+use std::time::{Duration, Instant};
+
+use guideway_model::floating::{AddressProblem, AddressReport, Assignment};
+use guideway_model::{Incarnation, NodeId};
+use rustix::event::{EventfdFlags, eventfd};
+
+use crate::core::Membership;
+use crate::host::Host;
+use crate::metrics::Metrics;
+use crate::wire::HeartbeatKey;
+
+/// What is fixed for the life of a node.
+pub struct Config {
+    /// This node and its start.
+    pub identity: (NodeId, Incarnation),
+    /// The cluster's key.
+    pub key: HeartbeatKey,
+    /// The UDP port of heartbeats; the same on every node.
+    pub port: u16,
+    /// The time between heartbeats; the same on every node.
+    pub interval: Duration,
+}
+
+/// What the node should announce.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Settings {
+    /// The cluster and this node's place in it.
+    pub membership: Membership,
+    /// Every announced address, with whether this node listens on it.
+    pub addresses: Arc<Vec<(Assignment, Listening)>>,
+}
+
+/// Whether a node listens on an address.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Listening {
+    /// It has not tried every port yet.
+    NotYet,
+    /// On at least one port, or the address has none.
+    Yes,
+    /// Every bind has failed.
+    Failed,
+}
+
+/// What the node sees.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct View {
+    /// By address.
+    pub reports: BTreeMap<IpAddr, AddressReport>,
+    /// Whether the node is shutting down and has given up every address that another node could take.
+    pub has_left: bool,
+}
+
+/// An address on an interface, by index.
+type Lease = (u32, IpAddr);
+
+#[derive(Default)]
+struct Mailbox {
+    settings: Settings,
+    stopping: bool,
+    /// From the heartbeat thread: the leases that it wants, each with the time until which it may be added or renewed.
+    wanted: BTreeMap<Lease, Option<Instant>>,
+    /// From the heartbeat thread: whether it has needed hosts to probe since the last scan.
+    needs_witnesses: bool,
+    /// From the lease thread.
+    kernel: Arc<Kernel>,
+}
+
+/// What the lease thread has found and done.
+#[derive(Clone, Debug, Default, PartialEq)]
+struct Kernel {
+    /// `None` before the first scan.
+    host: Option<Result<Host, AddressProblem>>,
+    installed: BTreeSet<Lease>,
+    /// Addresses that could not be added recently.
+    failed: BTreeMap<IpAddr, AddressProblem>,
+    /// Other hosts, by interface.
+    witnesses: Vec<(u32, Ipv4Addr)>,
+}
+
+struct Shared {
+    mailbox: Mutex<Mailbox>,
+    wake_leases: Condvar,
+    wake_heartbeats: OwnedFd,
+}
+
+impl Shared {
+    /// Every value in the mailbox is replaced whole, so a panic leaves none half written.
+    fn mailbox(&self) -> MutexGuard<'_, Mailbox> {
+        self.mailbox.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn wake_heartbeats(&self) {
+        // It fails only when the counter is full, and then the thread is awake.
+        let _full = rustix::io::write(&self.wake_heartbeats, &1_u64.to_ne_bytes()).is_err();
+    }
+}
+
+/// Holds and announces a node's floating addresses. Dropping it removes them from the interfaces, and blocks until then.
+pub struct Announcer {
+    shared: Arc<Shared>,
+    threads: Vec<JoinHandle<()>>,
+}
+
+impl Announcer {
+    /// Starts without addresses, and needs no privileges until it has some. `publish` gets each new view and must not block.
+    ///
+    /// # Errors
+    /// The process is out of threads or file descriptors.
+    pub fn start(config: Config, publish: impl Fn(View) + Send + 'static) -> io::Result<Announcer> {
+        let shared = Arc::new(Shared {
+            mailbox: Mutex::default(),
+            wake_leases: Condvar::new(),
+            wake_heartbeats: eventfd(0, EventfdFlags::CLOEXEC | EventfdFlags::NONBLOCK)?,
+        });
+        let mut announcer = Announcer {
+            shared: Arc::clone(&shared),
+            threads: Vec::new(),
+        };
+        let heartbeats = heartbeats::Heartbeats::new(config, Arc::clone(&shared), Metrics::register());
+        announcer.spawn("vip-heartbeats", move || heartbeats.run(&publish))?;
+        announcer.spawn("vip-leases", move || leases::run(&shared))?;
+        Ok(announcer)
+    }
+
+    /// Replaces the settings. Does not block.
+    pub fn configure(&self, settings: Settings) {
+        let mut mailbox = self.shared.mailbox();
+        let is_idle = settings.addresses.is_empty() && mailbox.settings.addresses.is_empty();
+        mailbox.settings = settings;
+        drop(mailbox);
+        if !is_idle {
+            self.shared.wake_heartbeats();
+            self.shared.wake_leases.notify_one();
+        }
+    }
+
+    /// Whether a thread has ended, which only a panic causes. The leases then expire.
+    pub fn has_failed(&self) -> bool {
+        self.threads.iter().any(JoinHandle::is_finished)
+    }
+
+    fn spawn(&mut self, name: &str, work: impl FnOnce() + Send + 'static) -> io::Result<()> {
+        let thread = thread::Builder::new().name(name.to_owned()).spawn(move || {
+            // A late heartbeat moves addresses, so run ahead of the relay threads where RLIMIT_NICE allows it.
+            let _unprivileged = rustix::process::setpriority_process(Some(rustix::thread::gettid()), -10).is_err();
+            work();
+        })?;
+        self.threads.push(thread);
+        Ok(())
+    }
+}
+
+impl Drop for Announcer {
+    fn drop(&mut self) {
+        self.shared.mailbox().stopping = true;
+        self.shared.wake_heartbeats();
+        self.shared.wake_leases.notify_one();
+        for thread in self.threads.drain(..) {
+            // The panic hook has already reported it.
+            let _panicked = thread.join().is_err();
+        }
+    }
+}

@@ -1,0 +1,259 @@
+//! The heartbeat thread: assigns addresses to links, drives their cores, and tells the lease thread what to hold.
+
+use std::collections::btree_map::Entry;
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::{IpAddr, Ipv4Addr};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use guideway_model::floating::{AddressProblem, AddressReport, Assignment, MoveReason, Ownership, ProblemKind};
+use guideway_model::resource::Announce;
+use rustix::event::{PollFd, PollFlags, Timespec, poll};
+
+use super::link::Link;
+use super::{Config, Kernel, Lease, Listening, Settings, Shared, View};
+use crate::core::{LEASE, Mac};
+use crate::host::{Host, Interface, LOOPBACK, missing_capabilities, problem};
+use crate::metrics::Metrics;
+
+/// How often sockets that could not be opened are tried again.
+const RETRY: Duration = Duration::from_secs(1);
+
+/// The shortest time between two rounds that packets alone cause, so that a flood of packets does not cost a round each.
+const QUIET: Duration = Duration::from_millis(1);
+
+/// Interface index, and whether the family is IPv4.
+type LinkKey = (u32, bool);
+
+pub(super) struct Heartbeats {
+    config: Config,
+    shared: Arc<Shared>,
+    metrics: Metrics,
+    origin: Instant,
+    settings: Settings,
+    kernel: Arc<Kernel>,
+    own_macs: Vec<Mac>,
+    links: BTreeMap<LinkKey, Link>,
+    /// The BGP addresses that the node is able to serve.
+    routed: BTreeSet<IpAddr>,
+    problems: BTreeMap<IpAddr, AddressProblem>,
+    placed: Duration,
+    view: View,
+}
+
+impl Heartbeats {
+    pub(super) fn new(config: Config, shared: Arc<Shared>, metrics: Metrics) -> Heartbeats {
+        Heartbeats {
+            config,
+            shared,
+            metrics,
+            origin: Instant::now(),
+            settings: Settings::default(),
+            kernel: Arc::default(),
+            own_macs: Vec::new(),
+            links: BTreeMap::new(),
+            routed: BTreeSet::new(),
+            problems: BTreeMap::new(),
+            placed: Duration::ZERO,
+            view: View::default(),
+        }
+    }
+
+    pub(super) fn run(mut self, publish: &dyn Fn(View)) {
+        while self.read_mailbox() {
+            let now = self.origin.elapsed();
+            let mut needs_witnesses = false;
+            for link in self.links.values_mut() {
+                link.receive(&self.config, &self.own_macs, &self.metrics, now);
+                needs_witnesses |= link.step(&self.config, &self.metrics, now);
+            }
+            self.write_mailbox(needs_witnesses);
+            let view = self.view();
+            if view != self.view {
+                self.metrics.observe(self.config.identity.0, &self.view, &view);
+                self.view = view.clone();
+                publish(view);
+            }
+            self.wait(now);
+        }
+    }
+
+    /// Returns whether to go on.
+    fn read_mailbox(&mut self) -> bool {
+        let mailbox = self.shared.mailbox();
+        if mailbox.stopping {
+            return false;
+        }
+        let is_same = Arc::ptr_eq(&self.settings.addresses, &mailbox.settings.addresses)
+            && Arc::ptr_eq(&self.kernel, &mailbox.kernel);
+        self.settings.clone_from(&mailbox.settings);
+        self.kernel = Arc::clone(&mailbox.kernel);
+        drop(mailbox);
+        let now = self.origin.elapsed();
+        if !is_same || now >= self.placed + RETRY {
+            self.placed = now;
+            self.place_addresses(now);
+        }
+        for link in self.links.values_mut() {
+            link.core.set_membership(&self.settings.membership);
+        }
+        true
+    }
+
+    /// Finds the link of each address, or its problem. A link without addresses, or without carrier, is closed.
+    fn place_addresses(&mut self, now: Duration) {
+        let (kernel, addresses) = (Arc::clone(&self.kernel), Arc::clone(&self.settings.addresses));
+        let Some(host) = &kernel.host else { return };
+        let missing = [false, true].map(missing_capabilities);
+        let mut placed: BTreeMap<LinkKey, Vec<(Assignment, bool)>> = BTreeMap::new();
+        (self.problems, self.routed) = Default::default();
+        for (assignment, listens) in addresses.iter() {
+            let (address, is_layer2) = (assignment.address, assignment.announce == Announce::Layer2);
+            let unbound = || {
+                problem(
+                    ProblemKind::NotListening,
+                    "the node cannot bind any port of the address".to_owned(),
+                )
+            };
+            let obstacle =
+                (kernel.failed.get(&address).cloned()).or_else(|| (*listens == Listening::Failed).then(unbound));
+            let is_able = *listens == Listening::Yes && obstacle.is_none();
+            let found = check(host, address, &missing[usize::from(is_layer2)]).and_then(|host| {
+                if is_layer2 {
+                    let interface = host.interface_for(address, assignment.interface.as_deref())?;
+                    let key = self.open_link(interface, address.is_ipv4(), now)?;
+                    placed.entry(key).or_default().push((assignment.clone(), is_able));
+                } else if is_able {
+                    self.routed.insert(address);
+                }
+                Ok(())
+            });
+            self.problems
+                .extend(found.err().or(obstacle).map(|problem| (address, problem)));
+        }
+        self.links.retain(|key, _| placed.contains_key(key));
+        let Ok(host) = host else { return };
+        self.own_macs = host.interfaces.iter().map(|interface| interface.mac).collect();
+        for (key @ (index, _), link) in &mut self.links {
+            link.core.set_addresses(placed.remove(key).unwrap_or_default());
+            link.core
+                .set_installed(|address| kernel.installed.contains(&(*index, address)));
+            link.retry_heartbeats(&self.config);
+            let own = host.addresses.iter().find_map(|own| match own.address {
+                IpAddr::V4(address) if own.interface == *index => Some(address),
+                _ => None,
+            });
+            link.own_address = own.unwrap_or(Ipv4Addr::UNSPECIFIED);
+            let hosts = kernel.witnesses.iter().filter(|(interface, _)| interface == index);
+            link.known_hosts = hosts
+                .map(|(_, host)| *host)
+                .filter(|host| !link.core.has_address((*host).into()))
+                .collect();
+        }
+    }
+
+    fn open_link(&mut self, interface: &Interface, is_ipv4: bool, now: Duration) -> Result<LinkKey, AddressProblem> {
+        let key = (interface.index, is_ipv4);
+        if self
+            .links
+            .get(&key)
+            .is_some_and(|link| link.interface.mac != interface.mac)
+        {
+            self.links.remove(&key);
+        }
+        if let Entry::Vacant(entry) = self.links.entry(key) {
+            entry.insert(Link::open(interface, is_ipv4, &self.config, now)?);
+        }
+        Ok(key)
+    }
+
+    fn write_mailbox(&self, needs_witnesses: bool) {
+        let mut wanted: BTreeMap<Lease, Option<Instant>> = BTreeMap::new();
+        for ((index, _), link) in &self.links {
+            let until = link.core.renewable_until().map(|until| self.origin + until);
+            wanted.extend(link.core.leases().map(|address| ((*index, address), until)));
+        }
+        if self.settings.membership.leaving.is_none() {
+            let until = Some(Instant::now() + LEASE / 2);
+            wanted.extend(self.routed.iter().map(|address| ((LOOPBACK, *address), until)));
+        }
+        let mut mailbox = self.shared.mailbox();
+        let now = Some(Instant::now());
+        let shape = |(lease, until): (&Lease, &Option<Instant>)| (*lease, *until > now);
+        if !wanted.iter().map(shape).eq(mailbox.wanted.iter().map(shape)) {
+            self.shared.wake_leases.notify_one();
+        }
+        mailbox.wanted = wanted;
+        mailbox.needs_witnesses |= needs_witnesses;
+    }
+
+    fn view(&self) -> View {
+        let mut reports: BTreeMap<IpAddr, AddressReport> = BTreeMap::new();
+        for link in self.links.values() {
+            reports.extend(link.core.reports().map(|(address, mut report)| {
+                report.problem = link.problem().cloned().or(report.problem);
+                (address, report)
+            }));
+        }
+        let on_loopback = || self.kernel.installed.iter().filter(|(index, _)| *index == LOOPBACK);
+        reports.extend(self.routed.iter().map(|address| (*address, AddressReport::default())));
+        for (_, address) in on_loopback() {
+            reports.entry(*address).or_default().owner = Some(Ownership {
+                node: self.config.identity.0,
+                epoch: 0,
+                reason: MoveReason::Assigned,
+            });
+        }
+        for (address, problem) in &self.problems {
+            reports.entry(*address).or_default().problem = Some(problem.clone());
+        }
+        let is_busy = self.links.values().any(|link| link.core.is_handing_over()) || on_loopback().next().is_some();
+        View {
+            reports,
+            has_left: self.settings.membership.leaving == Some(MoveReason::Shutdown) && !is_busy,
+        }
+    }
+
+    /// Waits for a packet, the mailbox or the next tick; without addresses, for the mailbox alone.
+    fn wait(&self, began: Duration) {
+        let ticks = self.links.values().map(|link| link.core.tick());
+        let idle = (!self.settings.addresses.is_empty()).then_some(LEASE / 8);
+        let timeout = ticks
+            .min()
+            .or(idle)
+            .and_then(|timeout| Timespec::try_from(timeout).ok());
+        let mut sockets = vec![PollFd::new(&self.shared.wake_heartbeats, PollFlags::IN)];
+        let quiet = Timespec::try_from((began + QUIET).saturating_sub(self.origin.elapsed())).unwrap_or_default();
+        // An interrupted wait only makes the next round early.
+        let _interrupted = poll(&mut sockets, Some(&quiet)).is_err();
+        sockets.extend(
+            self.links
+                .values()
+                .flat_map(Link::sockets)
+                .map(|socket| PollFd::from_borrowed_fd(socket, PollFlags::IN)),
+        );
+        let _interrupted = poll(&mut sockets, timeout.as_ref()).is_err();
+        let _empty = rustix::io::read(&self.shared.wake_heartbeats, &mut [0; 8]).is_err();
+    }
+}
+
+/// The machine, if the node may put this address on it.
+fn check<'a>(
+    host: &'a Result<Host, AddressProblem>,
+    address: IpAddr,
+    missing: &[&str],
+) -> Result<&'a Host, AddressProblem> {
+    if !missing.is_empty() {
+        let message = format!(
+            "the process lacks {}; install the systemd unit of this version, or add to AmbientCapabilities and CapabilityBoundingSet",
+            missing.join(" and ")
+        );
+        return Err(problem(ProblemKind::MissingCapabilities, message));
+    }
+    let host = host.as_ref().map_err(Clone::clone)?;
+    if host.has_configured(address) {
+        let message = "the address is already configured on this machine; remove it there (or stop keepalived), or use another address";
+        return Err(problem(ProblemKind::AddressInUse, message.to_owned()));
+    }
+    Ok(host)
+}

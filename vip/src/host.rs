@@ -1,0 +1,130 @@
+//! This machine's interfaces and addresses, and the privileges to change them.
+
+pub(crate) mod netlink;
+
+use std::io;
+use std::net::IpAddr;
+
+use guideway_model::floating::{AddressProblem, ProblemKind};
+use nix::net::if_::InterfaceFlags;
+use nix::sys::socket::LinkAddr;
+use rustix::thread::{CapabilitySet, capabilities};
+
+use self::netlink::{InterfaceAddress, Netlink};
+use crate::core::Mac;
+
+/// `ARPHRD_ETHER`
+const ETHERNET: u16 = 1;
+
+/// The index of the loopback interface in every network namespace.
+pub(crate) const LOOPBACK: u32 = 1;
+
+/// The capabilities that floating addresses need and this process lacks. BGP needs only `CAP_NET_ADMIN`.
+pub fn missing_capabilities(layer2: bool) -> Vec<&'static str> {
+    let held = capabilities(None).map_or(CapabilitySet::empty(), |sets| sets.effective);
+    let needs = [
+        (CapabilitySet::NET_ADMIN, "CAP_NET_ADMIN", true),
+        (CapabilitySet::NET_RAW, "CAP_NET_RAW", layer2),
+    ];
+    let missing = needs
+        .into_iter()
+        .filter(|(capability, _, needed)| *needed && !held.contains(*capability));
+    missing.map(|(_, name, _)| name).collect()
+}
+
+/// The next hop toward the internet, IPv4 first. Only the routing table is asked.
+pub fn default_gateway() -> Option<IpAddr> {
+    let netlink = Netlink::open().ok()?;
+    netlink.gateway(true).or_else(|| netlink.gateway(false))
+}
+
+/// An Ethernet interface.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Interface {
+    pub(crate) index: u32,
+    pub(crate) name: String,
+    pub(crate) mac: Mac,
+    pub(crate) has_carrier: bool,
+    /// What a packet socket binds to.
+    pub(crate) link: LinkAddr,
+}
+
+/// The machine at one moment.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Host {
+    pub(crate) interfaces: Vec<Interface>,
+    /// The addresses that something else has configured.
+    pub(crate) addresses: Vec<InterfaceAddress>,
+}
+
+impl Host {
+    pub(crate) fn scan(netlink: &Netlink) -> io::Result<Host> {
+        let interfaces = nix::ifaddrs::getifaddrs()?.filter_map(|entry| {
+            let link = *entry.address?.as_link_addr().filter(|link| link.hatype() == ETHERNET)?;
+            Some(Interface {
+                index: u32::try_from(link.ifindex()).ok()?,
+                name: entry.interface_name,
+                mac: link.addr()?,
+                has_carrier: entry
+                    .flags
+                    .contains(InterfaceFlags::IFF_UP | InterfaceFlags::IFF_RUNNING),
+                link,
+            })
+        });
+        let mut addresses = netlink.addresses()?;
+        addresses.retain(|address| !address.is_lease);
+        Ok(Host {
+            interfaces: interfaces.collect(),
+            addresses,
+        })
+    }
+
+    /// Whether something else has configured this address on the machine. Such an address is never changed or removed.
+    pub(crate) fn has_configured(&self, address: IpAddr) -> bool {
+        self.addresses.iter().any(|own| own.address == address)
+    }
+
+    /// The named interface, or the one with the most specific subnet that contains the address.
+    pub(crate) fn interface_for(&self, address: IpAddr, name: Option<&str>) -> Result<&Interface, AddressProblem> {
+        let by_index = |index| self.interfaces.iter().find(|interface| interface.index == index);
+        let found = match name {
+            Some(name) => self.interfaces.iter().find(|interface| interface.name == name),
+            None => {
+                let subnets = self.addresses.iter().filter(|own| own.subnet_contains(address));
+                let interfaces = subnets.filter_map(|own| Some((own.prefix, by_index(own.interface)?)));
+                let best = interfaces.max_by_key(|(prefix, interface)| (*prefix, interface.has_carrier));
+                best.map(|(_, interface)| interface)
+            }
+        };
+        match found {
+            Some(interface) if interface.has_carrier => Ok(interface),
+            Some(Interface { name, .. }) => Err(problem(
+                ProblemKind::NoCarrier,
+                format!("interface {name} is down or has no carrier"),
+            )),
+            None => Err(problem(
+                ProblemKind::NoInterface,
+                match name {
+                    Some(name) => format!("there is no Ethernet interface {name}; correct spec.interface of the pool"),
+                    None => "no Ethernet interface has a subnet that contains the address; correct spec.addresses of the pool, \
+                             or set its spec.interface"
+                        .to_owned(),
+                },
+            )),
+        }
+    }
+}
+
+pub(crate) fn problem(kind: ProblemKind, message: String) -> AddressProblem {
+    AddressProblem { kind, message }
+}
+
+/// A failed system call as a problem. systemd's `RestrictAddressFamilies` shows as `EAFNOSUPPORT`.
+pub(crate) fn system_problem(doing: &str, error: &io::Error) -> AddressProblem {
+    if error.raw_os_error() == Some(rustix::io::Errno::AFNOSUPPORT.raw_os_error()) {
+        let message =
+            format!("cannot {doing}: {error}; allow AF_NETLINK and AF_PACKET in RestrictAddressFamilies of the unit");
+        return problem(ProblemKind::MissingCapabilities, message);
+    }
+    problem(ProblemKind::SystemError, format!("cannot {doing}: {error}"))
+}

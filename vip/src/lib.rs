@@ -1,0 +1,14 @@
+//! Floating addresses on one node: which of them it holds, and how the network learns that.
+//!
+//! [`core`] is pure. It decides who owns each Layer 2 address from heartbeats, probe answers and the time, without Raft and without a
+//! disk. [`Announcer`] is the shell: it sends heartbeats, ARP and NDP, and leases addresses from the kernel. A BGP address is only
+//! leased on loopback; a routing daemon exports it.
+#![forbid(unsafe_code)]
+
+mod announcer;
+pub mod core;
+pub mod host;
+pub mod metrics;
+pub mod wire;
+
+pub use announcer::{Announcer, Config, Listening, Settings, View};
