@@ -11,13 +11,15 @@ source scripts/go-flags.sh
 target=$(realpath --canonicalize-missing "${CARGO_TARGET_DIR:-target}")
 
 # Programs of these packages run as a test's own processes; a service that a package brings is neither started nor used.
-packages=(bind9 bind9-dnsutils chromium curl haproxy iproute2 mariadb-server mosquitto mosquitto-clients netcat-openbsd nftables nginx openssl
+packages=(bind9 bind9-dnsutils bird2 chromium curl frr haproxy iproute2 mariadb-server mosquitto mosquitto-clients netcat-openbsd nftables nginx openssl
   postgresql python3 python3-venv redis-server shellcheck systemd tcpdump)
 
 # What each test says it needs, beside root and kubectl. NEED: the programs that a test has in mind whose first lines say "Needs NEED".
 declare -A programs=(
   [BIND]='named dig'
+  [BIRD]=bird
   [Chromium]=chromium
+  [FRR]=vtysh
   [HAProxy]=haproxy
   [MariaDB]='mariadb mariadb-install-db mariadbd'
   [Mosquitto]='mosquitto mosquitto_pub mosquitto_sub'

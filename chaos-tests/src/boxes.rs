@@ -3,7 +3,7 @@
 mod cable;
 
 use std::fs::File;
-use std::net::Ipv4Addr;
+use std::net::{IpAddr, Ipv4Addr};
 use std::os::fd::AsFd;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -100,6 +100,52 @@ impl Boxes {
     pub fn add_address(&self, number: u8, address: Ipv4Addr) {
         let address = format!("{address}/24");
         ip(&["-n", &self.name(number), "addr", "add", &address, "dev", "eth0"]);
+    }
+
+    /// Connects every box to a second switch by `eth1`, with the address [`Boxes::second_host`].
+    pub fn add_second_network(&self) {
+        let switch = self.switch();
+        ip(&["-n", &switch, "link", "add", "second", "up", "type", "bridge"]);
+        for number in 1..=self.count {
+            let (name, port) = (self.name(number), format!("second{number}"));
+            ip(&[
+                "-n", &name, "link", "add", "eth1", "up", "type", "veth", "peer", "name", &port, "netns", &switch,
+            ]);
+            ip(&["-n", &switch, "link", "set", &port, "master", "second", "up"]);
+            ip(&[
+                "-n",
+                &name,
+                "addr",
+                "add",
+                &format!("{}/24", self.second_host(number)),
+                "dev",
+                "eth1",
+            ]);
+        }
+    }
+
+    /// The address of a box in the second network.
+    pub fn second_host(&self, number: u8) -> Ipv4Addr {
+        Ipv4Addr::new(198, 19, self.network[2], number)
+    }
+
+    /// Runs a shell command on the switch, whose ports are `port1` and up, and `second1` and up.
+    pub fn on_switch(&self, line: &str) {
+        ip(&["netns", "exec", &self.switch(), "sh", "-ec", line]);
+    }
+
+    /// Runs `ip` with these arguments in a box, and returns its output.
+    pub fn ip(&self, number: u8, arguments: &str) -> String {
+        program::must(
+            program::command("ip")
+                .args(["-n", &self.name(number)])
+                .args(arguments.split(' ')),
+        )
+    }
+
+    /// Whether a box has this address on an interface, so that its kernel answers ARP or NDP for it.
+    pub fn has_address(&self, number: u8, address: IpAddr) -> bool {
+        !self.ip(number, &format!("-o addr show to {address}")).trim().is_empty()
     }
 
     /// Lets packets take so long between a box and all others, each way; one box at a time.

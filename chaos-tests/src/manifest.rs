@@ -174,3 +174,20 @@ pub fn namespace(name: &str) -> Value {
 pub fn stream(objects: &[Value]) -> String {
     objects.iter().map(|object| format!("---\n{object}\n")).collect()
 }
+
+/// An IPAddressPool with these addresses and other fields of its spec.
+pub fn address_pool(name: &str, addresses: &[String], mut fields: Value) -> Value {
+    fields["addresses"] = json!(addresses);
+    json!({"apiVersion": "guideway.dev/v1alpha1", "kind": "IPAddressPool", "metadata": {"name": name}, "spec": fields})
+}
+
+/// Names the FloatingAddress of an address, to read it.
+pub fn floating_address(address: std::net::IpAddr) -> Value {
+    json!({"apiVersion": "guideway.dev/v1alpha1", "kind": "FloatingAddress", "metadata": {"name": address}})
+}
+
+/// A Drain of a node, with the node's name.
+pub fn node_drain(node: &str) -> Value {
+    let spec = json!({"target": {"node": {"name": node}}});
+    json!({"apiVersion": "guideway.dev/v1alpha1", "kind": "Drain", "metadata": {"name": node}, "spec": spec})
+}

@@ -84,6 +84,16 @@ fn nodes_that_apply_the_log_each_in_its_way_are_found_out() {
 }
 
 #[test]
+fn two_owners_of_an_address_are_found_out() {
+    assert_broken(FaultyPart::EveryNodeOwns, "two owners of ");
+}
+
+#[test]
+fn an_address_without_an_owner_is_found_out() {
+    assert_broken(FaultyPart::NoNodeOwns, "no owner of ");
+}
+
+#[test]
 fn reads_that_miss_what_others_have_written_are_found_out() {
     assert_broken(FaultyPart::StaleReads, "no order fits these answers");
 }

@@ -1,11 +1,12 @@
 //! Promise: every manifest in the documents is accepted as it stands, and what it asks for is in force.
 //!
-//! Needs root, which binds low ports, and kubectl.
+//! Needs root, which binds low ports, and kubectl, and the tools: ip.
 
 use std::collections::BTreeMap;
 use std::path::Path;
 
 use guideway_chaos_tests::api::condition_of;
+use guideway_chaos_tests::boxes::Boxes;
 use guideway_chaos_tests::kubectl::Kubectl;
 use guideway_chaos_tests::page::{self, Block};
 use guideway_chaos_tests::{Cluster, repository, wait};
@@ -13,6 +14,9 @@ use serde_json::Value;
 
 #[test]
 fn manifests_in_documents_are_in_force() {
+    // The pages have IPAddressPools, whose addresses must not be announced on the real network.
+    let boxes = Boxes::make(1);
+    boxes.enter(1);
     let cluster = Cluster::start();
     let kubectl = Kubectl::new(cluster.kubeconfig());
     let mut applied: BTreeMap<String, usize> = BTreeMap::new();
@@ -70,7 +74,7 @@ fn in_force(object: &Value) -> Result<(), String> {
             (&object["status"]["ancestors"][0]["conditions"], &["Accepted"])
         }
         "Drain" => (&object["status"]["conditions"], &["Accepted"]),
-        "Backend" | "Service" | "EndpointSlice" => return Ok(()),
+        "IPAddressPool" | "Backend" | "Service" | "EndpointSlice" => return Ok(()),
         other => panic!("{other} has no rule in this test"),
     };
     wanted
@@ -90,6 +94,8 @@ fn run(kubectl: &Kubectl, block: &Block, place: &str) {
 /// Pages use the same ports, so each starts with an empty configuration.
 fn clean(kubectl: &Kubectl) {
     let kinds = "gateways,tcproutes,udproutes,tlsroutes,backends.guideway.dev,services,endpointslices,\
-                 backendtrafficpolicies,clienttrafficpolicies,drains";
+                 backendtrafficpolicies,clienttrafficpolicies,drains,ipaddresspools";
+    // First, since their generated Gateways cannot be deleted.
+    kubectl.must(&["delete", "services", "--all"]);
     kubectl.must(&["delete", kinds, "--all"]);
 }

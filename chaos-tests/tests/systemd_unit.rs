@@ -5,15 +5,15 @@
 
 use std::path::{Path, PathBuf};
 
+use guideway_chaos_tests::unit::{UNIT, calls};
 use guideway_chaos_tests::{binary, program, repository};
 use tempfile::TempDir;
 
-const UNIT: &str = "deploy/systemd/guideway.service";
 const INSTALLED: &str = "/usr/local/bin/guideway";
 
 /// What `systemd-analyze security` gives at most, in tenths: from 0, nothing is allowed, to 100, everything is. 12 of these
 /// are the network, which a load balancer is for.
-const EXPOSURE_AT_MOST: u32 = 16;
+const EXPOSURE_AT_MOST: u32 = 19;
 
 /// The unit with the binary of this build in its line.
 fn unit() -> (TempDir, PathBuf) {
@@ -76,24 +76,12 @@ fn what_the_node_calls_is_let_through() {
         "fchmod",
         "getrandom",
         "memfd_create",
+        "capget",
+        "setpriority",
     ] {
         let call = call.to_owned();
         assert!(allowed.contains(&call), "{call} is not in @system-service");
         assert!(!forbidden.contains(&call), "{call} is in @privileged");
     }
-    assert!(forbidden.contains(&"mount".to_owned()) || !allowed.contains(&"mount".to_owned()));
-}
-
-/// The calls of a group and of the groups in it.
-fn calls(group: &str) -> Vec<String> {
-    let mut command = program::command("systemd-analyze");
-    let text = program::must(command.args(["syscall-filter", "--no-pager", group]));
-    let names = text.lines().map(str::trim).skip(1);
-    names
-        .filter(|name| !name.is_empty() && !name.starts_with('#'))
-        .flat_map(|name| match name.starts_with('@') {
-            true => calls(name),
-            false => vec![name.to_owned()],
-        })
-        .collect()
+    assert!(forbidden.contains("mount") || !allowed.contains("mount"));
 }

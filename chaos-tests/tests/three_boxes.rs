@@ -1,7 +1,7 @@
-//! Promise: a stranger who follows docs/install.md has a cluster of three boxes that carries a real PostgreSQL, and goes on
-//! without one of them.
+//! Promise: a stranger who follows docs/install.md has a cluster of three boxes that carries a real PostgreSQL at one address,
+//! and goes on when the box with that address loses power.
 //!
-//! Needs root, which makes network namespaces, and kubectl, and PostgreSQL, and the tools: ip.
+//! Needs root, which makes network namespaces, and PostgreSQL, and the tools: ip.
 
 use std::net::SocketAddr;
 use std::path::Path;
@@ -9,7 +9,7 @@ use std::path::Path;
 use guideway_chaos_tests::boxes::Boxes;
 use guideway_chaos_tests::postgres::Postgres;
 use guideway_chaos_tests::process::Process;
-use guideway_chaos_tests::{manifest, page, visits, wait};
+use guideway_chaos_tests::{page, visits, wait};
 use rustix::process::Signal;
 
 const RUN: &str = "guideway run --config /etc/guideway/guideway.toml";
@@ -22,7 +22,9 @@ const PORT: u16 = 5432;
 fn the_page_makes_a_cluster_of_three_boxes() {
     // The fourth is the machine of the database, and of its clients.
     let boxes = Boxes::make(4);
+    let postgres = Postgres::start_inside(boxes.inside(4), Boxes::address(4), PORT);
     let mut running: Vec<Process> = Vec::new();
+    let mut owner = 0;
     let mut token = String::new();
     let mut ran = 0;
     for block in page::blocks(Path::new("docs/install.md")) {
@@ -48,10 +50,11 @@ fn the_page_makes_a_cluster_of_three_boxes() {
             Some("check") => {
                 wait::until(&format!("{place}: three voters"), || three_voters(&run()?));
             }
+            Some("owner") => owner = wait::until(&format!("{place}: an owner"), || owner_in(&run()?)),
             Some(other) => panic!("{place}: what is {other:?}?"),
         }
     }
-    assert_eq!(ran, 11, "every block was run");
+    assert_eq!(ran, 13, "every block was run");
     assert_eq!(running.len(), 3);
 
     let kubeconfig = boxes.run(1, "cat /var/lib/guideway/admin.kubeconfig", &[]);
@@ -64,45 +67,37 @@ fn the_page_makes_a_cluster_of_three_boxes() {
         );
     }
 
-    let postgres = database(&boxes);
-    let listeners = [1, 2, 3].map(|number| SocketAddr::new(Boxes::address(number).into(), PORT));
-    wait::until("every box carries the database", || {
-        listeners
-            .iter()
-            .try_for_each(|listener| postgres.psql(*listener, "select 1").map(drop))
+    let floating = SocketAddr::new(Boxes::address(100).into(), PORT);
+    let carries = || {
+        wait::until("the address carries the database", || {
+            postgres.psql(floating, "select 1")
+        })
+    };
+    carries();
+    visits::transactions_through_each(&postgres, &[floating]);
+
+    boxes.on_switch(&format!("ip link set port{owner} down"));
+    running.remove(usize::from(owner) - 1).end(Signal::KILL);
+    carries();
+    wait::until("the other two agree on a write", || {
+        boxes.run(owner % 3 + 1, INVITE, &[])
     });
-    visits::transactions_through_each(&postgres, &listeners);
-    // Any one box may be lost: that of the leader, if the last is it, as well.
-    let lost = running.pop().expect("the third box");
-    visits::traffic_goes_on(&postgres, listeners[0], listeners[2], || {
-        lost.signal(Signal::KILL);
-        wait::until("the other two agree on a write", || boxes.run(2, INVITE, &[]));
-        drop(lost);
-        running.push(boxes.start(3, RUN));
-        wait::until("three voters again", || live_voters(&boxes.run(3, STATUS, &[])?));
-        wait::until("the box that came back carries the database", || {
-            postgres.psql(listeners[2], "select 1")
-        });
-    });
-    let lost = running.pop().expect("the third box");
-    lost.signal(Signal::KILL);
-    wait::until("the other two go on without it", || boxes.run(2, INVITE, &[]));
+    boxes.on_switch(&format!("ip link set port{owner} up"));
+    running.push(boxes.start(owner, RUN));
+    wait::until("three voters again", || live_voters(&boxes.run(owner, STATUS, &[])?));
+    assert_ne!(
+        wait::until("an owner", || owner_in(&boxes.run(owner, STATUS, &[])?)),
+        owner
+    );
 }
 
-/// A PostgreSQL on the fourth box, and the objects that have the others carry it.
-fn database(boxes: &Boxes) -> Postgres {
-    let postgres = Postgres::start_inside(boxes.inside(4), Boxes::address(4), PORT);
-    let gateway = manifest::gateway("database", &[("postgres", PORT)]);
-    let route = manifest::tcp_route("postgres", "database", "postgres", &[("postgres", PORT, 1)]);
-    let mut objects = manifest::service_with("postgres", PORT, &[postgres.address()]);
-    objects.extend([gateway, route]);
-    let kubectl = std::env::var("KUBECTL").unwrap_or_else(|_| "kubectl".to_owned());
-    let apply = format!(
-        "'{kubectl}' --kubeconfig /var/lib/guideway/admin.kubeconfig apply -f - <<'END'\n{}END",
-        manifest::stream(&objects)
-    );
-    boxes.run(1, &apply, &[]).expect("the objects are applied");
-    postgres
+/// The box that owns the address, by a table that shows no problem with it.
+fn owner_in(table: &str) -> Result<u8, String> {
+    let row = table
+        .lines()
+        .find(|line| line.starts_with("192.0.2.100 ") && !table.contains("=False"));
+    let owner = row.and_then(|row| row.split(' ').find_map(|cell| cell.strip_prefix("box-")?.parse().ok()));
+    owner.ok_or_else(|| table.to_owned())
 }
 
 fn live_voters(table: &str) -> Result<(), String> {

@@ -14,6 +14,7 @@ pub mod cluster;
 pub mod mutants;
 pub mod node;
 pub mod oracle;
+pub mod ownership;
 pub mod parts;
 pub mod seeds;
 pub mod shrink;

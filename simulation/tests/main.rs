@@ -1,4 +1,5 @@
 //! Simulated clusters, through the public interface.
 
+mod ownership;
 mod simulation;
 mod sticky;

@@ -9,10 +9,12 @@ use std::process::ExitCode;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{SystemTime, UNIX_EPOCH};
 
+use guideway_model::floating::Assignment;
 use guideway_model::meta::UnixMillis;
 use guideway_model::node::Protocol;
 use guideway_model::pin::PinKey;
 use guideway_model::plan::ListenerService;
+use guideway_model::resource::Announce;
 use guideway_model::state::Applied;
 use guideway_model::{Plan, Proposal};
 use guideway_node::cli;
@@ -30,6 +32,8 @@ fn main() -> ExitCode {
         Ok("stale-reads") => Arc::new(StaleReads),
         Ok("closed-for-changes") => Arc::new(ClosedForChanges),
         Ok("descriptors-kept") => Arc::new(DescriptorsKept::default()),
+        Ok("every-node-owns") => Arc::new(EveryNodeOwns),
+        Ok("no-node-owns") => Arc::new(NoNodeOwns),
         part => {
             let problem =
                 format!("GUIDEWAY_FAULTY_PART is {part:?}: docs/correctness.md has the faulty parts there are");
@@ -120,5 +124,26 @@ impl Parts for DescriptorsKept {
         let mut kept = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         kept.extend(opened.filter_map(Result::ok));
         plan
+    }
+}
+
+/// Every node holds every floating address, as if it were announced by BGP.
+struct EveryNodeOwns;
+
+impl Parts for EveryNodeOwns {
+    fn assignments(&self, mut assignments: Vec<Assignment>) -> Vec<Assignment> {
+        assignments
+            .iter_mut()
+            .for_each(|assignment| assignment.announce = Announce::Bgp);
+        assignments
+    }
+}
+
+/// No node takes a floating address.
+struct NoNodeOwns;
+
+impl Parts for NoNodeOwns {
+    fn assignments(&self, _assignments: Vec<Assignment>) -> Vec<Assignment> {
+        Vec::new()
     }
 }

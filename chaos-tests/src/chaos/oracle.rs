@@ -4,6 +4,7 @@ pub mod arrivals;
 pub mod bounds;
 pub mod flows;
 pub mod objects;
+pub(super) mod owners;
 pub mod reasons;
 pub mod sessions;
 pub mod state;

@@ -126,7 +126,9 @@ impl Found {
         match control {
             Control::Part(FaultyPart::PinsOff | FaultyPart::GraceOff | FaultyPart::SeedsDiffer) => self.flows.moved > 0,
             Control::ClosedByHand => self.flows.moved > 0 || self.reasons.without_cause > 0,
-            Control::Part(FaultyPart::OwnClock | FaultyPart::StaleReads) => !self.broken.is_empty(),
+            Control::Part(
+                FaultyPart::OwnClock | FaultyPart::StaleReads | FaultyPart::EveryNodeOwns | FaultyPart::NoNodeOwns,
+            ) => !self.broken.is_empty(),
             Control::Part(FaultyPart::ClosedForChanges) => arrivals.lost > 0,
             // Seen when all sessions have ended.
             Control::Part(FaultyPart::DescriptorsKept) => false,

@@ -14,12 +14,13 @@ use super::oracle::bounds::{self, Bounds};
 use super::oracle::flows::Flows;
 use super::oracle::reasons::Reasons;
 use super::oracle::sessions::Relayed;
-use super::oracle::state;
+use super::oracle::{owners, state};
 use super::run::note;
 use super::schedule::{Drain, ENDPOINTS, Fault, Order, Schedule, Step, Victim};
 use super::service::Service;
 use super::writers::Desk;
 use super::{Control, Wanted};
+use crate::cluster::FaultyPart;
 use crate::mesh::{Mesh, wait_pinned, wait_settled};
 use crate::traffic::Origin;
 use crate::{Cluster, manifest, wait};
@@ -77,11 +78,14 @@ impl<'a> Stage<'a> {
         (service, newcomers): (&'a Service, &'a Newcomers),
     ) -> Stage<'a> {
         let mut mesh = Mesh::start(cluster, ENDPOINTS, schedule.set());
+        owners::set_up(cluster);
         if wanted.spared.is_some() {
             bounds::fill_history(cluster);
         }
         let nodes: Vec<usize> = all(cluster).collect();
         wait_settled(cluster, &nodes);
+        // Announcing opens sockets, which belong to the first count. What is broken shows in the first step.
+        owners::judge(cluster, SOON).ok();
         let bounds = Bounds::begin(cluster);
         mesh.open(cluster, wanted.load.clients, None);
         let asked = Instant::now();
@@ -151,6 +155,7 @@ impl<'a> Stage<'a> {
             self.ask_flows(cluster, (silent, ask), &when);
         }
         self.ask_sessions(cluster, silent, &when);
+        self.check_owners(cluster, &when);
         if let Some(blow) = blow {
             self.end_sessions(blow.heal(cluster));
         }
@@ -174,6 +179,7 @@ impl<'a> Stage<'a> {
         self.ask(cluster, (None, ask), &when);
         let problems = fill(&mut self.relayed);
         self.ask_flows(cluster, (None, ask), &when);
+        self.check_owners(cluster, &when);
         let judged = desk.at_rest(|| [state::same_everywhere(cluster), desk.judge_objects(&cluster.api(ask))]);
         let broken = judged.into_iter().filter_map(Result::err).chain(problems);
         self.found
@@ -181,6 +187,17 @@ impl<'a> Stage<'a> {
             .extend(broken.map(|problem| format!("after step {number}: {problem}")));
         self.found.reasons.read(cluster);
         self.excuse(cluster, (blow, was_compared), &before)
+    }
+
+    fn check_owners(&mut self, cluster: &Cluster, when: &str) {
+        let is_control = matches!(
+            self.wanted.control,
+            Some(Control::Part(FaultyPart::EveryNodeOwns | FaultyPart::NoNodeOwns))
+        );
+        let judged = owners::judge(cluster, if is_control { SOON } else { wait::DEADLINE });
+        self.found
+            .broken
+            .extend(judged.err().map(|problem| format!("{when}: {problem}")));
     }
 
     /// Ends every flow and session, and judges what is left of them.

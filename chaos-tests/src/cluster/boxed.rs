@@ -55,6 +55,10 @@ pub enum FaultyPart {
     ClosedForChanges,
     /// Descriptors of each plan stay open.
     DescriptorsKept,
+    /// Every node holds every floating address.
+    EveryNodeOwns,
+    /// No node takes a floating address.
+    NoNodeOwns,
 }
 
 /// What the nodes of a cluster run on, and what they run.
@@ -88,7 +92,7 @@ pub(super) fn run(boxes: &Boxes, number: u8, hardware: Option<&mut Hardware>, pa
 
 impl FaultyPart {
     /// All of them.
-    pub const ALL: [FaultyPart; 7] = [
+    pub const ALL: [FaultyPart; 9] = [
         FaultyPart::PinsOff,
         FaultyPart::GraceOff,
         FaultyPart::SeedsDiffer,
@@ -96,6 +100,8 @@ impl FaultyPart {
         FaultyPart::StaleReads,
         FaultyPart::ClosedForChanges,
         FaultyPart::DescriptorsKept,
+        FaultyPart::EveryNodeOwns,
+        FaultyPart::NoNodeOwns,
     ];
 
     /// As the other binary names it.
@@ -108,6 +114,8 @@ impl FaultyPart {
             FaultyPart::StaleReads => "stale-reads",
             FaultyPart::ClosedForChanges => "closed-for-changes",
             FaultyPart::DescriptorsKept => "descriptors-kept",
+            FaultyPart::EveryNodeOwns => "every-node-owns",
+            FaultyPart::NoNodeOwns => "no-node-owns",
         }
     }
 }
@@ -268,15 +276,23 @@ impl Cluster {
         }
     }
 
+    /// The machines of the nodes; the first node is in box 1.
+    ///
+    /// # Panics
+    /// The nodes have no machines of their own.
+    pub fn boxes(&self) -> &Boxes {
+        let Origin::Boxes(boxes) = &self.origin else {
+            panic!("nodes of a demo have no machines of their own");
+        };
+        boxes
+    }
+
     /// Runs lines of shell on a node's machine.
     ///
     /// # Panics
     /// The nodes have no machines of their own, or the lines fail.
     pub fn in_box(&self, index: usize, lines: &str) {
-        let Origin::Boxes(boxes) = &self.origin else {
-            panic!("nodes of a demo have no machines of their own");
-        };
-        must(boxes, box_of(index), lines, &[]);
+        must(self.boxes(), box_of(index), lines, &[]);
     }
 
     /// Lets packets take so long between a node and all others, clients and endpoints too, each way; one node at a time.

@@ -1,0 +1,31 @@
+//! Promise: `make demo-lab` shows traffic through one address, and the command that it prints moves it to another node.
+//!
+//! Needs root, which makes network namespaces, and Python, and the tools: ip.
+
+use guideway_chaos_tests::process::Process;
+use guideway_chaos_tests::{binary, program, repository, wait};
+use rustix::process::Signal;
+
+#[test]
+fn the_printed_command_cuts_the_power_and_traffic_goes_on() {
+    let (guideway, script) = (binary::guideway(), repository::root().join("scripts/demo-lab.sh"));
+    let mut lab = Process::start(
+        "env",
+        [format!("GUIDEWAY={}", guideway.display()), script.display().to_string()],
+    );
+    let line = |text: &str| {
+        wait::until(text, || {
+            lab.output()
+                .into_iter()
+                .find(|line| line.contains(text))
+                .ok_or_else(|| lab.tail())
+        })
+    };
+    let first = line("traffic flows through");
+    program::must(program::command("sh").args(["-c", &line("kill -9")]));
+    assert!(!line("after the last answer").starts_with(&first), "{}", lab.tail());
+
+    let prefix = format!("guideway-lab-{}-", lab.pid());
+    lab.end(Signal::TERM);
+    assert!(!program::must(program::command("ip").arg("netns")).contains(&prefix));
+}

@@ -1,0 +1,268 @@
+//! Promise: a Layer 2 address has exactly one owner whatever happens to a node or a link, and UDP flows keep their endpoints.
+//! `make bench-failover` measures how long each takes.
+//!
+//! Needs root, which makes network namespaces, and systemd, and the tools: ip, nft.
+
+use std::io::Read;
+use std::net::IpAddr;
+
+use guideway_chaos_tests::api::collection_of;
+use guideway_chaos_tests::lab::traffic::{self, Flows, Servers};
+use guideway_chaos_tests::lab::{Lab, NODES, OUTSIDE, Setup, name, others};
+use guideway_chaos_tests::{manifest, samples, unit, wait};
+use rustix::process::Signal;
+use serde_json::{Value, json};
+
+/// A lab with an IPv4 and an IPv6 address, and flows through both.
+struct Scene {
+    addresses: [IpAddr; 2],
+    flows: Vec<Flows>,
+    servers: Servers,
+    lab: Lab,
+}
+
+impl Scene {
+    fn start(setup: &Setup) -> Scene {
+        let lab = Lab::start(setup);
+        lab.add_pool();
+        let servers = Servers::start(&lab);
+        let addresses = [lab.v4(100), lab.v6(0x100)];
+        let gateway = servers.expose(
+            &lab,
+            "main",
+            json!([{"type": "IPAddress"}, {"type": "NamedAddress", "value": "public"}]),
+        );
+        lab.api(1).wait_condition(&gateway, "Programmed", "True");
+        let shown = addresses.map(|address| json!({"type": "IPAddress", "value": address}));
+        assert_eq!(lab.api(1).read(&gateway)["status"]["addresses"], json!(shown));
+        let flows = addresses
+            .iter()
+            .map(|address| Flows::open(&lab, *address, 20))
+            .collect();
+        Scene {
+            addresses,
+            flows,
+            servers,
+            lab,
+        }
+    }
+
+    fn gather_on(&self, node: u8) {
+        self.addresses
+            .iter()
+            .for_each(|address| self.lab.move_to(*address, node));
+    }
+
+    /// Waits until each address is on exactly one of these nodes and carries traffic; returns the owners.
+    fn served_by(&mut self, nodes: &[u8]) -> [u8; 2] {
+        let owners = self.addresses.map(|address| self.lab.sole_owner(address, nodes));
+        self.flows.iter_mut().for_each(|flows| flows.assert_kept(&self.lab));
+        self.addresses
+            .iter()
+            .for_each(|address| drop(traffic::connect(&self.lab, *address)));
+        owners
+    }
+
+    /// Waits until all nodes are back, and checks that the addresses stayed with these owners, for this reason.
+    fn assert_stayed(&mut self, owners: [u8; 2], reason: &str) {
+        for (address, owner) in self.addresses.into_iter().zip(owners) {
+            let (found, status) = self.lab.settled(address);
+            assert_eq!(
+                (found, &status["lastMove"]["reason"]),
+                (owner, &json!(reason)),
+                "{status}"
+            );
+        }
+        self.served_by(&owners);
+    }
+}
+
+#[test]
+fn addresses_survive_a_power_cut_of_the_leader_and_of_a_follower() {
+    let mut scene = Scene::start(&Setup::Plain);
+    // The flows now differ from the tables, so only their pins keep them.
+    scene.lab.api(1).apply(&manifest::weighted_backend(
+        "udp",
+        scene.servers.udp.iter().copied().zip([1, 1, 1, 30]),
+    ));
+    for is_leader in [true, false] {
+        let leader = scene.lab.leader();
+        let victim = if is_leader { leader } else { others(leader)[0] };
+        scene.gather_on(victim);
+        scene.served_by(&[victim]);
+        scene.lab.cut_power(victim);
+        let owners = scene.served_by(&others(victim));
+        scene.lab.power_on(victim);
+        scene.assert_stayed(owners, "OwnerLost");
+
+        let api = scene.lab.api(owners[0]);
+        let moved = format!(
+            "{} moved from node {} to node {}: OwnerLost",
+            scene.addresses[0],
+            name(victim),
+            name(owners[0])
+        );
+        let events = api.list("/api/v1/events", 500).expect("events");
+        assert!(
+            events
+                .iter()
+                .any(|event| event["message"] == moved && event["type"] == "Warning"),
+            "{events:?}"
+        );
+        let metrics = api.get("/metrics").expect("metrics").text();
+        assert!(samples::sum(&metrics, "guideway_vip_moves_total", &[("reason", "OwnerLost")]) >= 1.0);
+    }
+}
+
+#[test]
+fn a_killed_or_frozen_process_loses_its_addresses_under_the_unit_s_sandbox() {
+    let mut scene = Scene::start(&Setup::Sandboxed(unit::setting("AmbientCapabilities").join(" ")));
+    let status = std::fs::read_to_string(format!("/proc/{}/status", scene.lab.process(1).pid())).expect("it runs");
+    assert!(
+        status.contains("Uid:\t65534") && status.contains("Seccomp:\t2"),
+        "{status}"
+    );
+
+    scene.gather_on(1);
+    scene.lab.process(1).signal(Signal::STOP);
+    let owners = scene.served_by(&[2, 3]);
+    scene.lab.process(1).signal(Signal::CONT);
+    scene.assert_stayed(owners, "OwnerLost");
+
+    scene.gather_on(2);
+    scene.lab.end(2, Signal::KILL);
+    let owners = scene.served_by(&[1, 3]);
+    scene.lab.run(2);
+    scene.assert_stayed(owners, "OwnerLost");
+}
+
+#[test]
+fn a_cut_or_one_way_link_leaves_one_owner() {
+    let mut scene = Scene::start(&Setup::Plain);
+    for directions in [&["ingress", "egress"][..], &["ingress"], &["egress"]] {
+        scene.gather_on(1);
+        directions
+            .iter()
+            .for_each(|direction| scene.lab.drop_frames("port1", direction));
+        let owners = scene.served_by(&[2, 3]);
+        scene.lab.pass_frames();
+        scene.assert_stayed(owners, "OwnerLost");
+    }
+}
+
+#[test]
+fn an_owner_that_is_cut_from_raft_serves_until_it_hands_over() {
+    let mut scene = Scene::start(&Setup::Plain);
+    scene.gather_on(1);
+    scene.lab.boxes().on_switch("ip link set second1 down");
+    scene.served_by(&NODES);
+    let owners = scene.served_by(&[2, 3]);
+    scene.lab.boxes().on_switch("ip link set second1 up");
+    scene.assert_stayed(owners, "OwnerBehind");
+}
+
+#[test]
+fn one_survivor_serves_everything_also_after_a_cold_start() {
+    let mut scene = Scene::start(&Setup::Plain);
+    scene.lab.move_to(scene.addresses[0], 1);
+    scene.lab.move_to(scene.addresses[1], 2);
+    scene.lab.cut_power(1);
+    scene.lab.cut_power(2);
+    scene.served_by(&[3]);
+
+    scene.lab.cut_power(3);
+    // Nothing that it knew of its neighbours survives, and no client asks for the addresses.
+    scene.lab.boxes().ip(3, "neigh flush all");
+    scene.lab.power_on(3);
+    scene
+        .lab
+        .boxes()
+        .ip(3, &format!("route add default via {}", scene.lab.v4(OUTSIDE)));
+    scene.served_by(&[3]);
+
+    scene.lab.power_on(1);
+    scene.lab.power_on(2);
+    scene.assert_stayed([3, 3], "OwnerLost");
+}
+
+#[test]
+fn blocked_heartbeats_are_reported_and_failover_still_works() {
+    let mut scene = Scene::start(&Setup::Plain);
+    scene.gather_on(1);
+    for node in NODES {
+        scene.lab.must(node, "nft 'add table inet f; add chain inet f i { type filter hook input priority 0; }; add rule inet f i udp dport 7446 drop'");
+    }
+    for address in scene.addresses {
+        let condition = scene
+            .lab
+            .api(1)
+            .wait_condition(&manifest::floating_address(address), "FailoverReady", "False");
+        assert_eq!(condition.reason, "HeartbeatsBlocked", "{condition:?}");
+    }
+    wait::until("check-host names it", || {
+        let (Ok(text) | Err(text)) = scene.lab.guideway(2, "check-host");
+        text.contains("CHANGE  heartbeats of floating addresses: no heartbeats pass")
+            .then_some(())
+            .ok_or(text)
+    });
+    scene.served_by(&[1]);
+    scene.lab.cut_power(1);
+    scene.served_by(&[2, 3]);
+}
+
+#[test]
+fn a_drain_or_stop_moves_addresses_first_and_the_drain_finishes() {
+    let mut scene = Scene::start(&Setup::Plain);
+    scene.gather_on(1);
+    scene.served_by(&[1]);
+    let sessions = [0, 0, 1].map(|family| traffic::connect(&scene.lab, scene.addresses[family]));
+    let (api, drain) = (scene.lab.api(2), manifest::node_drain("box-1"));
+    let reset = |count: u8| format!("{count} be reset because their floating address leaves the node");
+    wait::until("dry runs count the connections", || {
+        let moved = scene
+            .lab
+            .guideway(2, &format!("address move {} --dry-run", scene.addresses[0]))?;
+        let drained = scene.lab.guideway(2, &format!("apply --dry-run -f - <<<'{drain}'"))?;
+        (moved.contains(&reset(2)) && drained.contains(&reset(3)))
+            .then_some(())
+            .ok_or(moved + &drained)
+    });
+    scene.served_by(&[1]);
+
+    api.apply(&drain);
+    api.wait_condition(&drain, "Drained", "True");
+    for session in sessions {
+        // The old owner resets it while it still has the address, so a client that only reads finds out too.
+        let error = session.into_stream().read(&mut [0]).expect_err("a reset");
+        assert_eq!(error.kind(), std::io::ErrorKind::ConnectionReset);
+    }
+    let owners = scene.served_by(&[2, 3]);
+    let refusal = scene
+        .lab
+        .guideway(2, &format!("address move {} --to box-1", scene.addresses[0]));
+    assert!(
+        refusal.as_ref().is_err_and(|text| text.contains("it is drained")),
+        "{refusal:?}"
+    );
+    api.delete(&drain);
+    scene.assert_stayed(owners, "Drained");
+
+    scene.gather_on(3);
+    scene.lab.end(3, Signal::TERM);
+    assert!(
+        scene
+            .addresses
+            .iter()
+            .all(|address| !scene.lab.boxes().has_address(3, *address))
+    );
+    let owners = scene.served_by(&[1, 2]);
+    scene.lab.run(3);
+    scene.assert_stayed(owners, "Shutdown");
+    let listed: Vec<Value> = api
+        .list(&collection_of(&manifest::floating_address(scene.addresses[0])), 10)
+        .expect("a list");
+    assert!(
+        listed.iter().all(|address| address["spec"]["moveTo"].is_null()),
+        "{listed:?}"
+    );
+}
