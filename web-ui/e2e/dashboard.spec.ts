@@ -102,6 +102,17 @@ test("a token signs in, and the cluster is there", async () => {
   expect(await page.evaluate(() => document.cookie + JSON.stringify(localStorage) + JSON.stringify(sessionStorage))).not.toContain("gwt_");
 });
 
+test("a floating address is listed with its pool and user", async () => {
+  // Not announced, since the demo runs on this machine's own network.
+  const pool = { apiVersion: "guideway.dev/v1alpha1", kind: "IPAddressPool", metadata: { name: "outer" }, spec: { addresses: ["127.99.0.1"], announce: "None", apiAddress: "127.99.0.1", autoAssign: false } };
+  demo.kubectl(["apply", "-f", "-"], JSON.stringify(pool));
+  const table = page.getByRole("table", { name: "Floating addresses" });
+  await expect(table.getByRole("row", { name: "127.99.0.1 outer API none never external" })).toBeVisible();
+  await shot("floating-addresses");
+  demo.kubectl(["delete", "ipaddresspool", "outer"]);
+  await expect(table).toBeHidden();
+});
+
 test("each page is drawn, in light and dark, and on a phone", async () => {
   test.setTimeout(300_000);
   const pages = [

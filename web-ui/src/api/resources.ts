@@ -44,6 +44,8 @@ export const resources = {
   endpointHealth: own("EndpointHealth", "endpointhealths"),
   auditRecord: own("AuditRecord", "auditrecords", false),
   drain: own("Drain", "drains", false),
+  addressPool: own("IPAddressPool", "ipaddresspools", false),
+  floatingAddress: own("FloatingAddress", "floatingaddresses", false),
   backend: own("Backend", "backends"),
   backendTrafficPolicy: own("BackendTrafficPolicy", "backendtrafficpolicies"),
   clientTrafficPolicy: own("ClientTrafficPolicy", "clienttrafficpolicies"),

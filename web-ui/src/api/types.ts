@@ -11,6 +11,7 @@ export type PoolReview = Schemas["dev.guideway.v1alpha1.PoolReview"];
 export type RouteReview = Schemas["dev.guideway.v1alpha1.RouteReview"];
 export type EndpointHealth = Schemas["dev.guideway.v1alpha1.EndpointHealth"];
 export type AuditRecord = Schemas["dev.guideway.v1alpha1.AuditRecord"];
+export type FloatingAddress = Schemas["dev.guideway.v1alpha1.FloatingAddress"];
 export type Drain = Schemas["dev.guideway.v1alpha1.Drain"];
 export type Backend = Schemas["dev.guideway.v1alpha1.Backend"];
 export type Gateway = Schemas["io.k8s.networking.gateway.v1.Gateway"];

@@ -3,6 +3,7 @@ import { useMemo, useState } from "react";
 import { ask } from "../api/http";
 import { collection, path, resources } from "../api/resources";
 import type { Drain, Node } from "../api/types";
+import { FloatingAddresses } from "../parts/addresses";
 import { Badge, Card, Empty, Fault, Loading, PageHead, Stat, Warnings } from "../parts/basics";
 import { Chart, Spark } from "../parts/chart";
 import { ActionDialog } from "../parts/dialog";
@@ -112,6 +113,7 @@ export function ClusterPage() {
               gen. {count(Math.max(0, ...all.map((node) => node.status?.activeGeneration ?? 0)))}
             </Stat>
           </div>
+          <FloatingAddresses />
           <Card title="Nodes" flush>
             <div className="table-box">
               <table className="table">

@@ -1,0 +1,59 @@
+// The floating addresses: pool, users, owner and last move of each.
+import { resources } from "../api/resources";
+import type { FloatingAddress } from "../api/types";
+import { moment } from "../state/format";
+import { useObjects } from "../state/objects";
+import { Badge, Card } from "./basics";
+
+/** Renders nothing in a cluster without floating addresses. */
+export function FloatingAddresses() {
+  const { items } = useObjects<FloatingAddress>(resources.floatingAddress);
+  if (items.length === 0) return null;
+  return (
+    <Card title="Floating addresses" flush>
+      <div className="table-box">
+        <table className="table" aria-label="Floating addresses">
+          <thead>
+            <tr>
+              <th>Address</th>
+              <th>Pool</th>
+              <th>User</th>
+              <th>Owner</th>
+              <th>Last move</th>
+              <th>State</th>
+            </tr>
+          </thead>
+          <tbody>
+            {items.map((address) => (
+              <Row key={address.metadata?.name} address={address} />
+            ))}
+          </tbody>
+        </table>
+      </div>
+    </Card>
+  );
+}
+
+function Row({ address: { metadata, status } }: { address: FloatingAddress }) {
+  const users = (status?.users ?? []).map((user) => (user.namespace ? `${user.kind} ${user.namespace}/${user.name}` : user.kind));
+  const failed = status?.conditions?.find((condition) => condition.status !== "True");
+  const move = status?.lastMove;
+  return (
+    <tr>
+      <td className="mono">{metadata?.name}</td>
+      <td>{status?.pool}</td>
+      <td>{users.join(", ")}</td>
+      <td>{status?.nodes?.join(", ") ?? "none"}</td>
+      <td>{move ? `${moment(move.time)}, ${move.reason}${move.from ? ` (from ${move.from})` : ""}` : "never"}</td>
+      <td>
+        {failed ? (
+          <>
+            <Badge tone={failed.type === "Announced" ? "bad" : "warn"}>{failed.reason}</Badge> {failed.message}
+          </>
+        ) : (
+          <Badge tone="good">{status?.announce === "None" ? "external" : "announced"}</Badge>
+        )}
+      </td>
+    </tr>
+  );
+}
