@@ -1,9 +1,12 @@
 # The two commands of this house are `make demo` and `make test`. What they do is in scripts/.
 
-.PHONY: demo ui check test test-upgrade soak chaos simulate bench conformance generate deny
+.PHONY: demo demo-lab ui check test test-upgrade soak chaos simulate bench bench-failover conformance generate deny
 
 demo: ## Build, then start three nodes on 127.0.0.1-3 with demo endpoints, traffic and the dashboard
 	@scripts/demo.sh
+
+demo-lab: ## As root: three nodes in network namespaces with a floating address, to cut the power of one
+	@scripts/demo-lab.sh
 
 ui: ## Build the dashboard into web-ui/dist; the next cargo build embeds it
 	@scripts/ui.sh
@@ -28,6 +31,9 @@ simulate: ## Run SEEDS seeds of a cluster that is made of the pure cores, from F
 
 bench: ## What the pure parts cost; with BENCH, a node beside other proxies
 	@scripts/bench.sh
+
+bench-failover: ## As root: how long floating addresses take to move, beside keepalived
+	@scripts/bench-failover.sh
 
 conformance: ## Run the Gateway API's conformance suite and write its report to docs/conformance
 	@scripts/conformance.sh --report

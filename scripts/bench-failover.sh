@@ -1,0 +1,10 @@
+#!/usr/bin/env bash
+# Measures floating addresses beside keepalived. Needs root, and the packages keepalived, bird2, frr, nftables and curl.
+# ONLY names groups of rows (power process links moves many keepalived bird frr saturated); see docs/benchmarks.md.
+set -euo pipefail
+cd "$(dirname "$0")/.."
+
+scripts/prerequisites.sh >&2
+cargo build --locked --profile test --package guideway-node --package guideway-chaos-tests --bins >&2
+read -ra groups <<<"${ONLY:-}"
+exec "${CARGO_TARGET_DIR:-target}/debug/failover" "${groups[@]}"

@@ -1,0 +1,119 @@
+#!/usr/bin/env bash
+# Starts three nodes in network namespaces with one floating address, and a client that connects through it. Needs root, ip and
+# python3. Nothing is connected to this machine's network, and Ctrl-C removes everything. GUIDEWAY names a binary to use instead of
+# building one.
+set -euo pipefail
+cd "$(dirname "$0")/.."
+
+if [[ $EUID -ne 0 ]]; then
+  echo "make demo-lab needs root, to make network namespaces; make demo does not" >&2
+  exit 1
+fi
+for program in ip python3; do
+  command -v "$program" >/dev/null || { echo "make demo-lab needs $program: apt-get install iproute2 python3" >&2 && exit 1; }
+done
+if [[ -z ${GUIDEWAY:-} ]]; then
+  scripts/prerequisites.sh
+  scripts/ui.sh
+  cargo build --package guideway-node --bin guideway
+  GUIDEWAY=${CARGO_TARGET_DIR:-target}/debug/guideway
+fi
+guideway=$(realpath "$GUIDEWAY")
+lab=guideway-lab-$$
+folder=$(mktemp -d)
+address=192.0.2.100
+
+remove() {
+  trap '' INT TERM
+  local box
+  for box in 1 2 3 client switch; do
+    { ip netns pids "$lab-$box" | xargs -r kill -9 && ip netns delete "$lab-$box"; } 2>/dev/null || true
+  done
+  rm -rf "$folder"
+}
+trap remove EXIT
+trap 'exit 0' INT TERM
+
+# plug BOX LAST_BYTE
+plug() {
+  ip netns add "$lab-$1"
+  ip -n "$lab-$1" link set lo up
+  ip -n "$lab-$1" link add eth0 up type veth peer name "port-$1" netns "$lab-switch"
+  ip -n "$lab-$1" address add "192.0.2.$2/24" dev eth0
+  ip -n "$lab-switch" link set "port-$1" master switch up
+}
+
+# on BOX COMMAND...: runs guideway with the configuration of that box.
+on() {
+  ip netns exec "$lab-$1" "$guideway" "${@:2}" --config "$folder/$1.toml"
+}
+
+# Repeats a command for up to a minute.
+retry() {
+  local deadline=$((SECONDS + 60))
+  until "$@" 2>"$folder/error"; do
+    ((SECONDS < deadline)) || { cat "$folder/error" "$folder"/*.log >&2 && exit 1; }
+    sleep 0.2
+  done
+}
+
+is_ready() {
+  on 1 address list >"$folder/addresses" && grep -q "^$address " "$folder/addresses" && ! grep -q =False "$folder/addresses"
+}
+
+ip netns add "$lab-switch"
+ip -n "$lab-switch" link add switch up type bridge
+plug client 10
+ip netns exec "$lab-client" python3 scripts/demo_lab.py serve 192.0.2.10 8080 &
+disown
+for box in 1 2 3; do
+  plug "$box" "$box"
+  printf '%s\n' "name = \"box-$box\"" "data_dir = \"$folder/$box\"" "peer.listen = \"192.0.2.$box:7444\"" \
+    "api.listen = \"192.0.2.$box:7443\"" 'access_log.to = "off"' >"$folder/$box.toml"
+  if ((box == 1)); then
+    on 1 init >/dev/null
+  else
+    on "$box" join --token "$(retry on 1 invite | tail -n 1)" >/dev/null
+  fi
+  on "$box" run >"$folder/$box.log" 2>&1 &
+  disown
+done
+
+cat >"$folder/objects.yaml" <<END
+apiVersion: guideway.dev/v1alpha1
+kind: IPAddressPool
+metadata: {name: lab}
+spec: {addresses: [$address]}
+---
+apiVersion: v1
+kind: Service
+metadata: {name: hello}
+spec: {type: LoadBalancer, ports: [{port: 80}]}
+---
+apiVersion: discovery.k8s.io/v1
+kind: EndpointSlice
+metadata: {name: hello, labels: {kubernetes.io/service-name: hello}}
+addressType: IPv4
+ports: [{port: 8080}]
+endpoints: [{addresses: [192.0.2.10]}]
+END
+retry on 1 apply -f "$folder/objects.yaml" >/dev/null
+retry is_ready
+owner=$(grep -o 'box-[123]' "$folder/addresses" | head -n 1)
+owner=${owner#box-}
+other=$((owner % 3 + 1))
+
+cat "$folder/addresses" - <<END
+
+In another terminal, as root:
+  Cut the power of box-$owner:
+    ip -n $lab-switch link set port-$owner down; ip netns pids $lab-$owner | xargs kill -9
+  Switch it on again:
+    ip -n $lab-switch link set port-$owner up; ip netns exec $lab-$owner $guideway run --config $folder/$owner.toml
+  Look at the cluster:
+    ip netns exec $lab-$other $guideway status --config $folder/$other.toml
+
+A client connects to $address:80 twenty times a second. Ctrl-C removes the lab.
+END
+ip netns exec "$lab-client" python3 scripts/demo_lab.py watch "$address" 80 &
+wait $!
