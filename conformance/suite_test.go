@@ -46,7 +46,6 @@ func TestConformance(t *testing.T) {
 
 	config := configuration(t, nodes)
 	store := memory.New()
-	store.AddDefinition()
 	via, err := rest.TransportFor(configuration(t, alone))
 	must(t, err)
 	server := &transport.Transport{Memory: store, Alone: address(t, alone.Nodes[0].API), AloneVia: via}

@@ -61,6 +61,7 @@ generated docs/metrics.md "$guideway" metrics-reference
 generated docs/chaos-runs.md chaos-tests/results/runs.py table
 python3 maglev/testdata/vectors.py --"${mode#--}"
 schemas="${CARGO_TARGET_DIR:-target}/debug/examples/schemas"
+generated docs/fields.md "$schemas" --fields
 if [[ $mode == --check ]]; then
   "$schemas" --check docs/schemas || stale+=(docs/schemas)
 else

@@ -6,7 +6,7 @@ use axum::http::{HeaderValue, Response, StatusCode};
 use serde_json::Value;
 
 /// Longest text of one `Warning:` header; longer ones are cut.
-const WARNING_BYTES: usize = 256;
+const WARNING_BYTES: usize = 512;
 /// Most `Warning:` headers of one answer; the last says how many more there were.
 const WARNINGS: usize = 16;
 

@@ -173,7 +173,7 @@ impl<'a> Request<'a> {
         let earlier = Managers::decode(&meta.managed_fields).unwrap_or_default();
         let (value, managers) = self.merge(&live, earlier.clone())?;
         let mut object = match self.part {
-            Part::Main => self.decode(value, &mut warnings)?,
+            Part::Main => candidate::decode_update(self.target, before, value, FieldValidation::Ignore, &mut warnings)?,
             Part::Status => {
                 let fields = FieldValidation::Ignore;
                 candidate::decode_status(self.target, before, value, fields, &mut warnings)?

@@ -11,7 +11,6 @@ use std::collections::BTreeMap;
 use axum::body::Body;
 use axum::http::Response;
 use guideway_model::meta::Timestamp;
-use guideway_model::resource::TimeSpan;
 use guideway_model::{NodeId, State};
 use serde_json::{Value, json};
 
@@ -140,9 +139,9 @@ fn ago(seconds: i64) -> Timestamp {
 
 /// A moment, or how long ago it was.
 fn since_when(term: &FieldTerm) -> Result<Timestamp, Status> {
-    let span = TimeSpan::try_from(term.value.clone()).ok();
+    let span = guideway_model::duration::parse(&term.value);
     let moment = match span {
-        Some(span) => Some(ago(i64::try_from(span.length().as_secs()).unwrap_or(i64::MAX))),
+        Some(span) => Some(ago(i64::try_from(span.as_secs()).unwrap_or(i64::MAX))),
         None => serde_json::from_value(Value::from(term.value.as_str())).ok(),
     };
     moment.filter(|_| term.equal).ok_or_else(|| {

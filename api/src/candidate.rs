@@ -9,6 +9,7 @@ use serde_json::{Map, Value};
 
 use crate::attribution::take_sent;
 use crate::body::Payload;
+use crate::document::SEVERAL_DOCUMENTS;
 use crate::query::WriteParameters;
 use crate::resource::{Resource, api_version};
 use crate::status::{Status, located};
@@ -42,6 +43,9 @@ pub(crate) fn place(target: &Target, body: &mut Value) -> Result<(), Status> {
     let Value::Object(fields) = body else {
         return Err(Status::bad_request("the body is not an object"));
     };
+    if fields.get("kind").is_some_and(|kind| kind == "List") {
+        return Err(Status::bad_request(SEVERAL_DOCUMENTS));
+    }
     let expected = api_version(target.resource.group, target.version);
     fill(fields, "apiVersion", &expected).map_err(|found| {
         Status::bad_request(format!(
@@ -109,6 +113,21 @@ pub(crate) fn decode(
 ) -> Result<Object, Status> {
     let name = metadata_text(&body, "name").to_owned();
     let decoded = Object::decode(kind, body, fields).map_err(|causes| undecodable(target, &name, causes))?;
+    warnings.extend(decoded.warnings);
+    Ok(decoded.object)
+}
+
+/// Like [`decode`], for what is to replace `stored`.
+pub(crate) fn decode_update(
+    target: &Target,
+    stored: &Object,
+    body: Value,
+    fields: FieldValidation,
+    warnings: &mut Vec<String>,
+) -> Result<Object, Status> {
+    let decoded = stored
+        .decode_update(body, fields)
+        .map_err(|causes| undecodable(target, target.name(), causes))?;
     warnings.extend(decoded.warnings);
     Ok(decoded.object)
 }

@@ -150,7 +150,7 @@ impl Item {
                 field: format!("{place}.kind"),
                 reason: CauseReason::FieldValueNotSupported,
                 message: format!(
-                    "{:?} of {:?} is no kind that is stored here",
+                    "{:?} of {:?} is no kind that is stored here; remove it, or use `guideway apply --skip-unknown`",
                     text("kind"),
                     text("apiVersion")
                 ),
@@ -175,6 +175,7 @@ impl Item {
             name: Some(name.to_owned()),
             status: false,
             view: set.view,
+            current: set.current.clone(),
             caller: set.caller.clone(),
         };
         Ok(Item {
@@ -224,19 +225,18 @@ impl Item {
     }
 }
 
-/// What the state has against the objects. With an IPAddressPool among them, the state before the set says nothing about addresses.
+/// What the state, together with the other objects of the set, has against each of them.
 fn warnings_of_state(state: &State, items: &[Item], writes: &[Write]) -> Vec<String> {
-    if items.iter().any(|item| item.kind == Kind::IpAddressPool) {
-        return Vec::new();
-    }
-    let of_item = |(item, write): (&Item, &Write)| -> Vec<String> {
-        let (Command::Create { object, .. } | Command::Replace { object, .. }) = &write.command else {
-            return Vec::new();
-        };
-        let warnings = state.warnings_for(object).into_iter();
+    let objects = writes.iter().filter_map(|write| match &write.command {
+        Command::Create { object, .. } | Command::Replace { object, .. } => Some(object),
+        _ => None,
+    });
+    let objects: Vec<&Object> = objects.collect();
+    let of_item = |(item, object): (&Item, &&Object)| -> Vec<String> {
+        let warnings = state.warnings_for(object, &objects).into_iter();
         warnings.map(|text| format!("{}: {text}", item.place)).collect()
     };
-    items.iter().zip(writes).flat_map(of_item).collect()
+    items.iter().zip(&objects).flat_map(of_item).collect()
 }
 
 /// Applies the items; again, if another write came between. Gives what has become of each, and warnings.

@@ -22,7 +22,8 @@ use crate::server::Server;
 use crate::status::Status;
 use crate::target::Target;
 use crate::{
-    access_reviews, audit_records, change_sets, endpoint_health, events, nodes, pins, pools, reviews, sessions,
+    access_reviews, audit_records, change_sets, custom_resources, endpoint_health, events, nodes, pins, pools, reviews,
+    sessions,
 };
 
 pub(crate) use looks::Looks;
@@ -58,6 +59,7 @@ impl Listing {
 /// The objects of a resource of which there are few enough to look at all of them again and again.
 async fn find(server: &Server, target: &Target, source: Computed, parameters: &Parameters) -> Result<Listing, Status> {
     match source {
+        Computed::CustomResourceDefinition => custom_resources::find(parameters),
         Computed::Node => nodes::find(server, target, parameters).await,
         Computed::Event => events::find(server, target, parameters).await,
         Computed::Pool => pools::find(server, target, parameters).await,
@@ -89,6 +91,7 @@ pub(crate) async fn handle(
     let (head, body) = request.into_parts();
     let payload = Payload::read(&head.headers, body, server.limits.body_bytes).await?;
     match (source, verb) {
+        (Computed::CustomResourceDefinition, Verb::Get) => custom_resources::get(target),
         (Computed::Node, Verb::Get) => nodes::get(server, target).await,
         (Computed::Event, Verb::Get) => events::get(server, target, parameters).await,
         (Computed::AuditRecord, Verb::List) => audit_records::list(server, target, parameters).await,

@@ -6,6 +6,7 @@ use serde_json::{Map, Value, json};
 
 use crate::resource::{Resource, STATUS_VERBS, Source, Verb, api_version};
 use crate::status::Status;
+use crate::workloads;
 
 /// Content type of aggregated discovery; clients look for these very parameters.
 pub(crate) const AGGREGATED: &str = "application/json;g=apidiscovery.k8s.io;v=v2;as=APIGroupDiscoveryList";
@@ -13,6 +14,7 @@ pub(crate) const AGGREGATED: &str = "application/json;g=apidiscovery.k8s.io;v=v2
 /// API groups other than core, and core as the empty one.
 pub(crate) fn groups() -> Vec<&'static str> {
     let mut groups: Vec<&str> = Resource::all().map(|resource| resource.group).collect();
+    groups.extend(workloads::ALL.map(|workload| workload.group));
     groups.sort_unstable();
     groups.dedup();
     groups
@@ -23,7 +25,11 @@ pub(crate) fn versions(group: &str) -> Vec<&'static str> {
     let mut versions = Vec::new();
     let members = || Resource::all().filter(|resource| resource.group == group);
     let preferred = members().map(|resource| resource.version);
-    for version in preferred.chain(members().flat_map(|resource| resource.versions())) {
+    let of_workloads = workloads::of(group, workloads::VERSION).map(|_| workloads::VERSION);
+    for version in preferred
+        .chain(members().flat_map(|resource| resource.versions()))
+        .chain(of_workloads)
+    {
         if !versions.contains(&version) {
             versions.push(version);
         }
@@ -86,7 +92,7 @@ pub(crate) fn group(name: &str) -> Result<Value, Status> {
 /// `GET /api/v1` and `GET /apis/{group}/{version}`
 pub(crate) fn resource_list(group: &str, version: &str) -> Result<Value, Status> {
     let resources = resources(group, version);
-    if resources.is_empty() {
+    if !versions(group).contains(&version) {
         return Err(Status::no_such_path(format!(
             "the server could not find the requested resource: {:?} is not served",
             api_version(group, version)
@@ -113,6 +119,15 @@ pub(crate) fn resource_list(group: &str, version: &str) -> Result<Value, Status>
             }));
         }
     }
+    rows.extend(workloads::of(group, version).map(|workload| {
+        json!({
+            "name": workload.plural,
+            "singularName": workload.kind.to_lowercase(),
+            "namespaced": workload.is_namespaced(),
+            "kind": workload.kind,
+            "verbs": [],
+        })
+    }));
     Ok(json!({
         "kind": "APIResourceList",
         "apiVersion": "v1",
@@ -133,6 +148,7 @@ pub(crate) fn aggregated(core: bool) -> Value {
                     let resources: Vec<Value> = resources(group, version)
                         .iter()
                         .map(|resource| aggregated_resource(resource, version))
+                        .chain(workloads::of(group, version).map(aggregated_workload))
                         .collect();
                     json!({ "version": version, "resources": resources, "freshness": "Current" })
                 })
@@ -171,6 +187,16 @@ fn aggregated_resource(resource: &Resource, version: &str) -> Value {
         }]);
     }
     entry
+}
+
+fn aggregated_workload(workload: workloads::Workload) -> Value {
+    json!({
+        "resource": workload.plural,
+        "responseKind": { "group": workload.group, "version": workloads::VERSION, "kind": workload.kind },
+        "scope": if workload.is_namespaced() { "Namespaced" } else { "Cluster" },
+        "singularResource": workload.kind.to_lowercase(),
+        "verbs": [],
+    })
 }
 
 fn group_entry(group: &str) -> Value {

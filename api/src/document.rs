@@ -12,6 +12,10 @@ pub(crate) const MAX_DEPTH: usize = 100;
 /// Most fields named in one answer about fields that are there twice.
 const MAX_DUPLICATES_NAMED: usize = 20;
 
+/// What to do with a body that has more than one object.
+pub(crate) const SEVERAL_DOCUMENTS: &str = "a request holds one object, and this one has several; send each in its own request, \
+     use `guideway apply -f` or `kubectl apply -f`, or POST them as spec.objects of a ChangeSet";
+
 /// What was read. The last of several fields of one name wins.
 #[derive(Debug, PartialEq)]
 pub(crate) struct Document {
@@ -85,12 +89,29 @@ pub(crate) fn from_yaml(text: &[u8]) -> Result<Document, Malformed> {
     })
     .map_err(|error| {
         let (line, column) = error.location().map_or((0, 0), |at| (at.line(), at.column()));
-        malformed(line, column, error.without_snippet().to_string())
+        let problem = if has_several_documents(text) {
+            SEVERAL_DOCUMENTS.to_owned()
+        } else {
+            error.without_snippet().to_string()
+        };
+        malformed(line, column, problem)
     })?;
     Ok(Document {
         value,
         duplicates: duplicates.into_inner(),
     })
+}
+
+/// Whether there is content on both sides of a `---` line.
+fn has_several_documents(text: &str) -> bool {
+    let lines = text
+        .lines()
+        .filter(|line| !line.trim().is_empty() && !line.trim_start().starts_with('#'));
+    let is_marker = |line: &&str| line.starts_with("---");
+    lines
+        .skip_while(is_marker)
+        .skip_while(|line| !is_marker(line))
+        .any(|line| !is_marker(&line))
 }
 
 /// Reads one node of the document and knows where it is.

@@ -16,6 +16,7 @@ mod caller;
 mod candidate;
 mod change_sets;
 mod computed;
+mod custom_resources;
 mod dashboard;
 mod deeds;
 mod delete;
@@ -60,6 +61,7 @@ mod ui;
 mod view;
 mod watch;
 mod words;
+mod workloads;
 mod write;
 
 pub use audit::{AuditConfig, AuditError, AuditLog};

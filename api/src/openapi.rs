@@ -6,6 +6,7 @@
 mod computed;
 mod operations;
 mod schemas;
+pub(crate) mod v2;
 
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
@@ -31,6 +32,9 @@ static DOCUMENTS: LazyLock<BTreeMap<String, Document>> = LazyLock::new(|| {
     let mut documents = BTreeMap::new();
     for group in discovery::groups() {
         for version in discovery::versions(group) {
+            if discovery::resources(group, version).is_empty() {
+                continue;
+            }
             let bytes = Bytes::from(build(group, version).to_string());
             let hash = format!("{:08X}{:08X}", crc32fast::hash(&bytes), bytes.len());
             documents.insert(path_of(group, version), Document { bytes, hash });

@@ -148,7 +148,7 @@ impl Patch {
         let part = target.part();
         let mut object = match part {
             Part::Status => candidate::decode_status(target, before, patched, parameters.fields, warnings)?,
-            Part::Main => candidate::decode(target, before.kind(), patched, parameters.fields, warnings)?,
+            Part::Main => candidate::decode_update(target, before, patched, parameters.fields, warnings)?,
         };
         attribution::attribute(target, Some(before), &mut object, sent, (&parameters.writer, part))?;
         // kubectl sends lists whole, without the defaults in them; filled in, they are often what is stored.

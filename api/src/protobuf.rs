@@ -58,6 +58,7 @@ pub(crate) fn decode(body: &[u8]) -> Result<Value, ProtobufError> {
         "Secret" => &tables::SECRET,
         "ConfigMap" => &tables::CONFIG_MAP,
         "EndpointSlice" => &tables::ENDPOINT_SLICE,
+        "Endpoints" => &tables::ENDPOINTS,
         "DeleteOptions" => &tables::DELETE_OPTIONS,
         "Role" | "ClusterRole" => &access::ROLE,
         "RoleBinding" | "ClusterRoleBinding" => &access::BINDING,

@@ -19,9 +19,10 @@ use crate::resource::{Source, Verb};
 use crate::serve::ShutdownSignal;
 use crate::server::Server;
 use crate::status::Status;
+use crate::table::Current;
 use crate::target::Target;
 use crate::view::View;
-use crate::{computed, deeds, list, patch, permission, watch, write};
+use crate::{computed, deeds, list, patch, permission, watch, workloads, write};
 
 /// Answers a request on `rest` under a group and version, in time, counts it, and has it written down if it is one to be
 /// audited.
@@ -38,7 +39,10 @@ pub(crate) async fn serve(
             let (verb, resource) = (plan.verb, plan.target.resource.plural);
             (verb.as_str(), resource, audited(&server, plan, request).await)
         }
-        Err(status) => ("other", "unknown", Err(status)),
+        Err(status) => {
+            let answer = workloads::answer(group, version, rest, request.method());
+            ("other", "unknown", answer.unwrap_or(Err(status)))
+        }
     };
     let response = result.unwrap_or_else(IntoResponse::into_response);
     metrics::answered(verb, resource, response.status().as_u16(), started.elapsed());
@@ -102,10 +106,11 @@ fn plan(group: &str, version: &str, rest: &str, request: &Request) -> Result<Pla
 
 async fn handle(server: &Arc<Server>, plan: Plan, request: Request) -> Result<Response<Body>, Status> {
     let Plan {
-        target,
+        mut target,
         verb,
         parameters,
     } = plan;
+    target.current = Current::of(server.cluster.watch());
     let kind = match target.resource.source {
         Source::Stored(kind) => kind,
         Source::Computed(source) => {

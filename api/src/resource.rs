@@ -61,6 +61,8 @@ pub(crate) enum Computed {
     PoolReview,
     /// Several objects that are applied at one moment.
     ChangeSet,
+    /// Descriptions of the stored kinds that Kubernetes does not have built in.
+    CustomResourceDefinition,
     /// Who may do what.
     Access(AccessReview),
 }
@@ -139,7 +141,19 @@ const fn access(
 
 const AUTHORIZATION: &str = "authorization.k8s.io";
 
-const COMPUTED: [Resource; 16] = [
+const COMPUTED: [Resource; 17] = [
+    Resource {
+        group: "apiextensions.k8s.io",
+        version: "v1",
+        namespaced: false,
+        ..computed(
+            Computed::CustomResourceDefinition,
+            "CustomResourceDefinition",
+            "customresourcedefinitions",
+            "customresourcedefinition",
+            &["crd", "crds"],
+        )
+    },
     Resource {
         group: "",
         version: "v1",
@@ -281,7 +295,7 @@ impl Resource {
             Source::Computed(Computed::Event | Computed::Node | Computed::Pool | Computed::EndpointHealth) => {
                 FOLLOW_VERBS
             }
-            Source::Computed(Computed::Pin) => READ_VERBS,
+            Source::Computed(Computed::Pin | Computed::CustomResourceDefinition) => READ_VERBS,
             Source::Computed(Computed::SessionGroup) => GROUP_VERBS,
             Source::Computed(Computed::AuditRecord) => LIST_VERBS,
             Source::Computed(Computed::Session) => SESSION_VERBS,

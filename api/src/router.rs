@@ -53,17 +53,24 @@ type Shared = State<Arc<Server>>;
 pub fn router(cluster: Arc<dyn Cluster>, options: Options) -> Router {
     metrics::describe();
     let server = Arc::new(Server::new(cluster, options));
-    Router::new()
-        .route("/api", get(core_versions))
-        .route("/api/{version}", get(core_resources))
+    let discovery = [
+        ("/api", get(core_versions)),
+        ("/api/{version}", get(core_resources)),
+        ("/apis", get(groups)),
+        ("/apis/{group}", get(group)),
+        ("/apis/{group}/{version}", get(group_resources)),
+        ("/version", get(version)),
+    ];
+    // The official Python client ends these paths with a slash.
+    let routes = discovery.into_iter().fold(Router::new(), |routes, (path, handler)| {
+        routes.route(&format!("{path}/"), handler.clone()).route(path, handler)
+    });
+    routes
         .route("/api/{version}/{*rest}", any(core_request))
-        .route("/apis", get(groups))
-        .route("/apis/{group}", get(group))
-        .route("/apis/{group}/{version}", get(group_resources))
         .route("/apis/{group}/{version}/{*rest}", any(group_request))
+        .route("/openapi/v2", get(openapi_v2))
         .route("/openapi/v3", get(openapi_index))
         .route("/openapi/v3/{*path}", get(openapi_document))
-        .route("/version", get(version))
         .route("/healthz", get(alive))
         .route("/livez", get(alive))
         .route("/readyz", get(ready))
@@ -140,6 +147,10 @@ async fn group_request(
     request: Request,
 ) -> Response<Body> {
     request::serve(server, &group, &version, &rest, request).await
+}
+
+async fn openapi_v2(headers: HeaderMap) -> Response<Body> {
+    openapi::v2::document(&headers)
 }
 
 async fn openapi_index() -> Response<Body> {

@@ -5,12 +5,15 @@
 mod addresses;
 mod age;
 mod cells;
+mod health;
 mod kinds;
 mod live;
 
 use serde_json::{Value, json};
 
 use crate::resource::Resource;
+
+pub(crate) use health::Current;
 
 /// One column.
 pub(crate) struct Column {

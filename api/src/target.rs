@@ -10,6 +10,7 @@ use guideway_model::object::ObjectKey;
 use crate::caller::Caller;
 use crate::resource::{Resource, STATUS_VERBS, Verb, api_version};
 use crate::status::Status;
+use crate::table::Current;
 use crate::view::View;
 
 /// A collection, an object or its status.
@@ -27,6 +28,8 @@ pub(crate) struct Target {
     pub(crate) status: bool,
     /// The form that the client wants objects in.
     pub(crate) view: View,
+    /// The state that table columns may show beside an object.
+    pub(crate) current: Current,
     /// Who asks.
     pub(crate) caller: Arc<Caller>,
 }
@@ -72,6 +75,7 @@ impl Target {
             name: name.map(str::to_owned),
             status,
             view: View::default(),
+            current: Current::default(),
             caller: Arc::new(Caller::anonymous(None)),
         })
     }

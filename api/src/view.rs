@@ -107,8 +107,11 @@ impl View {
         }
     }
 
-    fn row(self, target: &Target, object: Value) -> Value {
-        let mut row = Map::from_iter([("cells".to_owned(), table::cells(&target.resource, &object))]);
+    fn row(self, target: &Target, mut object: Value) -> Value {
+        let cells = target
+            .current
+            .with_endpoints(&target.resource, &mut object, table::cells);
+        let mut row = Map::from_iter([("cells".to_owned(), cells)]);
         let brought = match self.include {
             Include::Nothing => return Value::Object(row),
             Include::Metadata => metadata_of(object),

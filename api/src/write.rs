@@ -5,7 +5,7 @@ use std::sync::Arc;
 use axum::body::Body;
 use axum::http::{Response, StatusCode};
 use guideway_model::command::Part;
-use guideway_model::meta::Uid;
+use guideway_model::meta::{ObjectMeta, Uid};
 use guideway_model::object::ObjectKey;
 use guideway_model::{Command, Kind, Object, Outcome, State};
 use serde_json::Value;
@@ -96,7 +96,7 @@ pub(crate) async fn update(
         let stored = &*server.opened(stored(&state, target, &key)?)?;
         let mut object = match part {
             Part::Status => candidate::decode_status(target, stored, body, parameters.fields, &mut warnings)?,
-            Part::Main => candidate::decode(target, kind, body, parameters.fields, &mut warnings)?,
+            Part::Main => candidate::decode_update(target, stored, body, parameters.fields, &mut warnings)?,
         };
         candidate::check_preconditions(target, &preconditions, stored.meta())?;
         attribution::attribute(target, Some(stored), &mut object, sent, (&parameters.writer, part))?;
@@ -157,7 +157,7 @@ pub(crate) async fn submit(
     {
         let state = server.state(Freshness::Local).await?;
         permission::check_grant(&state, target, object)?;
-        warnings = state.warnings_for(object);
+        warnings = state.warnings_for(object, &[]);
     }
     let command = {
         let state = server.state(Freshness::Local).await?;
@@ -211,6 +211,8 @@ pub(crate) struct Planned {
     name: String,
     /// Version of the object that it is done to, as this node has it.
     before: Option<u64>,
+    /// Its metadata then, if its main part is replaced.
+    replaced: Option<ObjectMeta>,
 }
 
 impl Planned {
@@ -228,8 +230,10 @@ impl Planned {
             Verb::Create => None,
             _ => expected.or_else(stored),
         };
+        let is_main = matches!(command, Command::Replace { part: Part::Main, .. });
         Planned {
             verb,
+            replaced: state.get(&key).filter(|_| is_main).map(|stored| stored.meta().clone()),
             name: key.name,
             before,
         }
@@ -244,7 +248,9 @@ impl Planned {
     pub(crate) fn done(&self, server: &Server, target: &Target, object: &Object, index: u64) -> Record {
         // Of what is gone, the version at which it went.
         let after = Some(object.meta().resource_version);
-        if self.before != after {
+        if self.before != after
+            && !(self.replaced.as_ref()).is_some_and(|old| is_same_configuration(old, object.meta()))
+        {
             let state = server.cluster.watch().borrow().state.clone();
             deeds::note_write(server, &state, &target.caller, (self.verb, object));
         }
@@ -270,8 +276,20 @@ impl Planned {
             verb: Verb::Update,
             name: String::new(),
             before: None,
+            replaced: None,
         }
     }
+}
+
+/// Whether a write changed only the record of who applied the object, or its status.
+fn is_same_configuration(old: &ObjectMeta, new: &ObjectMeta) -> bool {
+    fn annotations(meta: &ObjectMeta) -> impl Iterator<Item = (&String, &String)> {
+        let all = meta.annotations.iter();
+        all.filter(|(name, _)| *name != "kubectl.kubernetes.io/last-applied-configuration")
+    }
+    (old.generation, &old.labels, &old.finalizers, &old.owner_references)
+        == (new.generation, &new.labels, &new.finalizers, &new.owner_references)
+        && annotations(old).eq(annotations(new))
 }
 
 /// The object in an outcome, or the refusal as a `Status`.

@@ -48,7 +48,8 @@ async fn python() -> PathBuf {
 async fn the_client_reads_writes_watches_and_applies() {
     let python = python().await;
     let server = Server::start().await;
-    let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/clients/python/clients.py");
-    let script = script.to_str().expect("UTF-8");
-    run(&python, &[script, &format!("http://{}", server.address)]).await;
+    for script in ["clients", "discovery"] {
+        let script = format!("{}/tests/clients/python/{script}.py", env!("CARGO_MANIFEST_DIR"));
+        run(&python, &[&script, &format!("http://{}", server.address)]).await;
+    }
 }

@@ -4,6 +4,7 @@
 mod access;
 mod everyday;
 mod harness;
+mod manifests;
 mod server_side;
 mod sessions;
 mod views;

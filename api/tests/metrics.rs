@@ -51,7 +51,7 @@ async fn what_happens_is_counted() {
         .await
         .expect(200);
     client.get(SERVICES).await.expect(200);
-    client.get("/api/v1/pods").await.expect(404);
+    client.get("/api/v1/limitranges").await.expect(404);
     client.post(GATEWAYS, &gateway("edge")).await.expect(201);
     client.delete(&format!("{GATEWAYS}/edge")).await.expect(200);
     client.post(NAMESPACES, &namespace("shop")).await.expect(201);

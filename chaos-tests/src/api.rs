@@ -251,6 +251,7 @@ fn plural(kind: &str) -> String {
     let name = kind.to_ascii_lowercase();
     match name.strip_suffix("cy") {
         Some(stem) => format!("{stem}cies"),
+        None if name == "endpoints" => name,
         None if name.ends_with('s') => format!("{name}es"),
         None => format!("{name}s"),
     }

@@ -1,8 +1,10 @@
-//! Certificates that sign themselves, made by openssl.
+//! Certificates made by openssl.
 
 use std::path::{Path, PathBuf};
 
-use crate::program;
+use serde_json::{Value, json};
+
+use crate::{manifest, program};
 
 /// A certificate and its key, in PEM files.
 #[derive(Clone, Debug)]
@@ -14,7 +16,7 @@ pub struct Certificate {
 }
 
 impl Certificate {
-    /// Makes one for a DNS name, with files in `folder`.
+    /// Makes a self-signed one for a DNS name, with files in `folder`.
     pub fn make(folder: &Path, name: &str) -> Certificate {
         let made = Certificate {
             certificate: folder.join(format!("{name}.crt")),
@@ -36,4 +38,36 @@ impl Certificate {
         );
         made
     }
+}
+
+impl Certificate {
+    /// Runs shell commands in `folder` that write `NAME.crt` and `NAME.key`; they find the name in `$N`.
+    pub fn by_commands(folder: &Path, name: &str, commands: &str) -> Certificate {
+        program::must(
+            program::command("sh")
+                .args(["-ec", commands])
+                .env("N", name)
+                .current_dir(folder),
+        );
+        Certificate {
+            certificate: folder.join(format!("{name}.crt")),
+            key: folder.join(format!("{name}.key")),
+        }
+    }
+
+    /// A TLS Secret with it.
+    pub fn secret(&self, name: &str) -> Value {
+        manifest::tls_secret(name, &read(&self.certificate), &read(&self.key))
+    }
+
+    /// A ConfigMap that trusts it.
+    pub fn ca_config_map(&self, name: &str) -> Value {
+        let mut map = manifest::config_map(name, "");
+        map["data"] = json!({"ca.crt": read(&self.certificate)});
+        map
+    }
+}
+
+fn read(path: &Path) -> String {
+    std::fs::read_to_string(path).expect("openssl wrote it")
 }

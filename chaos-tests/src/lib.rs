@@ -44,6 +44,7 @@ pub mod redis;
 pub mod released;
 pub mod repository;
 pub mod samples;
+pub mod tls_client;
 pub mod tls_server;
 pub mod tmpfs;
 pub mod traffic;

@@ -191,3 +191,20 @@ pub fn node_drain(node: &str) -> Value {
     let spec = json!({"target": {"node": {"name": node}}});
     json!({"apiVersion": "guideway.dev/v1alpha1", "kind": "Drain", "metadata": {"name": node}, "spec": spec})
 }
+
+/// A listener that terminates TLS with the certificate of a Secret.
+pub fn terminating_listener(name: &str, port: u16, secret: &str) -> Value {
+    json!({"name": name, "protocol": "TLS", "port": port, "tls": {"mode": "Terminate", "certificateRefs": [{"name": secret}]}})
+}
+
+/// A BackendTLSPolicy for the Service `name` that trusts the ConfigMap `ca`.
+pub fn backend_tls_policy(name: &str, hostname: &str, ca: &str) -> Value {
+    json!({
+        "apiVersion": "gateway.networking.k8s.io/v1", "kind": "BackendTLSPolicy",
+        "metadata": {"name": name, "namespace": NAMESPACE},
+        "spec": {
+            "targetRefs": [{"group": "", "kind": "Service", "name": name}],
+            "validation": {"hostname": hostname, "caCertificateRefs": [{"group": "", "kind": "ConfigMap", "name": ca}]},
+        },
+    })
+}

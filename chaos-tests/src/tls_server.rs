@@ -1,5 +1,6 @@
 //! A TLS server with a certificate of its own: `openssl s_server`.
 
+use std::io::{Read, Write};
 use std::net::{Ipv4Addr, SocketAddr, TcpStream};
 
 use crate::certificate::Certificate;
@@ -62,4 +63,19 @@ pub fn subject(server: SocketAddr, arguments: &[&str]) -> Result<String, String>
         .find_map(|line| line.trim().strip_prefix("subject="))
         .map(|subject| subject.replace(' ', ""))
         .ok_or(said)
+}
+
+/// Sends `first` and a request in plaintext; the page of a [`TlsServer`] behind `listener`, or what came instead.
+pub fn page(listener: SocketAddr, first: &str) -> Result<String, String> {
+    let mut stream = TcpStream::connect(listener).map_err(|error| error.to_string())?;
+    let mut answer = Vec::new();
+    let result = (stream.set_read_timeout(Some(wait::DEADLINE)))
+        .and_then(|()| stream.write_all(format!("{first}GET / HTTP/1.0\r\n\r\n").as_bytes()))
+        .and_then(|()| stream.read_to_end(&mut answer));
+    let answer = String::from_utf8_lossy(&answer).into_owned();
+    if answer.starts_with("HTTP/1.0 200") {
+        Ok(answer)
+    } else {
+        Err(format!("{result:?}: {answer:?}"))
+    }
 }

@@ -8,13 +8,14 @@ use std::path::PathBuf;
 use guideway_chaos_tests::repository::{self, Graph};
 
 /// Our crates that each of our crates may need directly.
-const MAY_SEE: [(&str, &[&str]); 16] = [
+const MAY_SEE: [(&str, &[&str]); 17] = [
     ("maglev", &[]),
     ("model", &["maglev"]),
     ("identity", &[]),
+    ("x509", &[]),
     ("consensus", &["identity", "model"]),
-    ("dataplane", &["maglev", "model"]),
-    ("health", &["model"]),
+    ("dataplane", &["maglev", "model", "x509"]),
+    ("health", &["model", "x509"]),
     ("vip", &["model"]),
     ("duties", &["model"]),
     ("api", &["identity", "model"]),

@@ -1,5 +1,7 @@
 //! The promises of the product, one module each. They share one binary because each binary costs a link.
 
+mod accepted_settings;
+mod alpn;
 mod architecture;
 mod bad_input;
 mod bad_store;
@@ -18,6 +20,7 @@ mod floating_addresses;
 mod floating_bgp;
 mod floating_failover;
 mod flood;
+mod gateway_tls;
 mod health;
 mod health_lost_servers;
 mod health_servers;
@@ -35,6 +38,7 @@ mod metrics;
 mod names;
 mod no_redispatch;
 mod node_loss;
+mod openssl_certificates;
 mod postgres;
 mod power_cuts;
 mod proxy_protocol;

@@ -28,6 +28,7 @@ use crate::metrics::tally::{EndpointTally, ListenerTally, Names};
 use crate::shared::Shared;
 use crate::sockets::tuning::Tuning;
 use crate::terms::Terms;
+use crate::tls::credentials::{Credentials, Trust};
 
 /// One listener under one plan. A session holds it only while it dials, so that an old table does not live as long as
 /// the longest session that once asked it.
@@ -48,6 +49,8 @@ pub(crate) struct Lane {
     pub(crate) gate: Option<Gate>,
     /// By entry of the pool; made when an endpoint gets its first session here.
     endpoints: RefCell<Box<[Option<Reach>]>>,
+    /// Those of its plan, if some endpoint is reached by TLS.
+    credentials: OnceCell<Arc<Credentials>>,
     /// The lane of the same listener and route under a later plan.
     successor: OnceCell<Rc<Lane>>,
 }
@@ -121,6 +124,7 @@ impl Lane {
             terms: Rc::new(Terms::new(&listener.settings, &BackendSettings::default(), defaults)),
             gate: Gate::of(listener.settings.proxy.as_ref(), defaults),
             endpoints: RefCell::new(vec![None; pool.map_or(0, |pool| pool.entries.len())].into_boxed_slice()),
+            credentials: OnceCell::new(),
             successor: OnceCell::new(),
         });
         if let Some(before) = same_names
@@ -312,6 +316,19 @@ impl Lane {
             Entry::Endpoint { upstream, .. } => upstream.tls.as_ref(),
             Entry::Reject { .. } => None,
         }
+    }
+
+    /// Keeps the credentials of its plan if it needs them, so that a later plan cannot take them from a session that still dials.
+    pub(crate) fn keep_credentials(&self, credentials: impl FnOnce() -> Arc<Credentials>) {
+        let mut entries = self.pool.iter().flat_map(|pool| &pool.entries);
+        if entries.any(|entry| matches!(entry, Entry::Endpoint { upstream, .. } if upstream.tls.is_some())) {
+            self.credentials.get_or_init(credentials);
+        }
+    }
+
+    /// How to connect to an endpoint under a BackendTLSPolicy; `None` if that is not possible.
+    pub(crate) fn trust(&self, tls: &BackendTls) -> Option<Trust> {
+        self.credentials.get()?.trust(tls, &self.settings)
     }
 
     /// The endpoint of an attempt that failed, if it is checked and the failure speaks against it.

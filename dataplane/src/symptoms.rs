@@ -11,6 +11,7 @@ use guideway_model::diagnosis::{Basis, Cause, Counts, Subject};
 use guideway_model::node::Protocol;
 use metrics::Counter;
 
+use crate::core::session::Side;
 use crate::metrics as list;
 use crate::metrics::tally::Names;
 
@@ -37,6 +38,8 @@ pub(crate) struct Symptoms {
     of: [Cell<u64>; Basis::COUNT],
     /// More sessions at endpoints, or fewer.
     served: Cell<i64>,
+    /// Why the last handshake failed: with a client, with an endpoint.
+    tls_errors: [Cell<Option<&'static str>>; 2],
     dirty: Cell<bool>,
     /// Empty while the board is full.
     sum: OnceCell<Arc<Sum>>,
@@ -110,6 +113,7 @@ impl Default for Symptoms {
             endpoints: std::array::from_fn(|_| Cell::default()),
             of: Default::default(),
             served: Cell::default(),
+            tls_errors: Default::default(),
             dirty: Cell::default(),
             sum: OnceCell::new(),
             unwatched: Cell::default(),
@@ -118,6 +122,11 @@ impl Default for Symptoms {
 }
 
 impl Symptoms {
+    /// Keeps the error of a failed handshake, to be handed on with the cause that is counted for it.
+    pub(crate) fn tls_failed(&self, side: Side, error: &'static str) {
+        self.tls_errors[side.index()].set(Some(error));
+    }
+
     /// A cause was seen, at an endpoint where it is one's.
     pub(crate) fn saw(&self, cause: Cause, endpoint: Option<SocketAddr>) {
         self.saw_often(cause, 1);
@@ -177,6 +186,10 @@ impl Symptoms {
         for (last, cell) in counts.endpoints.iter_mut().zip(&self.endpoints) {
             *last = cell.take().or(*last);
         }
+        counts.client_tls_error = self.tls_errors[Side::Client.index()].take().or(counts.client_tls_error);
+        counts.endpoint_tls_error = self.tls_errors[Side::Endpoint.index()]
+            .take()
+            .or(counts.endpoint_tls_error);
         for (total, cell) in counts.of.iter_mut().zip(&self.of) {
             *total += cell.take();
         }

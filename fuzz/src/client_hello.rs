@@ -8,6 +8,11 @@ pub(crate) fn enter(bytes: &[u8]) {
     for piece in [1, 5, 1000] {
         assert_eq!(read(bytes, piece), whole, "in pieces of {piece} bytes");
     }
+    let name = Hello::parse_leniently(bytes).and_then(|hello| hello.name);
+    let is_printable = name
+        .as_ref()
+        .is_none_or(|name| name.bytes().all(|byte| byte.is_ascii_graphic()));
+    assert!(is_printable, "{name:?} would go into logs");
 }
 
 /// How the bytes end: with what is asked for, refused, or still unfinished.

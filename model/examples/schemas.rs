@@ -1,5 +1,6 @@
 //! Writes the JSON Schema of every kind and version to a folder: `cargo run -p guideway-model --example schemas FOLDER`.
 //! With `--check`, writes nothing and fails if a file is not what would be written, or should not be there.
+//! With `--fields` alone, prints the field reference.
 
 use std::collections::BTreeMap;
 use std::io::Write;
@@ -12,6 +13,10 @@ use guideway_model::schema::{json_schema, json_schema_path};
 
 fn main() -> io::Result<ExitCode> {
     let mut arguments: Vec<String> = env::args().skip(1).collect();
+    if arguments == ["--fields"] {
+        write!(io::stdout(), "{}", guideway_model::fields::page())?;
+        return Ok(ExitCode::SUCCESS);
+    }
     let check = arguments.iter().any(|argument| argument == "--check");
     arguments.retain(|argument| argument != "--check");
     let [folder] = arguments.as_slice() else {

@@ -236,9 +236,19 @@ fn read_chain(pem: Option<&Blob>) -> Result<Vec<Vec<u8>>, PemFault> {
 
 fn read_leaf(leaf: &CertificateDer<'_>) -> Result<(Vec<String>, key::PublicKey), PemFault> {
     let not_a_certificate = |problem| PemFault::NotACertificate { place: 1, problem };
-    let leaf = EndEntityCert::try_from(leaf).map_err(|error| not_a_certificate(unusable(&error)))?;
-    let public = key::read_public(&leaf.subject_public_key_info()).ok_or(not_a_certificate(UNREADABLE))?;
-    Ok((leaf.valid_dns_names().map(str::to_owned).collect(), public))
+    let (names, key) = match EndEntityCert::try_from(leaf) {
+        Ok(leaf) => (
+            leaf.valid_dns_names().map(str::to_owned).collect(),
+            leaf.subject_public_key_info(),
+        ),
+        // Version 1, which `openssl x509 -req` writes. It has no extensions, and webpki reads it only as a trust anchor.
+        Err(error @ webpki::Error::UnsupportedCertVersion) => {
+            let anchor = anchor_from_trusted_cert(leaf).map_err(|_| not_a_certificate(unusable(&error)))?;
+            (Vec::new(), webpki::spki_for_anchor(&anchor))
+        }
+        Err(error) => return Err(not_a_certificate(unusable(&error))),
+    };
+    Ok((names, key::read_public(&key).ok_or(not_a_certificate(UNREADABLE))?))
 }
 
 fn read_authorities(pem: Option<&[u8]>) -> Result<Vec<Vec<u8>>, PemFault> {

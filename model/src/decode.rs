@@ -13,9 +13,32 @@ use crate::schema::shape::{Shape, Unknown};
 
 /// See [`Object::decode`].
 pub(crate) fn decode(kind: Kind, json: Value, fields: FieldValidation) -> Result<Decoded, Vec<Cause>> {
+    let (object, warnings, faults) = examine(kind, json, fields);
+    finish(object, warnings, faults)
+}
+
+/// See [`Object::decode_update`].
+pub(crate) fn decode_update(stored: &Object, json: Value, fields: FieldValidation) -> Result<Decoded, Vec<Cause>> {
+    let info = stored.kind().info();
+    let version = versions(info).find(|version| json["apiVersion"] == info.api_version_as(version));
+    let (object, warnings, faults) = examine(stored.kind(), json, fields);
+    let mut causes = faults.into_causes();
+    if let Some(version) = version.filter(|_| object.is_some() && !causes.is_empty()) {
+        let (_, _, tolerated) = examine(stored.kind(), stored.encode(version), fields);
+        let tolerated = tolerated.into_causes();
+        causes.retain(|cause| !tolerated.contains(cause));
+    }
+    match object {
+        Some(object) if causes.is_empty() => Ok(Decoded { object, warnings }),
+        _ => Err(causes),
+    }
+}
+
+/// The object if it can be read at all, with its warnings and faults.
+fn examine(kind: Kind, json: Value, fields: FieldValidation) -> (Option<Object>, Vec<String>, Faults) {
     let mut faults = Faults::default();
     let Some((version, mut map)) = open(kind, json, &mut faults) else {
-        return Err(faults.into_causes());
+        return (None, Vec::new(), faults);
     };
     if kind.info().has_status {
         map.shift_remove("status");
@@ -34,9 +57,10 @@ pub(crate) fn decode(kind: Kind, json: Value, fields: FieldValidation) -> Result
         object.fill_defaults();
         object.check(version, &mut faults);
         warnings.extend(object.warnings());
+        warnings.extend(crate::fields::warnings(&object));
         object
     });
-    finish(object, warnings, faults)
+    (object, warnings, faults)
 }
 
 /// See [`Object::decode_status`].

@@ -304,6 +304,10 @@ pub struct Counts {
     pub served: u64,
     /// The endpoint at which each cause was last seen, by [`Cause::index`].
     pub endpoints: [Option<SocketAddr>; Cause::COUNT],
+    /// Why the last handshake with an endpoint failed.
+    pub endpoint_tls_error: Option<&'static str>,
+    /// Why the last client certificate was refused.
+    pub client_tls_error: Option<&'static str>,
 }
 
 impl Default for Counts {
@@ -313,6 +317,8 @@ impl Default for Counts {
             of: [0; Basis::COUNT],
             served: 0,
             endpoints: [None; Cause::COUNT],
+            endpoint_tls_error: None,
+            client_tls_error: None,
         }
     }
 }
@@ -336,6 +342,9 @@ pub struct Finding {
     pub seconds: u64,
     /// The endpoint at which it was last seen, where one was.
     pub endpoint: Option<SocketAddr>,
+    /// The exact error of the last case, where one is known. Needs cluster level 7.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub detail: Option<String>,
 }
 
 #[cfg(test)]
@@ -343,7 +352,14 @@ mod tests {
     use super::*;
 
     /// Reasons that follow from the objects and from binds, without traffic.
-    const WITHOUT_TRAFFIC: [&str; 4] = ["AddressNotUsable", "NotAttached", "PortNotBound", "UnsupportedKind"];
+    const WITHOUT_TRAFFIC: [&str; 6] = [
+        "AddressNotUsable",
+        "BackendTLSNotValid",
+        "ListenerNotValid",
+        "NotAttached",
+        "PortNotBound",
+        "UnsupportedKind",
+    ];
 
     #[test]
     fn the_page_has_every_cause_and_no_other() {
@@ -374,6 +390,7 @@ mod tests {
                 of: 4,
                 seconds: 10,
                 endpoint: Some(([192, 0, 2, 1], 5432).into()),
+                detail: None,
             };
             let text = explain(&finding);
             assert!(text.contains("3 of 4") && text.contains("10 s"), "{text}");

@@ -36,6 +36,11 @@ pub(crate) const CONDITION_TYPE: &str =
 pub(crate) const CONDITION_REASON: &str = r"^[A-Za-z]([A-Za-z0-9_,:]*[A-Za-z0-9_])?$";
 /// Span of time (GEP-2257).
 pub(crate) const DURATION: &str = r"^([0-9]{1,5}(h|m|s|ms)){1,4}$";
+/// A duration as it may be typed; see [`crate::duration`].
+pub(crate) const DURATION_INPUT: &str = r"^\s*(0|([0-9]+(\.[0-9]+)?\s*[a-z]+\s*)+)\s*$";
+/// A DNS name to resolve or to send, as it may be typed: in any case, with underscores, perhaps with a final dot.
+pub(crate) const DNS_NAME_INPUT: &str =
+    r"^\s*[A-Za-z0-9_]([-A-Za-z0-9_]*[A-Za-z0-9_])?(\.[A-Za-z0-9_]([-A-Za-z0-9_]*[A-Za-z0-9_])?)*\.?\s*$";
 /// URI with its scheme (RFC 3986).
 pub(crate) const URI: &str = r"^(([^:/?#]+):)(//([^/?#]*))([^?#]*)(\?([^#]*))?(#(.*))?";
 /// A set of certificate authorities that has a name.
@@ -90,6 +95,11 @@ static FORMATS: LazyLock<Vec<Format>> = LazyLock::new(|| {
         (
             DURATION,
             "must be up to four numbers of up to five digits with h, m, s or ms, such as 1h30m or 500ms (GEP-2257)",
+        ),
+        (DURATION_INPUT, crate::duration::RULE),
+        (
+            DNS_NAME_INPUT,
+            "must be a DNS name such as db.example.com, without scheme or port; write an international name in Punycode (xn--)",
         ),
         (URI, "must be a URI with scheme and authority, such as spiffe://example.com/service"),
         (
@@ -176,7 +186,7 @@ mod tests {
 
     #[test]
     fn every_pattern_compiles() {
-        assert_eq!(FORMATS.len(), 16);
+        assert_eq!(FORMATS.len(), 18);
     }
 
     #[test]

@@ -58,6 +58,8 @@ pub enum Kind {
     IpAddressPool,
     /// guideway.dev/v1alpha1 FloatingAddress
     FloatingAddress,
+    /// core/v1 Endpoints
+    Endpoints,
 }
 
 /// How the API names a kind.
@@ -372,6 +374,18 @@ const KINDS: &[KindInfo] = &[
         singular: "floatingaddress",
         short_names: &["vip"],
         namespaced: false,
+        has_status: false,
+    },
+    KindInfo {
+        kind: Kind::Endpoints,
+        group: "",
+        version: "v1",
+        accepted_versions: &[],
+        name: "Endpoints",
+        plural: "endpoints",
+        singular: "endpoints",
+        short_names: &["ep"],
+        namespaced: true,
         has_status: false,
     },
 ];

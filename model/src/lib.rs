@@ -12,8 +12,10 @@ mod decode;
 pub mod deed;
 pub mod diagnosis;
 pub mod digest;
+pub mod duration;
 pub mod errand;
 mod faults;
+pub mod fields;
 #[cfg(test)]
 mod fixture;
 pub mod floating;

@@ -16,9 +16,9 @@ use crate::outcome::Cause;
 use crate::resource::rules::{IMMUTABLE, Rules};
 use crate::resource::{
     AnyPolicy, AnyRoute, ApiToken, Backend, BackendTlsPolicy, BackendTrafficPolicy, ClientTrafficPolicy, ClusterRole,
-    ClusterRoleBinding, ConfigMap, Drain, EndpointSlice, FloatingAddress, Gateway, GatewayClass, IpAddressPool,
-    ListenerSet, Namespace, PolicyStatus, ReferenceGrant, Role, RoleBinding, RouteStatus, Secret, Service, TcpRoute,
-    TlsRoute, UdpRoute,
+    ClusterRoleBinding, ConfigMap, Drain, EndpointSlice, Endpoints, FloatingAddress, Gateway, GatewayClass,
+    IpAddressPool, ListenerSet, Namespace, PolicyStatus, ReferenceGrant, Role, RoleBinding, RouteStatus, Secret,
+    Service, TcpRoute, TlsRoute, UdpRoute,
 };
 
 pub(crate) use variants::{for_each_pair, for_each_type, for_each_variant};
@@ -91,6 +91,8 @@ pub enum Object {
     IpAddressPool(Arc<IpAddressPool>),
     /// guideway.dev/v1alpha1
     FloatingAddress(Arc<FloatingAddress>),
+    /// core/v1
+    Endpoints(Arc<Endpoints>),
 }
 
 /// What to do with fields that the type does not have, or has twice (Kubernetes `fieldValidation`).
@@ -142,6 +144,7 @@ impl Object {
             Object::ApiToken(_) => Kind::ApiToken,
             Object::IpAddressPool(_) => Kind::IpAddressPool,
             Object::FloatingAddress(_) => Kind::FloatingAddress,
+            Object::Endpoints(_) => Kind::Endpoints,
         }
     }
 
@@ -232,6 +235,12 @@ impl Object {
     /// cannot be seen here: JSON values keep the last one.
     pub fn decode(kind: Kind, json: Value, fields: FieldValidation) -> Result<Decoded, Vec<Cause>> {
         decode::decode(kind, json, fields)
+    }
+
+    /// Like [`Object::decode`], for what is to replace this object. A fault that this object has too is tolerated, so that a
+    /// stored object can be written back in every version, also in one with stricter rules than it was created in.
+    pub fn decode_update(&self, json: Value, fields: FieldValidation) -> Result<Decoded, Vec<Cause>> {
+        decode::decode_update(self, json, fields)
     }
 
     /// This object with the `status` of `json` in place of its own (a write to the sub-resource). Everything else in

@@ -16,6 +16,7 @@ mod config_map;
 mod data;
 mod drain;
 mod endpoint_slice;
+mod endpoints;
 mod floating_address;
 mod gateway;
 mod gateway_class;
@@ -55,8 +56,8 @@ pub use cidr::{Cidr, NotACidr};
 pub use client_traffic_policy::{
     AmplificationGuard, Authorization, AuthorizationAction, AuthorizationPrincipal, AuthorizationRule,
     ClientCertificate, ClientConnection, ClientConnectionLimit, ClientIdentity, ClientProxyProtocol, ClientRateLimit,
-    ClientTcpTimeout, ClientTimeout, ClientTlsTimeout, ClientTrafficPolicy, ClientTrafficPolicySpec, ClientUdp,
-    ConnectionRate, DatagramRateLimit, RateUnit, RefusalAction,
+    ClientTcpTimeout, ClientTimeout, ClientTls, ClientTlsTimeout, ClientTrafficPolicy, ClientTrafficPolicySpec,
+    ClientUdp, ConnectionRate, DatagramRateLimit, RateUnit, RefusalAction,
 };
 pub use config_map::ConfigMap;
 pub use drain::{
@@ -66,6 +67,7 @@ pub use drain::{
 pub use endpoint_slice::{
     AddressType, EndpointConditions, EndpointHints, EndpointPort, EndpointSlice, ForNode, ForZone, SliceEndpoint,
 };
+pub use endpoints::{EndpointAddress, EndpointSubset, Endpoints};
 pub use floating_address::{
     AddressMove, AddressUser, AddressUserKind, FloatingAddress, FloatingAddressSpec, FloatingAddressStatus,
 };

@@ -52,8 +52,18 @@ pub fn component_name(kind: Kind, version: &str) -> String {
     format!("{}{}", component_prefix(kind.info(), version), kind.info().name)
 }
 
+/// Schema of `kind` without references, as a CustomResourceDefinition has it.
+pub fn structural(kind: Kind) -> Value {
+    let mut schema = inlined(kind);
+    schema["properties"]["metadata"] = json!({ "type": "object" });
+    for name in ["apiVersion", "kind"] {
+        schema["properties"][name] = json!({ "type": "string" });
+    }
+    schema
+}
+
 /// Schema of `kind` without references, for [`shape`].
-fn inlined(kind: Kind) -> Value {
+pub(crate) fn inlined(kind: Kind) -> Value {
     let mut generator = settings(true).into_generator();
     let schema = for_each_type!(kind, T => generator.root_schema_for::<T>());
     schema.into()

@@ -41,6 +41,8 @@ pub(crate) mod ramp;
 mod roles;
 mod settle;
 mod snapshot;
+mod summary;
+mod warnings;
 
 pub use apply::{BUILT_IN_CLASS, CONTROLLER_NAME, DEFAULT_NAMESPACE};
 pub use changes::{Change, ChangeKind, ChangesExpired};

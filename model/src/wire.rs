@@ -175,6 +175,7 @@ mod tests {
             of: 4,
             seconds: 10,
             endpoint: Some("10.0.0.1:80".parse().expect("an address")),
+            detail: None,
         }
     }
 

@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::Args;
+use guideway_model::Kind;
 use serde_json::{Value, json};
 
 use crate::client::{Access, Client, RequestError};
@@ -33,6 +34,9 @@ pub(crate) struct ApplyArgs {
     /// Take fields that somebody else has set
     #[arg(long)]
     force_conflicts: bool,
+    /// Skip objects of kinds that Guideway does not have, such as Deployments, and apply the rest
+    #[arg(long)]
+    skip_unknown: bool,
 }
 
 /// Why nothing was applied.
@@ -75,6 +79,18 @@ struct Manifest {
     object: Value,
 }
 
+impl Manifest {
+    /// A known kind with a misspelt version, or in a misspelt case, is a mistake to report and not an object to skip.
+    fn is_of_unknown_kind(&self) -> bool {
+        let (Some(version), Some(kind)) = (self.object["apiVersion"].as_str(), self.object["kind"].as_str()) else {
+            return false;
+        };
+        let group = version.split_once('/').map_or("", |(group, _)| group);
+        let mut known = Kind::all().map(Kind::info);
+        group != "guideway.dev" && !known.any(|info| info.group == group && info.name.eq_ignore_ascii_case(kind))
+    }
+}
+
 /// What was done, line by line, and what the server warns of.
 pub(crate) struct Report {
     /// For standard output.
@@ -91,6 +107,16 @@ pub(crate) async fn execute(access: Access, arguments: &ApplyArgs) -> Result<Rep
     }
     if manifests.is_empty() {
         return Err(ApplyError::Nothing);
+    }
+    let skipped = manifests.extract_if(.., |manifest| arguments.skip_unknown && manifest.is_of_unknown_kind());
+    let skipped: String = skipped
+        .map(|manifest| format!("{} skipped (unknown kind)\n", manifest.place.escape_debug()))
+        .collect();
+    if manifests.is_empty() {
+        return Ok(Report {
+            text: skipped,
+            warnings: vec!["every object was skipped; nothing was applied".to_owned()],
+        });
     }
     let objects: Vec<&Value> = manifests.iter().map(|manifest| &manifest.object).collect();
     let set = json!({
@@ -109,7 +135,7 @@ pub(crate) async fn execute(access: Access, arguments: &ApplyArgs) -> Result<Rep
     let (answer, warnings) = answer.map_err(|error| refused(error, &manifests))?;
     let done = answer["status"]["objects"].as_array().into_iter().flatten();
     Ok(Report {
-        text: done.map(|one| line(one, arguments.dry_run)).collect(),
+        text: done.map(|one| line(one, arguments.dry_run)).chain([skipped]).collect(),
         warnings: warnings.iter().map(|warning| located(warning, &manifests)).collect(),
     })
 }
@@ -167,7 +193,10 @@ fn parse(path: &Path, text: &str, manifests: &mut Vec<Manifest>) -> Result<(), A
     for document in documents {
         let objects = match &document {
             Value::Null => continue,
-            Value::Object(fields) if fields.get("kind").is_some_and(|kind| kind == "List") => {
+            Value::Object(fields)
+                if fields.contains_key("items")
+                    && document["kind"].as_str().is_some_and(|kind| kind.ends_with("List")) =>
+            {
                 document["items"].as_array().cloned().unwrap_or_default()
             }
             Value::Object(_) => vec![document],

@@ -164,22 +164,10 @@ fn now() -> Duration {
 }
 
 fn lifetime(text: &str) -> Result<Duration, String> {
-    const RULE: &str =
-        "must be a number of minutes (m), hours (h) or days (d) of at most 3650 days, such as 12h or 30d";
+    const RULE: &str = "must be a duration from 1m to 3650d, such as 12h, 1h30m or 30d";
     const MOST: Duration = Duration::from_secs(3650 * 24 * 3600);
-    let parsed = || {
-        let (count, unit) = text.split_at_checked(text.len().checked_sub(1)?)?;
-        let seconds = match unit {
-            "m" => 60,
-            "h" => 3600,
-            "d" => 24 * 3600,
-            _ => return None,
-        };
-        let count: u64 = count.parse().ok()?;
-        Some(Duration::from_secs(count.checked_mul(seconds)?))
-    };
-    parsed()
-        .filter(|found| !found.is_zero() && *found <= MOST)
+    guideway_model::duration::parse(text)
+        .filter(|found| (Duration::from_secs(60)..=MOST).contains(found))
         .ok_or_else(|| RULE.to_owned())
 }
 
@@ -193,13 +181,15 @@ mod tests {
             ("5m", Some(5)),
             ("12h", Some(720)),
             ("1d", Some(1440)),
+            ("1.5h", Some(90)),
+            ("1h30m", Some(90)),
             ("0h", None),
             ("4000d", None),
         ] {
             let expected = minutes.map(|minutes: u64| Duration::from_secs(minutes * 60));
             assert_eq!(lifetime(text).ok(), expected, "{text}");
         }
-        for text in ["", "h", "1", "1w", "-1h", "1.5h"] {
+        for text in ["", "h", "1", "30s", "-1h"] {
             assert!(lifetime(text).is_err(), "{text}");
         }
     }

@@ -46,6 +46,19 @@ pub(super) fn schemas(resource: &Resource, source: Computed) -> Map<String, Valu
         Computed::RouteReview => review::parts_of(),
         Computed::PoolReview => pool::review_parts(),
         Computed::ChangeSet => change_set::parts_of(),
+        Computed::CustomResourceDefinition => (
+            "A read-only description of a stored kind.",
+            parts([
+                (
+                    "spec",
+                    json!({ "description": "Names, scope, versions and schemas.", "type": "object" }),
+                ),
+                (
+                    "status",
+                    json!({ "description": "Accepted names and stored versions.", "type": "object" }),
+                ),
+            ]),
+        ),
         Computed::Access(review) => access::parts_of(review),
     };
     let description_of_metadata = "Name and identity.";

@@ -12,6 +12,7 @@ fn index_names_every_group_and_version() {
         paths,
         [
             "api/v1",
+            "apis/apiextensions.k8s.io/v1",
             "apis/authentication.k8s.io/v1",
             "apis/authorization.k8s.io/v1",
             "apis/discovery.k8s.io/v1",

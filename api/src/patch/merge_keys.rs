@@ -91,7 +91,8 @@ pub(crate) fn fields_of(resource: &Resource) -> &'static [Field] {
             | Kind::ClusterRoleBinding
             | Kind::ApiToken
             | Kind::IpAddressPool
-            | Kind::FloatingAddress,
+            | Kind::FloatingAddress
+            | Kind::Endpoints,
         )
         | Source::Computed(_) => &[METADATA],
     }

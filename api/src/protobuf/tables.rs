@@ -148,6 +148,31 @@ pub(super) static ENDPOINT_SLICE: Message = Message(&[
     one(4, "addressType", Kind::Text),
 ]);
 
+pub(super) static ENDPOINTS: Message = Message(&[
+    one(1, "metadata", Kind::Message(&OBJECT_META)),
+    many(2, "subsets", Kind::Message(&ENDPOINT_SUBSET)),
+]);
+
+static ENDPOINT_SUBSET: Message = Message(&[
+    many(1, "addresses", Kind::Message(&ENDPOINT_ADDRESS)),
+    many(2, "notReadyAddresses", Kind::Message(&ENDPOINT_ADDRESS)),
+    many(3, "ports", Kind::Message(&SUBSET_PORT)),
+]);
+
+static ENDPOINT_ADDRESS: Message = Message(&[
+    one(1, "ip", Kind::Text),
+    one(2, "targetRef", Kind::Message(&OBJECT_REFERENCE)),
+    one(3, "hostname", Kind::Text),
+    optional(4, "nodeName", Kind::Text),
+]);
+
+static SUBSET_PORT: Message = Message(&[
+    one(1, "name", Kind::Text),
+    one(2, "port", Kind::Integer),
+    one(3, "protocol", Kind::Text),
+    optional(4, "appProtocol", Kind::Text),
+]);
+
 static ENDPOINT: Message = Message(&[
     many(1, "addresses", Kind::Text),
     one(2, "conditions", Kind::Message(&ENDPOINT_CONDITIONS)),

@@ -3,6 +3,7 @@
 use serde_json::Value;
 
 use super::cells::{age, agreed, all, condition, few, items, name, plain, port, reference, socket, text, until};
+use super::health::{HEALTH, UP};
 use super::{CellType, Column, addresses, live};
 use crate::resource::Resource;
 
@@ -13,6 +14,7 @@ pub(super) fn columns(resource: &Resource) -> &'static [Column] {
         ("", "Service") => SERVICE,
         ("", "Secret") => SECRET,
         ("", "ConfigMap") => CONFIG_MAP,
+        ("", "Endpoints") => ENDPOINTS,
         ("", "Event") => live::EVENT,
         ("discovery.k8s.io", "EndpointSlice") => ENDPOINT_SLICE,
         ("gateway.networking.k8s.io", "GatewayClass") => GATEWAY_CLASS,
@@ -184,6 +186,17 @@ static ENDPOINT_SLICE: &[Column] = &[
     AGE,
 ];
 
+static ENDPOINTS: &[Column] = &[
+    NAME,
+    column("Endpoints", "Addresses that are ready, with their ports.", |object| {
+        few(items(object, "/subsets").flat_map(|subset| {
+            let addresses = items(subset, "/addresses");
+            addresses.flat_map(|address| items(subset, "/ports").map(|port| socket(&address["ip"], &port["port"])))
+        }))
+    }),
+    AGE,
+];
+
 static GATEWAY_CLASS: &[Column] = &[
     NAME,
     column("Controller", "Who serves the Gateways of the class.", |object| {
@@ -211,6 +224,8 @@ static GATEWAY: &[Column] = &[
     AGE,
     LISTENERS,
     ATTACHED,
+    HEALTH,
+    UP,
 ];
 
 static LISTENER_SET: &[Column] = &[
@@ -223,11 +238,23 @@ static LISTENER_SET: &[Column] = &[
     AGE,
     LISTENERS,
     ATTACHED,
+    HEALTH,
+    UP,
 ];
 
-static ROUTE: &[Column] = &[NAME, PARENTS, ROUTE_ACCEPTED, AGE, BACKENDS, RESOLVED];
+static ROUTE: &[Column] = &[NAME, PARENTS, ROUTE_ACCEPTED, AGE, BACKENDS, RESOLVED, HEALTH, UP];
 
-static TLS_ROUTE: &[Column] = &[NAME, HOSTNAMES, PARENTS, ROUTE_ACCEPTED, AGE, BACKENDS, RESOLVED];
+static TLS_ROUTE: &[Column] = &[
+    NAME,
+    HOSTNAMES,
+    PARENTS,
+    ROUTE_ACCEPTED,
+    AGE,
+    BACKENDS,
+    RESOLVED,
+    HEALTH,
+    UP,
+];
 
 static REFERENCE_GRANT: &[Column] = &[
     NAME,
@@ -278,6 +305,8 @@ static BACKEND: &[Column] = &[
     wide("Resolved", "Whether every DNS name has an address.", |object| {
         condition(object, "/status/conditions", "ResolvedRefs")
     }),
+    HEALTH,
+    UP,
 ];
 
 static NODE: &[Column] = &[

@@ -162,6 +162,7 @@ mod tests {
             name: None,
             status: false,
             view: View::default(),
+            current: crate::table::Current::default(),
             caller: Arc::new(crate::caller::Caller::anonymous(None)),
         };
 

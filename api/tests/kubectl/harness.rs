@@ -145,12 +145,15 @@ impl Kubectl {
         output.expect("finished in time").expect("run")
     }
 
-    /// What a command prints that must succeed, without a word of complaint.
+    /// What a command prints that must succeed, with no warning but those about fields that need pods.
     pub(crate) async fn ok(&self, arguments: &[&str]) -> String {
         let output = self.run(arguments).await;
         let complaint = String::from_utf8_lossy(&output.stderr);
+        let is_expected = |line: &str| {
+            line.starts_with("Warning: spec.ports[].targetPort") || line.starts_with("Warning: spec.selector")
+        };
         assert!(
-            output.status.success() && complaint.is_empty(),
+            output.status.success() && complaint.lines().all(is_expected),
             "{arguments:?}: {complaint}"
         );
         String::from_utf8(output.stdout).expect("UTF-8")

@@ -78,8 +78,16 @@ async fn tables_have_the_columns_that_people_know() {
         .ok(&["wait", "--for=condition=Programmed", "gateway/edge", "--timeout=30s"])
         .await;
     for (resource, header, cells) in [
-        ("gateway", "NAME CLASS ADDRESS PROGRAMMED AGE", "edge guideway"),
-        ("tcproute", "NAME PARENTS ACCEPTED AGE", "postgres edge:postgres True"),
+        (
+            "gateway",
+            "NAME CLASS ADDRESS PROGRAMMED AGE HEALTH UP",
+            "edge guideway",
+        ),
+        (
+            "tcproute",
+            "NAME PARENTS ACCEPTED AGE HEALTH UP",
+            "postgres edge:postgres True",
+        ),
         (
             "svc",
             "NAME TYPE CLUSTER-IP EXTERNAL-IP PORT(S) AGE",
@@ -133,6 +141,7 @@ async fn every_kind_is_listed_explained_and_has_a_table() {
     let resources = kubectl.ok(&["api-resources", "-o", "name"]).await;
     let computed = [
         "events",
+        "customresourcedefinitions.apiextensions.k8s.io",
         "nodes.guideway.dev",
         "auditrecords.guideway.dev",
         "sessions.guideway.dev",

@@ -143,7 +143,7 @@ async fn what_a_drain_would_close_at_its_deadline_is_a_warning() {
     assert_eq!(tried.warnings(), [expected]);
     tried.expect(201);
     let kept = client.post(path, &drain("Keep")).await;
-    assert_eq!(kept.warnings(), [""; 0]);
+    assert!(matches!(&kept.warnings()[..], [only] if only.contains("closes no session")));
 }
 
 #[tokio::test]

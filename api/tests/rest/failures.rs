@@ -131,7 +131,7 @@ async fn paths_that_do_not_exist() {
     for path in [
         "/",
         "/nothing",
-        "/api/v1/pods",
+        "/api/v1/limitranges",
         "/api/v1/namespaces/default/pods/x",
         "/apis/gateway.networking.k8s.io/v1/namespaces/default/gateways/x/scale",
         "/apis/discovery.k8s.io/v1/namespaces/default/endpointslices/x/status",

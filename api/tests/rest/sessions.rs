@@ -244,7 +244,7 @@ async fn what_cannot_be_read_is_refused_with_what_could_be() {
         ),
         ("clientCIDR=10.0.0.0/33", "or a network such as 10.0.0.0/8"),
         ("clientCIDR=here", "clientCIDR: \"here\": must be an address"),
-        ("minAge=5", "minAge: \"5\": must be a span of time such as 1h30m"),
+        ("minAge=5", "minAge: \"5\": must be a duration"),
         ("maxIdle=-5s", "maxIdle"),
         ("minBytes=many", "minBytes: \"many\": must be a number of bytes"),
         (
@@ -260,7 +260,7 @@ async fn what_cannot_be_read_is_refused_with_what_could_be() {
             "continue key is not valid",
         ),
         (&format!("sortBy={long}"), "must be one of"),
-        (&format!("minAge={long}"), "span of time"),
+        (&format!("minAge={long}"), "must be a duration"),
         (&format!("continue={long}"), "continue key is not valid"),
         (&format!("fieldSelector={long}%3D1"), "must be one of"),
     ] {

@@ -66,7 +66,7 @@ fn tls_that_meets_no_tls_and_names_that_nobody_has_are_explained() {
     );
     stage.add(
         "old-client",
-        "TLS",
+        TERMINATE,
         tls.address(),
         (clients::say_hello_in_tls11, "TLSTooOld"),
     );
@@ -85,6 +85,7 @@ fn tls_that_meets_no_tls_and_names_that_nobody_has_are_explained() {
         answering,
         (clients::speak, "PlaintextToTLSEndpoint"),
     );
+    certify(&cluster, &certificate);
     configure(&cluster, &stage.scenes);
     play(&cluster, &kubectl, &stage.scenes);
 }

@@ -30,7 +30,7 @@ func (t *Transport) Learn(ctx context.Context, client *http.Client) error {
 			return err
 		}
 		for _, served := range list.APIResources {
-			t.served[parse(path+"/"+served.Name).collection()] = true
+			t.served[parse(path+"/"+served.Name).collection()] = len(served.Verbs) > 0
 		}
 	}
 	return nil
@@ -132,6 +132,8 @@ func (c call) kinds(where location, code int, content []byte) (*metav1.APIResour
 			return nil, err
 		}
 	}
+	// Guideway names workload kinds without serving them; memory's take their place.
+	list.APIResources = slices.DeleteFunc(list.APIResources, func(named metav1.APIResource) bool { return len(named.Verbs) == 0 })
 	for _, resource := range memory.Resources {
 		at := location{group: resource.Group, version: resource.Version, resource: resource.Plural}
 		if resource.Group != where.group || resource.Version != where.version || c.transport.served[at.collection()] {

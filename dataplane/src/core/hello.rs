@@ -3,8 +3,10 @@
 //! The parser is rustls' own. It keeps what it has not yet parsed, so each byte is looked at once however small the
 //! pieces are in which they come. Beside it the bytes are kept as they were, to be given to the endpoint untouched.
 //!
-//! A client that knows nothing newer than TLS 1.1 is refused: the parser needs the extension `signature_algorithms`, which
-//! came with TLS 1.2, and RFC 8996 asks for no less.
+//! rustls refuses a ClientHello that it could not answer: one without `signature_algorithms` (TLS 1.1 and older), or with a server
+//! name that is no DNS name. For Passthrough routes [`Hello::parse_leniently`] then looks for the name alone.
+
+mod lenient;
 
 use std::fmt;
 use std::sync::Arc;
@@ -37,6 +39,10 @@ pub enum Version {
     Tls12,
     /// TLS 1.3 (RFC 8446).
     Tls13,
+    /// TLS 1.1 (RFC 4346); only passed through.
+    Tls11,
+    /// TLS 1.0 (RFC 2246) or SSL 3; only passed through.
+    Tls10,
 }
 
 impl Version {
@@ -45,6 +51,8 @@ impl Version {
         match self {
             Version::Tls12 => "1.2",
             Version::Tls13 => "1.3",
+            Version::Tls11 => "1.1",
+            Version::Tls10 => "1.0",
         }
     }
 }
@@ -127,6 +135,11 @@ impl HelloReader {
         Ok(None)
     }
 
+    /// Every byte that the client has sent, after [`HelloReader::read`] refused `last`.
+    pub fn with(&self, last: &[u8]) -> Vec<u8> {
+        [&self.bytes, last].concat()
+    }
+
     /// Bytes taken so far.
     pub fn taken(&self) -> usize {
         self.bytes.len()
@@ -170,11 +183,16 @@ impl Hello {
     fn of(hello: &ClientHello<'_>) -> Hello {
         let newest = hello.cipher_suites().iter().any(|suite| is_of_tls13(*suite));
         Hello {
-            name: hello.server_name().map(|name| name.to_ascii_lowercase().into()),
+            name: hello.server_name().map(hostname),
             protocols: hello.alpn().map(|names| join(names).into()),
             version: if newest { Version::Tls13 } else { Version::Tls12 },
         }
     }
+}
+
+/// A server name as routes match it: in lower case, without a trailing dot.
+fn hostname(name: &str) -> Arc<str> {
+    name.strip_suffix('.').unwrap_or(name).to_ascii_lowercase().into()
 }
 
 /// The suites of TLS 1.3 are its own, 0x13 and another byte, and a client that offers the version offers one of them

@@ -54,7 +54,7 @@ pub(crate) struct ListenerTally {
     durations: Samples,
     connects: Samples,
     handshakes: Handshakes,
-    symptoms: Symptoms,
+    pub(crate) symptoms: Symptoms,
     headers: Headers,
     dirty: Cell<bool>,
     handles: OnceCell<ListenerHandles>,

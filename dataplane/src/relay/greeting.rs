@@ -10,10 +10,11 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use guideway_model::certificate::ClientIdentity;
+use guideway_x509::Violation;
+use rustls::ProtocolVersion;
 use rustls::server::Accepted;
-use rustls::{ProtocolVersion, ServerConfig};
 
-use crate::core::hello::{self, Greeting, Version};
+use crate::core::hello::{self, BadHello, Greeting, Hello, Version};
 use crate::core::reason::CloseReason;
 use crate::core::session::{Event, Session, Side};
 use crate::core::slab::Key;
@@ -26,6 +27,7 @@ use crate::relay::transfer::{Pulled, SCARCE_BYTES, pull, push};
 use crate::sockets;
 use crate::tls::door::{Door, Ending, Way};
 use crate::tls::outcome::Outcome;
+use crate::tls::server::Server;
 use crate::tls::stream::Stream;
 
 /// A fatal alert of a server that has not answered yet (RFC 8446, 5.1 and 6), less its description.
@@ -68,7 +70,7 @@ impl Sessions {
         match record.tls.as_ref()?.stage {
             Stage::Hello(..) => self.read_hello(key),
             Stage::Handshake(_) => self.shake_hands(key),
-            Stage::Dialing(_) | Stage::Settled => None,
+            Stage::Dialing | Stage::Settled => None,
         }
     }
 
@@ -108,7 +110,10 @@ impl Sessions {
                     self.transfer.shared.buffers.give(held);
                     return self.follow(key, greeting);
                 }
-                Err(bad) => return self.refuse(key, bad.reason, &bad.alert),
+                Err(bad) => {
+                    let all = reader.with(&scratch[..bytes]);
+                    return self.pass_or_refuse(key, all, &bad);
+                }
             }
         }
     }
@@ -125,7 +130,31 @@ impl Sessions {
                 self.read_hello(key)
             }
             Ok(Some(greeting)) => self.follow(key, greeting),
-            Err(bad) => self.refuse(key, bad.reason, &bad.alert),
+            Err(bad) => {
+                let all = reader.with(first);
+                self.pass_or_refuse(key, all, &bad)
+            }
+        }
+    }
+
+    /// Handles a ClientHello that rustls cannot answer. A Passthrough route still gets it: its endpoint may be able to.
+    fn pass_or_refuse(&mut self, key: Key, bytes: Vec<u8>, bad: &BadHello) -> Option<Event> {
+        let tls = self.records.get_mut(key)?.tls.as_mut()?;
+        let Stage::Hello(door, reader) = &tls.stage else {
+            return None;
+        };
+        let passed = Hello::parse_leniently(&bytes).and_then(|hello| {
+            let way = door.newest().way(hello.name.as_deref()).ok()?;
+            matches!(way.ending, Ending::Endpoint).then_some((hello, way))
+        });
+        let Some((hello, way)) = passed else {
+            return self.refuse(key, bad.reason, &bad.alert);
+        };
+        self.transfer.shared.buffers.give(reader.taken());
+        tls.hello = Some(Arc::new(hello));
+        match self.route(key, &way)? {
+            Ok(()) => self.pass_through(key, bytes),
+            Err(reason) => Some(refused(reason, false)),
         }
     }
 
@@ -160,27 +189,35 @@ impl Sessions {
                 return Some(refused(reason, false));
             }
         };
-        tls.stage = Stage::Settled;
-        self.ledger.routed(&mut record.account, &way.lane.tally);
-        if let Err(reason) = self.assign(key, &way.lane)? {
+        if let Err(reason) = self.route(key, &way)? {
             return Some(refused(reason, false));
-        }
-        let record = self.records.get_mut(key)?;
-        if let Err(errno) = way.lane.client_tuning().tune(&record.client.socket) {
-            tracing::debug!(%errno, "keepalive and user timeout cannot be set; a client goes without");
         }
         match &way.ending {
             Ending::Endpoint => self.pass_through(key, bytes),
-            Ending::Here(config) => {
-                self.begin_handshake(key, &way);
-                let Some(config) = config else {
+            Ending::Here(server) => {
+                self.begin_handshake(key, server.clone());
+                let Some(server) = server else {
                     self.count_failed_greeting(key, Outcome::NoCertificate);
                     return self.refuse(key, CloseReason::HandshakeFailed, &alert(HANDSHAKE_FAILURE));
                 };
                 let after = bytes.get(bytes.len() - unread..).unwrap_or_default();
-                self.answer(key, accepted, after, config)
+                self.answer(key, accepted, after, server)
             }
         }
+    }
+
+    /// Gives a session to the listener and route that its ClientHello selects.
+    fn route(&mut self, key: Key, way: &Way) -> Option<Result<(), CloseReason>> {
+        let record = self.records.get_mut(key)?;
+        record.tls.as_mut()?.stage = Stage::Settled;
+        self.ledger.routed(&mut record.account, &way.lane.tally);
+        let assigned = self.assign(key, &way.lane)?;
+        if assigned.is_ok()
+            && let Err(errno) = way.lane.client_tuning().tune(&self.records.get(key)?.client.socket)
+        {
+            tracing::debug!(%errno, "keepalive and user timeout cannot be set; a client goes without");
+        }
+        Some(assigned)
     }
 
     /// Lets a session in whose client has spoken already, and notes the endpoint it is to dial first; or refuses it. `None` if
@@ -220,19 +257,20 @@ impl Sessions {
     }
 
     /// TLS ends here. The timer was set for the most patient listener of the port; this one may be less so.
-    fn begin_handshake(&mut self, key: Key, way: &Rc<Way>) {
+    fn begin_handshake(&mut self, key: Key, server: Option<Arc<Server>>) {
         if let Some(record) = self.records.get_mut(key)
             && let Some(tls) = &mut record.tls
         {
-            tls.stage = Stage::Handshake(Rc::clone(way));
+            tls.stage = Stage::Handshake(server);
         }
         self.watch_room(key);
         self.time_greeting(key);
     }
 
     /// Answers a ClientHello, and takes what came after it.
-    fn answer(&mut self, key: Key, hello: Accepted, after: &[u8], config: &Arc<ServerConfig>) -> Option<Event> {
-        let connection = match hello.into_connection(Arc::clone(config)) {
+    fn answer(&mut self, key: Key, hello: Accepted, after: &[u8], server: &Server) -> Option<Event> {
+        let config = server.config(&hello.client_hello());
+        let connection = match hello.into_connection(config) {
             Ok(connection) => connection,
             Err((error, told)) => {
                 self.count_failed_greeting(key, Outcome::from(&error));
@@ -286,17 +324,18 @@ impl Sessions {
         let tls = record.tls.as_mut()?;
         let stream = tls.streams[Side::Client.index()].as_ref()?;
         let agreed = stream.version();
-        tls.identity = stream
-            .peer_certificate()
-            .map(|certificate| Arc::new(ClientIdentity::read(certificate).unwrap_or_default()));
+        if let Stage::Handshake(Some(server)) = std::mem::replace(&mut tls.stage, Stage::Dialing) {
+            let certificate = server.verified(stream.peer_chain());
+            tls.identity = certificate.map(|der| Arc::new(ClientIdentity::read(der).unwrap_or_default()));
+        }
         if let Some(hello) = tls.hello.as_mut().and_then(Arc::get_mut) {
             hello.version = match agreed {
                 Some(ProtocolVersion::TLSv1_2) => Version::Tls12,
                 Some(_) | None => Version::Tls13,
             };
-        }
-        if let Stage::Handshake(way) = &tls.stage {
-            tls.stage = Stage::Dialing(Rc::clone(way));
+            if let Some(protocol) = stream.protocol() {
+                hello.protocols = Some(String::from_utf8_lossy(protocol).into());
+            }
         }
         let since = tls.since;
         self.ledger
@@ -311,7 +350,15 @@ impl Sessions {
     fn break_off(&mut self, key: Key, error: &rustls::Error) -> Option<Event> {
         tracing::debug!(%error, "a client's handshake failed");
         self.count_failed_greeting(key, Outcome::from(error));
-        let (stream, port) = self.records.get_mut(key)?.sealed(Side::Client)?;
+        let record = self.records.get_mut(key)?;
+        if let Some(violation) = Violation::of(error) {
+            record
+                .account
+                .listener
+                .symptoms
+                .tls_failed(Side::Client, violation.rule());
+        }
+        let (stream, port) = record.sealed(Side::Client)?;
         let told = flush(stream, port) == Flushed::All;
         let reason = match error {
             rustls::Error::NoCertificatesPresented => CloseReason::NoClientCertificate,

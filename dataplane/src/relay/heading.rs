@@ -91,13 +91,13 @@ pub(super) fn version(out: ProxyOut) -> Version {
     }
 }
 
-/// The certificate that the client has shown.
+/// The certificate that the client has shown, if it was verified.
 fn certificate(record: &Record) -> Option<ClientCertificate<'_>> {
     let tls = record.tls.as_ref()?;
     let der = tls.streams[Side::Client.index()].as_ref()?.peer_certificate()?;
-    let identity = tls.identity.as_deref();
+    let identity = tls.identity.as_deref()?;
     Some(ClientCertificate {
-        common_name: identity.and_then(|identity| identity.common_name.as_deref()),
+        common_name: identity.common_name.as_deref(),
         der,
     })
 }
@@ -111,9 +111,10 @@ fn write(record: &Record, data_address: Option<IpAddr>, out: ProxyOut, name: &st
     let hello = record.tls.as_ref().and_then(|tls| tls.hello.as_deref());
     let protocol = hello.and_then(|hello| first(hello.protocols.as_ref()?));
     let secured = hello.filter(|_| record.is_sealed(Side::Client)).map(|hello| Secured {
-        version: match hello.version {
-            TlsVersion::Tls12 => "TLSv1.2",
-            TlsVersion::Tls13 => "TLSv1.3",
+        version: if hello.version == TlsVersion::Tls13 {
+            "TLSv1.3"
+        } else {
+            "TLSv1.2"
         },
         certificate: certificate(record),
     });

@@ -7,7 +7,6 @@ use crate::core::selection::Attempt;
 use crate::core::slab::Key;
 use crate::relay::record::Record;
 use crate::relay::sessions::Sessions;
-use crate::relay::tls::Stage;
 
 impl Sessions {
     /// The first attempt of a session that was chosen an endpoint a while ago, and dials it only now.
@@ -39,11 +38,5 @@ impl Record {
         let newest = Rc::clone(newest);
         dial.attempt = dial.lane.carried(dial.attempt, &newest);
         dial.lane = newest;
-        if let Some(tls) = &mut self.tls
-            && let Stage::Handshake(way) | Stage::Dialing(way) = &mut tls.stage
-        {
-            let newest = Rc::clone(way.newest());
-            *way = newest;
-        }
     }
 }

@@ -90,8 +90,15 @@ impl Transfer {
                 Err(_) => return Some(Event::Reset { side: to }),
             },
             Flight::Sealed(length) => (length, length),
-            // Bytes of a greeting and pipes are for endpoints that TLS does not end before.
-            flight @ (Flight::Empty | Flight::Kept(_) | Flight::Piped(..)) => {
+            // Read before the endpoint was connected, such as together with a PROXY header.
+            Flight::Kept(kept) => {
+                if stream.seal(&kept.bytes).is_err() {
+                    self.abandon(Flight::Kept(kept));
+                    return Some(Event::Reset { side: to });
+                }
+                (kept.bytes.len(), kept.bytes.len())
+            }
+            flight @ (Flight::Empty | Flight::Piped(..)) => {
                 self.abandon(flight);
                 return Some(Event::Reset { side: to });
             }

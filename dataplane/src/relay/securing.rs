@@ -1,44 +1,45 @@
-//! TLS that goes on to the endpoint, of sessions whose client's TLS ends here.
+//! TLS toward an endpoint under a BackendTLSPolicy, for clients of TCP listeners and of listeners that terminate TLS.
 
+use guideway_x509::Violation;
 use rustix::io::Errno;
-use rustls::ClientConnection;
+use rustls::{AlertDescription, ClientConnection, Error};
 
 use crate::core::selection::ConnectFailure;
 use crate::core::session::{Event, Side};
 use crate::core::slab::Key;
 use crate::relay::sealed::{Flushed, flush};
 use crate::relay::sessions::Sessions;
-use crate::relay::tls::Stage;
+use crate::relay::tls::{Stage, Tls};
 use crate::relay::transfer::{Pulled, pull};
 use crate::tls::credentials::Trust;
 use crate::tls::outcome::Outcome;
 use crate::tls::stream::Stream;
 
+const CLOSED: &str = "the endpoint closed the connection";
+
 impl Sessions {
     /// An endpoint accepted: done, unless TLS goes on to it.
     pub(super) fn reached(&mut self, key: Key) -> Option<Event> {
         let record = self.records.get_mut(key)?;
-        let Some(tls) = &mut record.tls else {
+        let Some(upstream) = record.endpoint_tls() else {
             return self.connected(key);
         };
-        let Stage::Dialing(way) = &tls.stage else {
-            return self.connected(key);
-        };
-        let dial = record.dial.as_ref()?;
-        let Some(upstream) = dial.lane.upstream_tls(dial.attempt) else {
-            return self.connected(key);
-        };
-        tls.since = self.ledger.now;
+        let trust = record.dial.as_ref()?.lane.trust(upstream);
+        let now = self.ledger.now;
+        let tls = record.tls.get_or_insert_with(|| Box::new(Tls::at(Stage::Dialing, now)));
+        tls.since = now;
+        // The endpoint is offered the protocol that the client has agreed on, since it gets that client's bytes.
+        let client = tls.streams[Side::Client.index()].as_ref();
+        let protocols = client.and_then(|client| client.protocol()).map(<[u8]>::to_vec);
         let led = record.terms.proxy.is_some();
-        let connection = match way.credentials.trust(upstream) {
-            Some(Trust { name, config }) => ClientConnection::new(config, name).ok(),
-            None => None,
-        };
+        let connection = trust.and_then(|Trust { name, config }| {
+            ClientConnection::new_with_alpn(config, name, Vec::from_iter(protocols)).ok()
+        });
         let Some(connection) = connection else {
-            return self.secure_failed(key, Outcome::Certificate);
+            return self.secure_failed(key, Outcome::Certificate, "the policy's hostname is no DNS name");
         };
         if led && !self.lead_handshake(key) {
-            return self.secure_failed(key, Outcome::Closed);
+            return self.secure_failed(key, Outcome::Closed, CLOSED);
         }
         let tls = self.records.get_mut(key)?.tls.as_mut()?;
         tls.streams[Side::Endpoint.index()] = Some(Box::new(Stream::new(connection)));
@@ -51,7 +52,7 @@ impl Sessions {
             let record = self.records.get_mut(key)?;
             let (stream, port) = record.sealed(Side::Endpoint)?;
             if flush(stream, port) == Flushed::Lost {
-                return self.secure_failed(key, Outcome::Closed);
+                return self.secure_failed(key, Outcome::Closed, CLOSED);
             }
             if !stream.is_handshaking() {
                 let since = record.tls.as_ref()?.since;
@@ -65,11 +66,11 @@ impl Sessions {
                     if let Err(error) = stream.take(&scratch[..bytes]) {
                         tracing::debug!(%error, "an endpoint's handshake failed");
                         flush(stream, port);
-                        return self.secure_failed(key, Outcome::from(&error));
+                        return self.secure_failed(key, Outcome::from(&error), explained(&error));
                     }
                 }
                 Pulled::Nothing => return None,
-                Pulled::End | Pulled::Lost => return self.secure_failed(key, Outcome::Closed),
+                Pulled::End | Pulled::Lost => return self.secure_failed(key, Outcome::Closed, CLOSED),
             }
         }
     }
@@ -88,10 +89,27 @@ impl Sessions {
         self.dial_failed(key, Errno::TIMEDOUT)
     }
 
-    fn secure_failed(&mut self, key: Key, outcome: Outcome) -> Option<Event> {
+    fn secure_failed(&mut self, key: Key, outcome: Outcome, error: &'static str) -> Option<Event> {
         let record = self.records.get_mut(key)?;
+        record.account.listener.symptoms.tls_failed(Side::Endpoint, error);
         let since = record.tls.as_ref()?.since;
         self.ledger.handshaken(&record.account, Side::Endpoint, outcome, since);
         self.attempt_failed(key, ConnectFailure::HandshakeFailed, None)
     }
+}
+
+/// The rule that an endpoint's handshake broke.
+fn explained(error: &Error) -> &'static str {
+    Violation::of(error).map_or_else(
+        || match error {
+            Error::PeerIncompatible(_)
+            | Error::AlertReceived(AlertDescription::HandshakeFailure | AlertDescription::ProtocolVersion) => {
+                "the endpoint requires a client certificate, or lacks TLS 1.2 or 1.3 with ECDHE, an AEAD cipher and a key of RSA, \
+                 P-256, P-384, P-521 or Ed25519"
+            }
+            Error::AlertReceived(_) => "the endpoint sent a TLS alert; its log says why",
+            _ => "the endpoint's answer is not a valid TLS handshake",
+        },
+        Violation::rule,
+    )
 }

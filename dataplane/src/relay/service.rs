@@ -31,7 +31,11 @@ impl Service {
                     Some(Service::Opaque(lane)) => Some(lane),
                     Some(Service::Tls(_)) | None => None,
                 };
-                Service::Opaque(Lane::of(key, listener, plan.seed, &shared.timeouts, previous))
+                let lane = Lane::of(key, listener, plan.seed, &shared.timeouts, previous);
+                if previous.is_none_or(|previous| !Rc::ptr_eq(previous, &lane)) {
+                    lane.keep_credentials(|| shared.credentials());
+                }
+                Service::Opaque(lane)
             }
             ListenerService::Tls(port) => {
                 let previous = match previous {

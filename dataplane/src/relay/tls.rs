@@ -1,16 +1,18 @@
-//! What a session of a TLS port has beside others. In a box: sessions of other ports are many, and have none of it.
+//! The TLS state of a session on a TLS port or toward a TLS endpoint. Boxed, because most sessions have none.
 
 use std::rc::Rc;
 use std::sync::Arc;
 
 use guideway_model::certificate::ClientIdentity;
+use guideway_model::plan::BackendTls;
 
 use crate::core::hello::{Hello, HelloReader};
 use crate::core::reason::CloseReason;
 use crate::core::session::Side;
 use crate::core::time::Micros;
 use crate::relay::record::{Port, Record};
-use crate::tls::door::{Door, Way};
+use crate::tls::door::Door;
+use crate::tls::server::Server;
 use crate::tls::stream::Stream;
 
 /// What a session of a TLS port has beside others.
@@ -37,17 +39,21 @@ pub(super) enum Stage {
     /// The ClientHello is read.
     Hello(Rc<Door>, Box<HelloReader>),
     /// The handshake with the client is made.
-    Handshake(Rc<Way>),
-    /// An endpoint is sought for what TLS with the client carries.
-    Dialing(Rc<Way>),
+    Handshake(Option<Arc<Server>>),
+    /// An endpoint is sought for plaintext, which a BackendTLSPolicy encrypts.
+    Dialing,
     /// Nothing is left to decide.
     Settled,
 }
 
 impl Tls {
     pub(super) fn new(door: &Rc<Door>, now: Micros) -> Tls {
+        Tls::at(Stage::Hello(Rc::clone(door), Box::default()), now)
+    }
+
+    pub(super) fn at(stage: Stage, now: Micros) -> Tls {
         Tls {
-            stage: Stage::Hello(Rc::clone(door), Box::default()),
+            stage,
             hello: None,
             identity: None,
             streams: [None, None],
@@ -67,6 +73,13 @@ impl Record {
             Side::Endpoint => self.endpoint.as_mut()?,
         };
         Some((stream, port))
+    }
+
+    /// The BackendTLSPolicy that applies to the present attempt. None applies in Passthrough, where the client's own TLS goes on.
+    pub(super) fn endpoint_tls(&self) -> Option<&BackendTls> {
+        let is_plaintext = (self.tls.as_ref()).is_none_or(|tls| matches!(tls.stage, Stage::Dialing));
+        let dial = self.dial.as_ref().filter(|_| is_plaintext)?;
+        dial.lane.upstream_tls(dial.attempt)
     }
 
     /// Whether TLS with a side ends here.
@@ -89,7 +102,7 @@ impl Record {
     pub(super) fn unrouted(&self) -> Option<usize> {
         match &self.tls.as_ref()?.stage {
             Stage::Hello(_, reader) => Some(reader.taken()),
-            Stage::Handshake(_) | Stage::Dialing(_) | Stage::Settled => None,
+            Stage::Handshake(_) | Stage::Dialing | Stage::Settled => None,
         }
     }
 

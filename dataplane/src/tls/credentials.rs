@@ -13,37 +13,39 @@ use std::sync::Arc;
 
 use guideway_model::Plan;
 use guideway_model::plan::{
-    BackendTls, Certificate, ClientTrust, Entry, ListenerService, Roots, Route, TlsHandling, TlsListener,
+    BackendTls, Certificate, ClientSettings, Entry, ListenerService, Roots, Route, TlsHandling, TlsListener,
 };
+use guideway_x509::ServerVerifier;
 use rustls::client::Resumption;
 use rustls::crypto::CryptoProvider;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
-use rustls::server::{NoServerSessionStorage, ProducesTickets};
-use rustls::sign::CertifiedKey;
+use rustls::server::ProducesTickets;
+use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::version::{TLS12, TLS13};
-use rustls::{ClientConfig, RootCertStore, ServerConfig};
+use rustls::{ClientConfig, RootCertStore};
 
-use crate::tls::clients;
 use crate::tls::resolver::{Resolver, Served};
-use crate::tls::verifier::Verifier;
+use crate::tls::server::{Server, ServerSettings};
 
-const VERSIONS: [&rustls::SupportedProtocolVersion; 2] = [&TLS13, &TLS12];
+pub(super) const VERSIONS: [&rustls::SupportedProtocolVersion; 2] = [&TLS13, &TLS12];
 /// Names of endpoints whose sessions may be resumed, for each BackendTLSPolicy; beyond them the oldest is forgotten.
 const RESUMED: usize = 256;
 
 /// Origin and version of a certificate.
 type CertificateKey = (String, String);
 /// What a listener shows, and what it asks for.
-type ServerKey = (Vec<CertificateKey>, Option<Arc<ClientTrust>>);
+type ServerKey = (Vec<CertificateKey>, ServerSettings);
+/// A BackendTLSPolicy, and the client certificate that is presented to its endpoints.
+type ClientKey = (BackendTls, Option<CertificateKey>);
 
 /// Certificates and trust of one plan.
 pub(crate) struct Credentials {
     provider: Arc<CryptoProvider>,
     tickets: Option<Arc<dyn ProducesTickets>>,
     certificates: BTreeMap<CertificateKey, Option<Arc<Served>>>,
-    servers: BTreeMap<ServerKey, Option<Arc<ServerConfig>>>,
-    clients: BTreeMap<BackendTls, Option<Trust>>,
+    servers: BTreeMap<ServerKey, Option<Arc<Server>>>,
+    clients: BTreeMap<ClientKey, Option<Trust>>,
     /// The machine's authorities, read when a plan first asks for them.
     system: Option<Arc<RootCertStore>>,
 }
@@ -66,10 +68,10 @@ enum Unfit {
     NoKey(rustls::pki_types::pem::Error),
     #[error("the private key cannot be used: {0}")]
     Key(rustls::Error),
-    #[error("the private key does not belong to the certificate: {0}")]
-    Mismatch(rustls::Error),
-    #[error("the certificate cannot be read: {0}")]
-    Certificate(webpki::Error),
+    #[error("the private key does not belong to the certificate")]
+    Mismatch,
+    #[error("the certificate cannot be read")]
+    Certificate,
 }
 
 impl fmt::Debug for Credentials {
@@ -110,51 +112,56 @@ impl Credentials {
             clients: BTreeMap::new(),
             system: self.system.clone(),
         };
-        let ports = plan.listeners.iter().filter_map(|listener| match &listener.service {
-            ListenerService::Tls(port) => Some(port),
-            ListenerService::Opaque(_) => None,
-        });
-        for listener in ports.flat_map(|port| &port.listeners) {
-            if let TlsHandling::Terminate { certificates } = &listener.handling {
-                next.serve(certificates, listener.settings.clients.as_ref(), self);
-                for (_, route) in &listener.routes {
-                    next.trust_endpoints(route, self);
+        for listener in &plan.listeners {
+            match &listener.service {
+                ListenerService::Opaque(listener) => {
+                    if let Some(route) = &listener.route {
+                        next.trust_endpoints(route, &listener.settings, self);
+                    }
                 }
+                ListenerService::Tls(port) => port.listeners.iter().for_each(|listener| next.serve(listener, self)),
             }
         }
         next
     }
 
-    /// What a listener whose TLS ends here serves; `None` if none of its certificates is fit for use.
-    pub(crate) fn server(&self, listener: &TlsListener) -> Option<Arc<ServerConfig>> {
+    /// What a listener that terminates TLS serves; `None` if none of its certificates is fit for use.
+    pub(crate) fn server(&self, listener: &TlsListener) -> Option<Arc<Server>> {
         match &listener.handling {
             TlsHandling::Terminate { certificates } => {
-                let key = (keys(certificates), listener.settings.clients.clone());
+                let key = (keys(certificates), ServerSettings::of(&listener.settings));
                 self.servers.get(&key)?.clone()
             }
             TlsHandling::Passthrough => None,
         }
     }
 
-    /// How endpoints under a BackendTLSPolicy are spoken to; `None` if its names or authorities are of no use.
-    pub(crate) fn trust(&self, tls: &BackendTls) -> Option<Trust> {
-        self.clients.get(tls)?.clone()
+    /// How a listener connects to endpoints under a BackendTLSPolicy; `None` if its names or authorities are of no use.
+    pub(crate) fn trust(&self, tls: &BackendTls, listener: &ClientSettings) -> Option<Trust> {
+        self.clients.get(&client_key(tls, listener))?.clone()
     }
 
-    fn serve(&mut self, certificates: &[Arc<Certificate>], clients: Option<&Arc<ClientTrust>>, previous: &Credentials) {
-        let key: ServerKey = (keys(certificates), clients.cloned());
-        let mut served = Vec::new();
-        for (key, certificate) in key.0.iter().zip(certificates) {
-            let known = self.certificates.get(key).or_else(|| previous.certificates.get(key));
-            let known = known.cloned().unwrap_or_else(|| self.parsed(certificate));
-            served.extend(known.clone());
-            self.certificates.insert(key.clone(), known);
-        }
-        let config = match previous.servers.get(&key) {
-            Some(config) => config.clone(),
-            None => self.server_config(&served, clients),
+    fn serve(&mut self, listener: &TlsListener, previous: &Credentials) {
+        let TlsHandling::Terminate { certificates } = &listener.handling else {
+            return;
         };
-        self.servers.insert(key, config);
+        let key: ServerKey = (keys(certificates), ServerSettings::of(&listener.settings));
+        let served: Vec<Arc<Served>> = certificates.iter().filter_map(|one| self.load(one, previous)).collect();
+        let server = previous.servers.get(&key).cloned().unwrap_or_else(|| {
+            Server::new(Resolver::new(&served)?, &key.1, &self.provider, self.tickets.as_ref()).map(Arc::new)
+        });
+        self.servers.insert(key, server);
+        for (_, route) in &listener.routes {
+            self.trust_endpoints(route, &listener.settings, previous);
+        }
+    }
+
+    fn load(&mut self, certificate: &Certificate, previous: &Credentials) -> Option<Arc<Served>> {
+        let key = certificate_key(certificate);
+        let known = self.certificates.get(&key).or_else(|| previous.certificates.get(&key));
+        let known = known.cloned().unwrap_or_else(|| self.parsed(certificate));
+        self.certificates.insert(key, known.clone());
+        known
     }
 
     fn parsed(&self, certificate: &Certificate) -> Option<Arc<Served>> {
@@ -167,43 +174,31 @@ impl Credentials {
         }
     }
 
-    fn server_config(&self, served: &[Arc<Served>], clients: Option<&Arc<ClientTrust>>) -> Option<Arc<ServerConfig>> {
-        let resolver = Arc::new(Resolver::new(served)?);
-        let builder = ServerConfig::builder_with_provider(Arc::clone(&self.provider));
-        // Fails only if the provider lacks suites for a version, and this one has them.
-        let builder = builder.with_protocol_versions(&VERSIONS).ok()?;
-        let builder = match clients {
-            Some(clients) => builder.with_client_cert_verifier(clients::verifier(clients, &self.provider)?),
-            None => builder.with_no_client_auth(),
-        };
-        let mut config = builder.with_cert_resolver(resolver);
-        config.session_storage = Arc::new(NoServerSessionStorage {});
-        match &self.tickets {
-            // A session that goes on would not show its certificate again, which may have been revoked since.
-            Some(tickets) if clients.is_none() => config.ticketer = Arc::clone(tickets),
-            Some(_) | None => config.send_tls13_tickets = 0,
-        }
-        Some(Arc::new(config))
-    }
-
-    fn trust_endpoints(&mut self, route: &Route, previous: &Credentials) {
+    fn trust_endpoints(&mut self, route: &Route, listener: &ClientSettings, previous: &Credentials) {
+        let mut last = None;
         for entry in &route.pool.entries {
             let Entry::Endpoint { upstream, .. } = entry else {
                 continue;
             };
             let Some(tls) = &upstream.tls else { continue };
-            if self.clients.contains_key(tls) {
+            // Endpoints of one backendRef share their upstream.
+            if last.replace(Arc::as_ptr(upstream)) == Some(Arc::as_ptr(upstream)) {
                 continue;
             }
-            let trust = match previous.clients.get(tls) {
+            let key = client_key(tls, listener);
+            let trust = match self.clients.get(&key).or_else(|| previous.clients.get(&key)) {
                 Some(trust) => trust.clone(),
-                None => self.client_config(tls),
+                None => {
+                    let own = listener.backend_certificate.as_ref();
+                    let own = own.and_then(|own| self.load(own, previous));
+                    self.client_config(tls, own.as_deref())
+                }
             };
-            self.clients.insert(tls.clone(), trust);
+            self.clients.insert(key, trust);
         }
     }
 
-    fn client_config(&mut self, tls: &BackendTls) -> Option<Trust> {
+    fn client_config(&mut self, tls: &BackendTls, own: Option<&Served>) -> Option<Trust> {
         let Ok(name) = ServerName::try_from(tls.hostname.clone()) else {
             tracing::warn!(
                 hostname = tls.hostname,
@@ -212,8 +207,11 @@ impl Credentials {
             return None;
         };
         let roots = match &tls.roots {
-            Roots::System => Arc::clone(self.system.get_or_insert_with(|| Arc::new(system_roots()))),
-            Roots::Given(given) => Arc::new(given_roots(given, &tls.hostname)),
+            Roots::System => {
+                let store = self.system.get_or_insert_with(|| Arc::new(system_roots()));
+                guideway_x509::Roots::system(Arc::clone(store))
+            }
+            Roots::Given(given) => guideway_x509::Roots::configured(given),
         };
         if roots.is_empty() {
             tracing::warn!(
@@ -221,15 +219,18 @@ impl Credentials {
                 "no authority is trusted; every handshake with its endpoints will fail"
             );
         }
-        let verifier = Arc::new(Verifier {
-            provider: Arc::clone(&self.provider),
+        let verifier = Arc::new(ServerVerifier::new(
+            &self.provider,
             roots,
-            alternative_names: tls.alternative_names.clone(),
-        });
+            tls.alternative_names.clone(),
+        ));
         let builder = ClientConfig::builder_with_provider(Arc::clone(&self.provider));
         let builder = builder.with_protocol_versions(&VERSIONS).ok()?;
         let builder = builder.dangerous().with_custom_certificate_verifier(verifier);
-        let mut config = builder.with_no_client_auth();
+        let mut config = match own {
+            Some(own) => builder.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(Arc::clone(&own.key)))),
+            None => builder.with_no_client_auth(),
+        };
         config.resumption = Resumption::in_memory_sessions(RESUMED);
         Some(Trust {
             name,
@@ -238,37 +239,34 @@ impl Credentials {
     }
 }
 
+fn certificate_key(certificate: &Certificate) -> CertificateKey {
+    (certificate.origin.clone(), certificate.version.clone())
+}
+
 fn keys(certificates: &[Arc<Certificate>]) -> Vec<CertificateKey> {
-    let key = |certificate: &Arc<Certificate>| (certificate.origin.clone(), certificate.version.clone());
-    certificates.iter().map(key).collect()
+    certificates.iter().map(|one| certificate_key(one)).collect()
+}
+
+fn client_key(tls: &BackendTls, listener: &ClientSettings) -> ClientKey {
+    (
+        tls.clone(),
+        listener.backend_certificate.as_deref().map(certificate_key),
+    )
 }
 
 fn parse(certificate: &Certificate, provider: &CryptoProvider) -> Result<Served, Unfit> {
-    let chain: Vec<CertificateDer<'static>> = certificate.chain.iter().cloned().map(CertificateDer::from).collect();
-    let leaf = chain.first().ok_or(Unfit::NoChain)?;
-    let parsed = webpki::EndEntityCert::try_from(leaf).map_err(Unfit::Certificate)?;
-    let names = parsed.valid_dns_names().map(str::to_ascii_lowercase).collect();
+    let leaf = certificate.chain.first().ok_or(Unfit::NoChain)?;
+    let public = guideway_x509::public_key(leaf).ok_or(Unfit::Certificate)?;
     let key = PrivateKeyDer::from_pem_slice(&certificate.key).map_err(Unfit::NoKey)?;
     let key = provider.key_provider.load_private_key(key).map_err(Unfit::Key)?;
-    let key = CertifiedKey::new(chain, key);
-    key.keys_match().map_err(Unfit::Mismatch)?;
-    Ok(Served {
-        key: Arc::new(key),
-        names,
-    })
-}
-
-fn given_roots(given: &[Vec<u8>], hostname: &str) -> RootCertStore {
-    let mut roots = RootCertStore::empty();
-    let (_, refused) = roots.add_parsable_certificates(given.iter().cloned().map(CertificateDer::from));
-    if refused > 0 {
-        tracing::warn!(
-            hostname,
-            refused,
-            "certificates of authorities that cannot be read are left out"
-        );
+    if key.public_key() != Some(public) {
+        return Err(Unfit::Mismatch);
     }
-    roots
+    let chain = certificate.chain.iter().cloned().map(CertificateDer::from).collect();
+    Ok(Served {
+        key: Arc::new(CertifiedKey::new(chain, key)),
+        names: guideway_x509::dns_names(leaf),
+    })
 }
 
 fn system_roots() -> RootCertStore {

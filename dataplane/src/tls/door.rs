@@ -11,7 +11,6 @@ use guideway_model::plan::{
     BackendSettings, ClientSettings, ListenerName, OpaqueListener, ProxyIn, Route, TlsHandling, TlsListener, TlsPort,
     Unmatched,
 };
-use rustls::ServerConfig;
 
 use crate::core::expiry::Timeouts;
 use crate::gate::Gate;
@@ -22,6 +21,7 @@ use crate::metrics::tally::{ListenerTally, Names};
 use crate::shared::Shared;
 use crate::terms::Terms;
 use crate::tls::credentials::Credentials;
+use crate::tls::server::Server;
 
 /// Where a listener stands in its port, and a route in its listener.
 type Places = (usize, Option<usize>);
@@ -55,9 +55,6 @@ pub(crate) struct Door {
 pub(crate) struct Way {
     pub(crate) lane: Rc<Lane>,
     pub(crate) ending: Ending,
-    pub(crate) credentials: Arc<Credentials>,
-    /// The way of the same route of the same listener under a later plan.
-    successor: OnceCell<Rc<Way>>,
 }
 
 /// Where TLS ends.
@@ -66,7 +63,7 @@ pub(crate) enum Ending {
     /// At the endpoint.
     Endpoint,
     /// At this node; without a configuration there is no certificate to show.
-    Here(Option<Arc<ServerConfig>>),
+    Here(Option<Arc<Server>>),
 }
 
 /// No route takes the session.
@@ -140,8 +137,7 @@ impl Door {
                 continue;
             };
             let route = listener.routes.get(route_place).map(|(_, route)| route);
-            let way = self.known((place, Some(route_place)), listener, route, Some(before));
-            before.successor.get_or_init(|| way);
+            self.known((place, Some(route_place)), listener, route, Some(before));
         }
     }
 
@@ -208,26 +204,15 @@ impl Door {
             settings: Arc::clone(&listener.settings),
             route: route.cloned(),
         };
+        let lane = Lane::of(self.socket, &opaque, self.seed, &self.defaults, before);
+        lane.keep_credentials(|| Arc::clone(&self.credentials));
         Way {
-            lane: Lane::of(self.socket, &opaque, self.seed, &self.defaults, before),
+            lane,
             ending: match &listener.handling {
                 TlsHandling::Passthrough => Ending::Endpoint,
                 TlsHandling::Terminate { .. } => Ending::Here(self.credentials.server(listener)),
             },
-            credentials: Arc::clone(&self.credentials),
-            successor: OnceCell::new(),
         }
-    }
-}
-
-impl Way {
-    /// The way that the same route of the same listener has now.
-    pub(crate) fn newest(self: &Rc<Way>) -> &Rc<Way> {
-        let mut newest = self;
-        while let Some(successor) = newest.successor.get() {
-            newest = successor;
-        }
-        newest
     }
 }
 

@@ -3,6 +3,7 @@
 use std::fmt;
 use std::io::{self, Read, Write};
 
+use rustls::pki_types::CertificateDer;
 use rustls::{Connection, Error};
 
 /// One TLS connection: ciphertext and plaintext go in and come out. What it holds between two calls is bounded by what it
@@ -47,6 +48,16 @@ impl Stream {
     /// The certificate of the peer, in DER, if it has shown one.
     pub(crate) fn peer_certificate(&self) -> Option<&[u8]> {
         self.connection.peer_certificates()?.first().map(AsRef::as_ref)
+    }
+
+    /// The chain that the peer has shown, its own certificate first.
+    pub(crate) fn peer_chain(&self) -> &[CertificateDer<'static>] {
+        self.connection.peer_certificates().unwrap_or_default()
+    }
+
+    /// The application protocol agreed on (ALPN).
+    pub(crate) fn protocol(&self) -> Option<&[u8]> {
+        self.connection.alpn_protocol()
     }
 
     /// Takes ciphertext. Plaintext in it waits inside.

@@ -5,11 +5,11 @@ use std::net::SocketAddr;
 use std::sync::{Arc, LazyLock};
 
 use guideway_model::health::{TlsProbe, Trust};
-use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
-use rustls::client::{Resumption, WebPkiServerVerifier};
-use rustls::crypto::{CryptoProvider, aws_lc_rs, verify_tls12_signature, verify_tls13_signature};
-use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
-use rustls::{ClientConfig, DigitallySignedStruct, Error, RootCertStore, SignatureScheme};
+use guideway_x509::{Roots, ServerVerifier, Violation};
+use rustls::client::Resumption;
+use rustls::crypto::{CryptoProvider, aws_lc_rs};
+use rustls::pki_types::ServerName;
+use rustls::{ClientConfig, Error, RootCertStore};
 use tokio::io::AsyncWriteExt;
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
@@ -35,20 +35,16 @@ pub(super) async fn shake_hands(stream: TcpStream, target: SocketAddr, probe: &T
         None => ServerName::IpAddress(target.ip().into()),
     };
     let connected = TlsConnector::from(Arc::new(config)).connect(name, stream).await;
-    let ended = connected.map_err(failed)?.shutdown().await;
+    let ended = connected.map_err(explained).map_err(failed)?.shutdown().await;
     ended.map_err(failed)
 }
 
 fn config(trust: &Trust) -> Result<ClientConfig, Error> {
-    let verifier: Arc<dyn ServerCertVerifier> = match trust {
-        Trust::Anyone => Arc::new(Anyone),
-        Trust::System => verifier(Arc::clone(&SYSTEM))?,
-        Trust::Authorities(authorities) => {
-            let mut roots = RootCertStore::empty();
-            roots.add_parsable_certificates(authorities.iter().map(|der| CertificateDer::from(der.as_slice())));
-            verifier(Arc::new(roots))?
-        }
-    };
+    let verifier = Arc::new(match trust {
+        Trust::Anyone => ServerVerifier::unverified(&PROVIDER),
+        Trust::System => ServerVerifier::new(&PROVIDER, Roots::system(Arc::clone(&SYSTEM)), Vec::new()),
+        Trust::Authorities(authorities) => ServerVerifier::new(&PROVIDER, Roots::configured(authorities), Vec::new()),
+    });
     let config = ClientConfig::builder_with_provider(Arc::clone(&PROVIDER)).with_safe_default_protocol_versions()?;
     let config = config.dangerous().with_custom_certificate_verifier(verifier);
     let mut config = config.with_no_client_auth();
@@ -57,56 +53,8 @@ fn config(trust: &Trust) -> Result<ClientConfig, Error> {
     Ok(config)
 }
 
-fn verifier(roots: Arc<RootCertStore>) -> Result<Arc<WebPkiServerVerifier>, Error> {
-    let verifier = WebPkiServerVerifier::builder_with_provider(roots, Arc::clone(&PROVIDER)).build();
-    verifier.map_err(|error| Error::General(error.to_string()))
-}
-
-/// Any certificate is good, as long as the server has its key.
-#[derive(Debug)]
-struct Anyone;
-
-impl ServerCertVerifier for Anyone {
-    fn verify_server_cert(
-        &self,
-        _end_entity: &CertificateDer<'_>,
-        _intermediates: &[CertificateDer<'_>],
-        _server_name: &ServerName<'_>,
-        _ocsp_response: &[u8],
-        _now: UnixTime,
-    ) -> Result<ServerCertVerified, Error> {
-        Ok(ServerCertVerified::assertion())
-    }
-
-    fn verify_tls12_signature(
-        &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signed: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        verify_tls12_signature(
-            message,
-            certificate,
-            signed,
-            &PROVIDER.signature_verification_algorithms,
-        )
-    }
-
-    fn verify_tls13_signature(
-        &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signed: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        verify_tls13_signature(
-            message,
-            certificate,
-            signed,
-            &PROVIDER.signature_verification_algorithms,
-        )
-    }
-
-    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        PROVIDER.signature_verification_algorithms.supported_schemes()
-    }
+/// Replaces rustls' name of a certificate error with the rule that was broken.
+fn explained(error: io::Error) -> io::Error {
+    let violation = error.get_ref().and_then(|inner| Violation::of(inner.downcast_ref()?));
+    violation.map_or(error, io::Error::other)
 }

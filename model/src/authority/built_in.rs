@@ -45,12 +45,12 @@ pub fn rules_of(name: &str, level: u32) -> Vec<PolicyRule> {
             rules
         }
         "edit" => {
-            let mut rules = by_group(WRITE, |kind| is_configuration(kind) && kind.info().namespaced);
+            let mut rules = by_group(WRITE, level, |kind| is_configuration(kind) && kind.info().namespaced);
             rules.extend(rules_of("view", level));
             rules
         }
         "view" => {
-            let mut rules = by_group(READ, is_viewed);
+            let mut rules = by_group(READ, level, is_viewed);
             rules.push(rule(READ, &[""], &["namespaces"]));
             rules.push(rule(READ, &[OWN_GROUP], &["drains"]));
             rules.push(rule(&["get", "list"], &[OWN_GROUP], &["nodes", "pins"]));
@@ -97,6 +97,7 @@ fn is_configuration(kind: Kind) -> bool {
         | Kind::Secret
         | Kind::ConfigMap
         | Kind::EndpointSlice
+        | Kind::Endpoints
         | Kind::GatewayClass
         | Kind::Gateway
         | Kind::ListenerSet
@@ -121,9 +122,12 @@ fn is_configuration(kind: Kind) -> bool {
 }
 
 /// One rule for each API group, with the kinds that are wanted.
-fn by_group(verbs: &[&str], wanted: impl Fn(Kind) -> bool) -> Vec<PolicyRule> {
+fn by_group(verbs: &[&str], level: u32, wanted: impl Fn(Kind) -> bool) -> Vec<PolicyRule> {
     let mut rules: Vec<PolicyRule> = Vec::new();
-    for info in Kind::all().filter(|kind| wanted(*kind)).map(Kind::info) {
+    for info in Kind::all()
+        .filter(|kind| kind.level() <= level.max(State::OLDEST_LEVEL) && wanted(*kind))
+        .map(Kind::info)
+    {
         match rules.iter_mut().find(|rule| rule.api_groups == [info.group]) {
             Some(rule) => rule.resources.push(info.plural.to_owned()),
             None => rules.push(rule(verbs, &[info.group], &[info.plural])),

@@ -46,6 +46,12 @@ static BASICS: LazyLock<Vec<PolicyRule>> = LazyLock::new(|| {
             ..PolicyRule::default()
         },
         PolicyRule {
+            verbs: words(&["get", "list"]),
+            api_groups: words(&["apiextensions.k8s.io"]),
+            resources: words(&["customresourcedefinitions"]),
+            ..PolicyRule::default()
+        },
+        PolicyRule {
             verbs: words(&["create"]),
             api_groups: words(&["authorization.k8s.io"]),
             resources: words(&["selfsubjectaccessreviews", "selfsubjectrulesreviews"]),

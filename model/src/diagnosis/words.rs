@@ -15,8 +15,13 @@ pub fn explain(finding: &Finding) -> String {
         Some(endpoint) => format!(", the last with {endpoint}"),
         None => String::new(),
     };
+    let detail = finding
+        .detail
+        .as_ref()
+        .map(|detail| format!(" ({detail})"))
+        .unwrap_or_default();
     format!(
-        "{seen} of {of} {things} in {seconds} s {}{last}",
+        "{seen} of {of} {things} in {seconds} s {}{last}{detail}",
         what_happened(finding.cause)
     )
 }

@@ -28,6 +28,7 @@ macro_rules! for_each_variant {
             $crate::object::Object::ApiToken($inner) => $body,
             $crate::object::Object::IpAddressPool($inner) => $body,
             $crate::object::Object::FloatingAddress($inner) => $body,
+            $crate::object::Object::Endpoints($inner) => $body,
         }
     };
 }
@@ -73,6 +74,7 @@ macro_rules! for_each_pair {
             ($crate::object::Object::FloatingAddress($first), $crate::object::Object::FloatingAddress($second)) => {
                 $body
             }
+            ($crate::object::Object::Endpoints($first), $crate::object::Object::Endpoints($second)) => $body,
             _ => $otherwise,
         }
     };
@@ -178,6 +180,10 @@ macro_rules! for_each_type {
                 type $inner = $crate::resource::FloatingAddress;
                 $body
             }
+            $crate::kind::Kind::Endpoints => {
+                type $inner = $crate::resource::Endpoints;
+                $body
+            }
         }
     };
 }
@@ -218,6 +224,7 @@ impl_from_each! {
     ApiToken
     IpAddressPool
     FloatingAddress
+    Endpoints
 }
 
 pub(crate) use for_each_pair;

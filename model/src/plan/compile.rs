@@ -8,7 +8,7 @@ use guideway_maglev::TableSize;
 
 use super::draft::{Draft, Drafts, Kept, Served};
 use super::memory::{Made, Memory, Touched};
-use super::pool::{self, ends_tls};
+use super::pool;
 use super::workers::spread;
 use super::{Listener, ListenerService, OpaqueListener, Plan, PoolId, Route, TlsListener, TlsPort};
 use crate::kind::Kind;
@@ -167,16 +167,27 @@ impl Compilation<'_> {
             ListenerService::Opaque(OpaqueListener { route: None, .. }) => {}
             ListenerService::Tls(port) => {
                 let mut routes = port.listeners.iter().flat_map(|listener| &listener.routes);
-                if routes.all(|(_, route)| renewed(Kind::TlsRoute, route).is_none()) {
+                if routes.all(|(_, route)| renewed(self.kind_on_tls_port(route), route).is_none()) {
                     return;
                 }
                 let routes = Arc::make_mut(port).listeners.iter_mut();
                 for (_, route) in routes.flat_map(|listener| &mut listener.routes) {
-                    if let Some(pool) = renewed(Kind::TlsRoute, route) {
+                    if let Some(pool) = renewed(self.kind_on_tls_port(route), route) {
                         route.pool = pool;
                     }
                 }
             }
+        }
+    }
+
+    /// A TCPRoute and a TLSRoute may have the same name; the uid in the pool tells them apart.
+    fn kind_on_tls_port(&self, route: &Route) -> Kind {
+        let key = Name::new(&route.namespace, &route.name).key(Kind::TcpRoute);
+        let made = self.before.and_then(|memory| memory.made.get(&key));
+        if made.is_some_and(|made| made.pool.id == route.pool.id) {
+            Kind::TcpRoute
+        } else {
+            Kind::TlsRoute
         }
     }
 
@@ -248,17 +259,17 @@ impl Compilation<'_> {
     fn make_all(&mut self, routes: &BTreeSet<ObjectKey>) {
         let mut stale = Vec::new();
         for key in routes {
-            let terminates = ends_tls(self.state, key);
+            let originates_tls = pool::originates_tls(self.state, key);
             let before = self.before.and_then(|memory| memory.made.get(key));
-            match before.filter(|made| made.terminates == terminates && !self.touched.routes.contains(key)) {
+            match before.filter(|made| made.originates_tls == originates_tls && !self.touched.routes.contains(key)) {
                 Some(made) => {
                     self.now.made.insert(key.clone(), made.clone());
                 }
-                None => stale.push((key, terminates)),
+                None => stale.push((key, originates_tls)),
             }
         }
-        let made = spread(self.means.threads, &stale, |(key, terminates)| {
-            self.make(key, *terminates)
+        let made = spread(self.means.threads, &stale, |(key, originates_tls)| {
+            self.make(key, *originates_tls)
         });
         for ((key, _), made) in stale.into_iter().zip(made) {
             if let Some(made) = made {
@@ -267,7 +278,7 @@ impl Compilation<'_> {
         }
     }
 
-    fn make(&self, key: &ObjectKey, terminates: bool) -> Option<Made> {
+    fn make(&self, key: &ObjectKey, originates_tls: bool) -> Option<Made> {
         let before = self.before.and_then(|memory| memory.made.get(key));
         let route = self.state.route(key)?;
         let id = PoolId {
@@ -277,7 +288,7 @@ impl Compilation<'_> {
         let making = pool::Making {
             state: self.state,
             size: self.now.size,
-            terminates,
+            originates_tls,
             before,
             sealer: self.sealer,
             pause: self.means.pause,

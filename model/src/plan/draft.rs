@@ -16,9 +16,9 @@ use crate::state::State;
 use crate::state::host::HostKey;
 use crate::state::index::{AttachPoint, Claim, Holder, Name};
 use crate::status::certificates::certificates;
-use crate::status::client_traffic;
 use crate::status::listener::terminates;
 use crate::status::owner::Owner;
+use crate::status::{client_traffic, gateway_tls};
 
 /// Every socket group that is served, ordered by socket.
 pub(super) struct Drafts {
@@ -149,6 +149,7 @@ impl Drawing<'_> {
             if !by_name {
                 let point = (claim.point(), HostKey::any());
                 let carrier = self.state.index().carried.first(&point);
+                let carrier = carrier.filter(|_| gateway_tls::refusal(self.state, &owner, listener).is_none());
                 return Some(Served::Opaque {
                     name: ListenerName::of(&claim.rank.owner, &claim.listener),
                     settings: self.settings(&owner, listener),
@@ -165,7 +166,12 @@ impl Drawing<'_> {
         let mut routes = self.routes(&claim.point());
         let mut handling = TlsHandling::Passthrough;
         let mut settings = self.settings(owner, listener);
-        if terminates(listener) {
+        if gateway_tls::refusal(self.state, owner, listener).is_some() {
+            routes.clear();
+        } else if terminates(listener) {
+            if let Some(frontend) = gateway_tls::frontend(self.state, owner, listener, self.sealer) {
+                Arc::make_mut(&mut settings).gateway_clients = Some(frontend.trust);
+            }
             if let Some(clients) = client_traffic::clients(self.state, owner, &listener.name, self.sealer) {
                 Arc::make_mut(&mut settings).clients = Some(clients);
             }
@@ -213,6 +219,9 @@ impl Drawing<'_> {
     /// The listener's policy. On the Gateway of a Service, a client must also be in the Service's source ranges.
     fn settings(&mut self, owner: &Owner<'_>, listener: &Listener) -> Arc<ClientSettings> {
         let mut settings = self.policy_settings(owner, listener);
+        if let Some(Ok(secret)) = gateway_tls::backend_certificate(self.state, owner.gateway) {
+            Arc::make_mut(&mut settings).backend_certificate = self.certificate(secret);
+        }
         let service = self.state.generating_service(&owner.gateway.metadata);
         if let Some(ranges) = service.and_then(Service::source_filter) {
             let sources = &mut Arc::make_mut(&mut settings).guard.sources;

@@ -25,6 +25,7 @@ use crate::state::pools::{PoolRecord, WeightedList};
 #[derive(Clone)]
 pub(super) struct Memory {
     pub(super) size: TableSize,
+    level: u32,
     /// By route.
     pub(super) made: OrdMap<ObjectKey, Made>,
     /// By Secret.
@@ -45,8 +46,8 @@ pub(super) struct Made {
     pub(super) pool: Arc<Pool>,
     /// Its tables, each with the list that it was built from.
     pub(super) tables: Vec<(WeightedList, Arc<Table>)>,
-    /// Whether TLS ends at a listener of its route.
-    pub(super) terminates: bool,
+    /// Whether BackendTLSPolicies apply to its route.
+    pub(super) originates_tls: bool,
 }
 
 /// What may be another one than before.
@@ -63,6 +64,7 @@ impl Memory {
     pub(super) fn of(state: &State, size: TableSize) -> Memory {
         Memory {
             size,
+            level: state.level(),
             made: OrdMap::new(),
             certificates: OrdMap::new(),
             filters: OrdMap::new(),
@@ -84,6 +86,11 @@ impl Memory {
     /// other state gives the right answer too.
     pub(super) fn touched(&self, state: &State) -> Touched {
         let mut touched = Touched::default();
+        // The same objects mean something else at another cluster level.
+        if self.level != state.level() {
+            touched.listeners = true;
+            touched.routes.extend(self.made.keys().cloned());
+        }
         for difference in self.objects.diff(state.objects()) {
             let (old, new) = match difference {
                 DiffItem::Add(_, new) => (None, Some(new)),
@@ -171,6 +178,7 @@ impl Touched {
                     self.by_backend(state, &service.key(Kind::Service));
                 }
             }
+            Object::Endpoints(_) => self.by_backend(state, &Name::of_key(&key).key(Kind::Service)),
             // The version of a certificate is that of its Secret.
             Object::Secret(_) | Object::ConfigMap(_) => {
                 for user in state.index().users_of_certificate.of(&key) {

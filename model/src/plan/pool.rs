@@ -18,7 +18,7 @@ mod wants;
 
 pub(super) use make::Making;
 pub(crate) use share::undrained;
-pub(crate) use wants::{Wants, ends_tls, wants};
+pub(crate) use wants::{Wants, originates_tls, wants};
 
 /// Identity of a pool, stable across edits.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -93,7 +93,7 @@ pub enum Standing {
 pub struct Upstream {
     /// BackendTrafficPolicy.
     pub settings: BackendSettings,
-    /// BackendTLSPolicy; looked at for sessions whose TLS ends here, not in Passthrough.
+    /// BackendTLSPolicy; applies to every TCP session that is not in Passthrough.
     pub tls: Option<BackendTls>,
     /// How its endpoints are checked; `None` if they are not.
     pub check: Option<Arc<Check>>,

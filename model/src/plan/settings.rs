@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use super::GuardSettings;
+use super::{Certificate, GuardSettings};
 use crate::session::Network;
 
 /// What a ClientTrafficPolicy sets for a listener; `None` leaves it to the node's configuration.
@@ -30,6 +30,12 @@ pub struct ClientSettings {
     pub proxy: Option<Arc<ProxyIn>>,
     /// Certificates that clients show where their TLS ends. Default: none is asked for.
     pub clients: Option<Arc<ClientTrust>>,
+    /// The same by the Gateway's `spec.tls.frontend`; a client must satisfy both. Here `optional` also admits invalid certificates.
+    pub gateway_clients: Option<Arc<ClientTrust>>,
+    /// Application protocols that a listener offers where it terminates TLS, the preferred one first. Default: none.
+    pub alpn_protocols: Vec<String>,
+    /// The client certificate toward endpoints under a BackendTLSPolicy. Default: none.
+    pub backend_certificate: Option<Arc<Certificate>>,
     /// Whom it serves, and how much of it.
     pub guard: GuardSettings,
 }

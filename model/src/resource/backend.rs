@@ -48,7 +48,7 @@ pub struct BackendEndpoint {
     pub ip: Option<IpAddr>,
     /// DNS name (RFC 1123), resolved by the nodes; either this or `ip`.
     #[serde(skip_serializing_if = "Option::is_none")]
-    #[schemars(length(min = 1, max = 253), regex(pattern = format::DNS_SUBDOMAIN))]
+    #[schemars(length(min = 1, max = 253), regex(pattern = format::DNS_NAME_INPUT))]
     pub hostname: Option<String>,
     /// Port.
     #[schemars(range(min = 1))]
@@ -74,6 +74,14 @@ pub struct BackendStatus {
 }
 
 impl Rules for Backend {
+    /// An address under `hostname` is an address.
+    fn fill_defaults(&mut self) {
+        for endpoint in self.spec.endpoints.iter_mut().filter(|endpoint| endpoint.ip.is_none()) {
+            endpoint.ip = endpoint.hostname.as_ref().and_then(|name| name.parse().ok());
+            endpoint.hostname.take_if(|_| endpoint.ip.is_some());
+        }
+    }
+
     fn check(&self, _version: &str, faults: &mut Faults) {
         let endpoints = &self.spec.endpoints;
         for (index, endpoint) in endpoints.iter().enumerate() {
@@ -123,9 +131,7 @@ impl BackendEndpoint {
 }
 
 fn check_hostname(name: &str, path: &str, faults: &mut Faults) {
-    if name.parse::<IpAddr>().is_ok() {
-        faults.invalid_text(path, name, "is an address, must be a DNS name; use ip for addresses");
-    } else if !labels_fit(name) {
+    if !labels_fit(name) {
         faults.invalid_text(path, name, "must have at most 63 characters between dots (RFC 1123)");
     }
 }

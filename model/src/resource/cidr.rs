@@ -44,9 +44,9 @@ impl TryFrom<String> for Cidr {
     type Error = NotACidr;
 
     fn try_from(text: String) -> Result<Cidr, NotACidr> {
-        match text.parse() {
+        match text.trim().parse() {
             Ok(network) => Ok(Cidr {
-                text: text.into_boxed_str(),
+                text: text.trim().into(),
                 network,
             }),
             Err(_) => Err(NotACidr { text }),

@@ -18,6 +18,7 @@ mod authorization;
 mod client_certificate;
 mod limits;
 mod proxy_protocol;
+mod tls;
 mod udp;
 
 pub use authorization::{Authorization, AuthorizationAction, AuthorizationPrincipal, AuthorizationRule};
@@ -26,6 +27,7 @@ pub use limits::{
     ClientConnection, ClientConnectionLimit, ClientIdentity, ClientRateLimit, ConnectionRate, RateUnit, RefusalAction,
 };
 pub use proxy_protocol::ClientProxyProtocol;
+pub use tls::ClientTls;
 pub use udp::{AmplificationGuard, ClientUdp, DatagramRateLimit};
 
 /// guideway.dev/v1alpha1 ClientTrafficPolicy.
@@ -76,6 +78,9 @@ pub struct ClientTrafficPolicySpec {
     /// Certificates that clients show where their TLS ends; absent means that none is asked for.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub client_certificate: Option<ClientCertificate>,
+    /// The TLS handshake of listeners of mode Terminate.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub tls: ClientTls,
 }
 
 /// How long things toward clients may take.
@@ -131,6 +136,9 @@ impl ClientTrafficPolicySpec {
             proxy: self.proxy_protocol.as_ref().map(ClientProxyProtocol::settings),
             // What its references lead to is not in the policy.
             clients: None,
+            gateway_clients: None,
+            backend_certificate: None,
+            alpn_protocols: self.tls.alpn_protocols.clone(),
             guard: self.guard(sources),
         }
     }
@@ -189,6 +197,7 @@ impl Rules for ClientTrafficPolicy {
             authorization.check("spec.authorization", faults);
         }
         spec.connection.check("spec.connection", faults);
+        spec.tls.check("spec.tls", faults);
         spec.udp.check("spec.udp", faults);
     }
 

@@ -32,7 +32,8 @@ pub struct Drain {
 pub struct DrainSpec {
     /// What is emptied; immutable.
     pub target: DrainTarget,
-    /// How long sessions are waited for, counted from the creation of the Drain. Default: for ever.
+    /// How long sessions are waited for, counted from the creation of the Drain. It closes nothing unless `atDeadline` is `Close`.
+    /// Default: for ever.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub deadline: Option<TimeSpan>,
     /// What becomes of the sessions that are left at the deadline.
@@ -292,13 +293,6 @@ impl Rules for Drain {
             check_endpoint_address(endpoint.ip, "spec.target.endpoint.ip", faults);
         }
         SpanBounds::LAST.check(self.spec.deadline.as_ref(), "spec.deadline", faults);
-    }
-
-    fn warnings(&self) -> Vec<String> {
-        if self.spec.deadline.is_none() && self.spec.at_deadline == AtDeadline::Close {
-            return vec!["spec.atDeadline: Close has no effect without spec.deadline".to_owned()];
-        }
-        Vec::new()
     }
 
     fn check_update(&self, old: &Self, faults: &mut Faults) {

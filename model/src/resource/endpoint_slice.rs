@@ -82,7 +82,7 @@ pub struct EndpointConditions {
     /// Takes new connections; absent means true.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub ready: Option<bool>,
-    /// Answers, perhaps while it terminates; absent means as `ready`.
+    /// Answers, perhaps while it terminates; absent means true.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub serving: Option<bool>,
     /// Is being shut down; absent means false.
@@ -98,7 +98,7 @@ impl EndpointConditions {
 
     /// Whether it answers, perhaps while it shuts down.
     pub fn is_serving(self) -> bool {
-        self.serving.unwrap_or(self.is_ready())
+        self.serving.unwrap_or(true)
     }
 }
 

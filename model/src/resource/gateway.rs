@@ -51,7 +51,7 @@ pub struct GatewaySpec {
     /// Which ListenerSets may attach.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub allowed_listeners: Option<AllowedListeners>,
-    /// TLS toward clients of HTTPS listeners and toward backends.
+    /// TLS toward clients of listeners of mode Terminate and toward backends.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub tls: Option<GatewayTls>,
 }

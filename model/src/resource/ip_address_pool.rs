@@ -171,16 +171,6 @@ impl Rules for IpAddressPool {
         }
     }
 
-    fn warnings(&self) -> Vec<String> {
-        match self.spec.purpose {
-            PoolPurpose::Listener => Vec::new(),
-            PoolPurpose::Source => vec![
-                "spec.purpose: Source only reserves these addresses; this version neither assigns nor announces them"
-                    .to_owned(),
-            ],
-        }
-    }
-
     fn wants_same(&self, other: &Self) -> bool {
         self.spec == other.spec
     }

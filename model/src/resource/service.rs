@@ -59,7 +59,7 @@ pub struct ServiceSpec {
     /// More addresses at which a Service of type LoadBalancer is served.
     #[serde(rename = "externalIPs", skip_serializing_if = "Vec::is_empty")]
     pub external_ips: Vec<String>,
-    /// Client-IP affinity at the addresses of a Service of type LoadBalancer. Other routes take theirs from a policy.
+    /// Client-IP affinity of every route to this Service; `affinity.type: ClientIP` in a BackendTrafficPolicy overrides it.
     pub session_affinity: SessionAffinity,
     /// The address that a Service of type LoadBalancer asks for; default a free one.
     #[serde(rename = "loadBalancerIP", skip_serializing_if = "String::is_empty")]
@@ -76,7 +76,7 @@ pub struct ServiceSpec {
     /// Kept.
     #[serde(skip_serializing_if = "is_default")]
     pub health_check_node_port: u16,
-    /// Whether endpoints that are not ready are published as if they were; kept.
+    /// Whether endpoints that are not ready get sessions as if they were.
     #[serde(skip_serializing_if = "is_default")]
     pub publish_not_ready_addresses: bool,
     /// The timeout of `sessionAffinity`.

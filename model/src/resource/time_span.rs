@@ -129,7 +129,7 @@ impl JsonSchema for TimeSpan {
     }
 
     fn json_schema(_: &mut SchemaGenerator) -> Schema {
-        json_schema!({ "type": "string", "pattern": format::DURATION })
+        json_schema!({ "type": "string", "pattern": format::DURATION_INPUT })
     }
 }
 

@@ -350,6 +350,9 @@ impl State {
                     // A slice of no Service has endpoints too, though nothing leads there.
                     holders.insert(service.unwrap_or_else(|| key.clone()));
                 }
+                Some(Object::Endpoints(endpoints)) if endpoints.has(ip, port) => {
+                    holders.insert(Name::of_key(key).key(Kind::Service));
+                }
                 Some(Object::Backend(backend)) => {
                     let mut endpoints = backend.spec.endpoints.iter();
                     if endpoints

@@ -34,7 +34,11 @@ impl State {
         let Some(record) = record else {
             return Vec::new();
         };
-        let found = &self.told_to_owners(found);
+        let mut found = self.told_to_owners(found);
+        if !self.enforces_settings() {
+            found.values_mut().flatten().for_each(|finding| finding.detail = None);
+        }
+        let found = &found;
         let gone = record.findings.keys().filter(|subject| !found.contains_key(*subject));
         let gone: Vec<_> = gone.map(|subject| (subject.clone(), Vec::new())).collect();
         let mut room = (State::FINDINGS_KEPT + gone.len()).saturating_sub(record.findings.len());

@@ -33,6 +33,7 @@ pub(super) fn with_fresh_status(mut object: Object) -> Object {
         Object::Namespace(object) => Arc::make_mut(object).status = Default::default(),
         Object::Service(object) => Arc::make_mut(object).status = Default::default(),
         Object::EndpointSlice(_)
+        | Object::Endpoints(_)
         | Object::Secret(_)
         | Object::ConfigMap(_)
         | Object::ReferenceGrant(_)

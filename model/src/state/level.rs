@@ -9,6 +9,7 @@ use super::settle::Events;
 use crate::command::Command;
 use crate::kind::Kind;
 use crate::node::NodeFacts;
+use crate::object::Object;
 use crate::outcome::Refusal;
 
 /// Each supported level with the first version of Guideway that has it, ascending.
@@ -40,6 +41,15 @@ impl State {
     pub const DIAGNOSED: u32 = 6;
     /// The level that introduced [`Command::Together`]. Every supported level has it.
     pub const TOGETHER: u32 = 6;
+
+    /// The level from which every accepted setting takes effect or fails closed: Gateway-wide TLS, ALPN, BackendTLSPolicy behind a
+    /// TCPRoute, TCPRoutes on Terminate listeners, a Service's `sessionAffinity`, and the Endpoints kind.
+    pub const ENFORCED_SETTINGS: u32 = 7;
+
+    /// Whether the cluster has reached [`State::ENFORCED_SETTINGS`].
+    pub(crate) fn enforces_settings(&self) -> bool {
+        self.level >= State::ENFORCED_SETTINGS
+    }
 
     /// The first version of Guideway that supports a cluster level; `None` for a level that this code does not know.
     pub fn first_version_of(level: u32) -> Option<&'static str> {
@@ -120,7 +130,20 @@ impl Kind {
     pub fn level(self) -> u32 {
         match self {
             Kind::IpAddressPool | Kind::FloatingAddress => State::FLOATING_ADDRESSES,
+            Kind::Endpoints => State::ENFORCED_SETTINGS,
             _ => State::OLDEST_LEVEL,
+        }
+    }
+}
+
+impl Object {
+    /// The lowest cluster level whose binaries store this object without dropping a field.
+    fn level(&self) -> u32 {
+        match self {
+            Object::ClientTrafficPolicy(policy) if !policy.spec.tls.alpn_protocols.is_empty() => {
+                State::ENFORCED_SETTINGS
+            }
+            _ => self.kind().level(),
         }
     }
 }
@@ -133,7 +156,7 @@ impl Command {
             Command::Finalize { level } => *level,
             Command::ReportNonlocal { .. } => State::NONLOCAL_ADDRESSES,
             Command::ReportAddresses { .. } => State::FLOATING_ADDRESSES,
-            Command::Create { object, .. } | Command::Replace { object, .. } => object.kind().level(),
+            Command::Create { object, .. } | Command::Replace { object, .. } => object.level(),
             Command::Delete { key, .. } => key.kind.level(),
             Command::Together(commands) => commands.iter().map(Command::level).fold(State::OLDEST_LEVEL, u32::max),
             Command::InitCluster { .. }

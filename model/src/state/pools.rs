@@ -24,7 +24,7 @@ use crate::health::Watched;
 use crate::meta::UnixMillis;
 use crate::object::ObjectKey;
 use crate::pin::PoolNumber;
-use crate::plan::pool::{Wants, ends_tls, wants};
+use crate::plan::pool::{Wants, originates_tls, wants};
 
 /// Weighted targets in canonical order, each once.
 pub(crate) type WeightedList = Arc<[Weighted]>;
@@ -214,7 +214,7 @@ impl State {
     /// What the objects say of a route's pool; `None` if there is no such route.
     pub(super) fn wants_of(&self, route: &ObjectKey) -> Option<Wants> {
         let found = self.route(route)?;
-        Some(wants(self, &found, ends_tls(self, route)))
+        Some(wants(self, &found, originates_tls(self, route)))
     }
 
     fn want(&mut self, route: &ObjectKey, wants: Wants) {

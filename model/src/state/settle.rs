@@ -21,6 +21,7 @@ use crate::plan::memory::Touched;
 use crate::status::attach::attach_points;
 use crate::status::claims::claims;
 use crate::status::drain::phase;
+use crate::status::healthy::refusal_of;
 use crate::status::listener_set;
 use crate::status::owner::Owner;
 
@@ -96,6 +97,9 @@ impl State {
             self.relink(key, before, now.as_ref(), &mut work);
             self.forget_names(before);
         }
+        if events.finalized {
+            self.reconsider_all(&mut work);
+        }
         readdress(events, &mut work);
         let (lost, freed) = self.reclaim(&mut work);
         for key in lost {
@@ -125,14 +129,38 @@ impl State {
         // Whether there is an endpoint is said on the route.
         work.restate.extend(work.touched.routes.iter().cloned());
         self.restate_addresses(events, &freed, &mut work);
-        for key in std::mem::take(&mut work.restate) {
+        // Gateways and ListenerSets come before routes, whose health depends on the status of their listeners.
+        while let Some(key) = work.restate.pop_first() {
+            let refusals = self.listener_refusals(&key);
             self.restate(batch, &key);
+            if refusals != self.listener_refusals(&key) {
+                work.restate.extend(self.index.routes_of_parent.iter_of(&key).cloned());
+            }
         }
         for watched in &events.health {
             work.touched.routes.extend(self.routes_of_watched(watched).cloned());
         }
         work.touched.routes.extend(events.damped.iter().cloned());
         self.settle_pools(&work.touched.routes);
+    }
+
+    /// A new cluster level may change what any object means.
+    fn reconsider_all(&self, work: &mut Work) {
+        for (key, object) in &self.objects {
+            work.restate.insert(key.clone());
+            if object.as_route().is_some() {
+                work.touched.routes.insert(key.clone());
+            }
+        }
+        work.reclaim.extend(self.index.ours.iter().cloned());
+    }
+
+    /// The listeners of a Gateway or ListenerSet that serve nobody, each with why.
+    fn listener_refusals(&self, key: &ObjectKey) -> Vec<(String, String)> {
+        let statuses = Owner::of(self, key).filter(|_| self.enforces_settings());
+        let statuses = statuses.map_or(&[][..], |owner| owner.statuses).iter();
+        let refusals = statuses.filter_map(|status| Some((status.name.clone(), refusal_of(status)?.to_owned())));
+        refusals.collect()
     }
 
     /// The index of the objects, from scratch.
@@ -227,9 +255,9 @@ impl State {
             if key.kind == Kind::TlsRoute {
                 // Whether TLS ends at a listener of it may have changed.
                 work.touched.routes.insert(key.clone());
-                if let Some(route) = route {
-                    self.restate_backend_policies(&route, work);
-                }
+            }
+            if let Some(route) = route.filter(|_| key.kind == Kind::TlsRoute || self.enforces_settings()) {
+                self.restate_backend_policies(&route, work);
             }
             work.restate.insert(key);
         }

@@ -3,7 +3,6 @@
 use super::condition::enumerate;
 use super::listener::shape;
 use super::owner::Owner;
-use crate::kind::Kind;
 use crate::resource::{AnyRoute, Listener, ParentReference, RouteNamespaceScope};
 use crate::state::State;
 use crate::state::host::HostKey;
@@ -18,8 +17,8 @@ pub(crate) enum Attachment<'a> {
     NotAllowedByListeners(String),
     /// Some would let it in, and it has no host name that they serve.
     NoMatchingListenerHostname(String),
-    /// To these listeners, each with the host names that the route carries there (any, where the listener is not of
-    /// protocol TLS). Whether the listeners are accepted themselves does not matter.
+    /// To these listeners, each with the host names that the route carries there (the listener's, if the route
+    /// has none). Whether the listeners are accepted themselves does not matter.
     Attached(Vec<(&'a Listener, Vec<HostKey>)>),
 }
 
@@ -33,7 +32,7 @@ pub(crate) fn attach<'a>(
     let mut attached = Vec::new();
     let (mut refusals, mut strangers) = (Vec::new(), Vec::new());
     for listener in owner.listeners.iter().filter(|listener| selects(parent, listener)) {
-        if let Some(why) = refusal(state, route, owner, listener) {
+        if let Some(why) = refusal(state, route, owner, (parent, listener)) {
             refusals.push(format!("listener {:?} {why}", listener.name));
             continue;
         }
@@ -80,9 +79,6 @@ pub(crate) fn attach_points(state: &State, route: &AnyRoute<'_>) -> Points {
 
 /// The host names that a route carries on a listener: those of both, the more specific of each pair.
 fn names(route: &AnyRoute<'_>, listener: &Listener) -> Vec<HostKey> {
-    if route.kind != Kind::TlsRoute {
-        return vec![HostKey::any()];
-    }
     let served = HostKey::of(listener.hostname.as_deref());
     if route.hostnames.is_empty() {
         return vec![served];
@@ -116,14 +112,26 @@ fn no_listener(owner: &Owner<'_>, parent: &ParentReference) -> String {
 }
 
 /// Why a listener does not let the route in.
-fn refusal(state: &State, route: &AnyRoute<'_>, owner: &Owner<'_>, listener: &Listener) -> Option<String> {
-    let shape = shape(listener);
+fn refusal(
+    state: &State,
+    route: &AnyRoute<'_>,
+    owner: &Owner<'_>,
+    (parent, listener): (&ParentReference, &Listener),
+) -> Option<String> {
+    let shape = shape(state, listener);
     let kind = route.kind.info().name;
-    if shape.carries != Some(route.kind) {
+    if !shape.can_carry(route.kind) {
         return Some(format!("is of protocol {}, which carries no {kind}", listener.protocol));
     }
-    if shape.kinds.is_empty() {
+    if !shape.allows(route.kind) {
         return Some(format!("does not name {kind} in allowedRoutes.kinds"));
+    }
+    // A TCPRoute for a whole Gateway is meant for its TCP listeners, and must not take the hostnames of the TLSRoutes beside them.
+    let is_asked_for =
+        parent.section_name.is_some() || parent.port.is_some() || !listener.allowed_routes.kinds.is_empty();
+    if shape.carries != Some(route.kind) && !is_asked_for && owner.listeners.iter().any(|other| other.protocol == "TCP")
+    {
+        return Some("terminates TLS, and takes a TCPRoute only by sectionName or port".to_owned());
     }
     let namespace = &route.metadata.namespace;
     let namespaces = &listener.allowed_routes.namespaces;

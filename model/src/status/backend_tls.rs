@@ -1,11 +1,12 @@
-//! Status of a BackendTLSPolicy, and which one a port of a Service has.
+//! Status of a BackendTLSPolicy, and which one a Backend or a port of a Service has.
 //!
-//! Ancestors are the Gateways that send traffic to the Service by a TLSRoute; without any, the Service itself, so that a
+//! Ancestors are the Gateways that send traffic to the target by a TLSRoute or TCPRoute; without any, the target itself, so that a
 //! policy is never without an answer.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use super::backend_ref::Referent;
 use super::certificates::authorities;
 use super::condition::{ACCEPTED, Derived, Moment, RESOLVED_REFS, enumerate};
 use super::owner::Owner;
@@ -14,13 +15,15 @@ use crate::kind::Kind;
 use crate::object::{Object, ObjectKey};
 use crate::plan::{BackendTls, Roots};
 use crate::resource::{
-    AnyPolicy, BackendTlsPolicy, BackendTlsValidation, GATEWAY_GROUP, LocalObjectReference, ParentReference,
-    PolicyStatus, PolicyTarget, Service, ServicePort,
+    AnyPolicy, BackendTlsPolicy, BackendTlsValidation, GATEWAY_GROUP, IpProtocol, LocalObjectReference,
+    ParentReference, PolicyStatus, PolicyTarget, Service,
 };
 use crate::sealing::Sealer;
 use crate::state::State;
 use crate::state::index::{Name, target_key};
 use crate::status::backend_traffic::has_section;
+
+const NOT_FOR_UDP: &str = "TLS cannot protect UDP, so datagrams are dropped; limit the policy to TCP ports";
 
 /// What the references of a policy lead to.
 struct Authorities {
@@ -29,7 +32,7 @@ struct Authorities {
     faults: Vec<(&'static str, String)>,
 }
 
-/// TLS toward the endpoints at a port of a Service; `None` without a policy. Authorities in Secrets are there if `sealer`
+/// TLS toward the endpoints of a referent of a route of kind `route`; `None` without a policy. Authorities in Secrets are there if `sealer`
 /// opens them. A policy that cannot be followed is an
 /// error: its endpoints must not be talked to in another way.
 ///
@@ -37,13 +40,24 @@ struct Authorities {
 /// What is wrong with the policy.
 pub(crate) fn tls(
     state: &State,
-    service: &Service,
-    port: &ServicePort,
+    route: Kind,
+    referent: &Referent<'_>,
     sealer: Option<&dyn Sealer>,
 ) -> Result<Option<BackendTls>, String> {
-    let key = Name::of(&service.metadata).key(Kind::Service);
+    let (key, section, is_exempt) = match referent {
+        // A policy for a whole Service is for its TCP ports, if it has any.
+        Referent::Service(service, port) => (
+            Name::of(&service.metadata).key(Kind::Service),
+            Some(port.name.as_str()),
+            route == Kind::UdpRoute && has_tcp_port(service, None),
+        ),
+        Referent::Backend(backend, _) if state.enforces_settings() => {
+            (Name::of(&backend.metadata).key(Kind::Backend), None, false)
+        }
+        Referent::Backend(..) => return Ok(None),
+    };
     let find = |section| winner(state, Kind::BackendTlsPolicy, &key, section);
-    let found = find(Some(&port.name)).or_else(|| find(None));
+    let found = find(section).or_else(|| find(None).filter(|_| !is_exempt));
     let Some(Object::BackendTlsPolicy(policy)) = found else {
         return Ok(None);
     };
@@ -51,6 +65,9 @@ pub(crate) fn tls(
         let name = Name::of(&policy.metadata);
         format!("{key}: BackendTLSPolicy {name} cannot be followed: {problem}")
     };
+    if route == Kind::UdpRoute {
+        return Err(refused(NOT_FOR_UDP.to_owned()));
+    }
     let validation = &policy.spec.validation;
     if let Some(problem) = unsupported(validation) {
         return Err(refused(problem));
@@ -65,6 +82,11 @@ pub(crate) fn tls(
             .collect(),
         roots,
     }))
+}
+
+fn has_tcp_port(service: &Service, name: Option<&String>) -> bool {
+    let mut ports = service.spec.ports.iter();
+    ports.any(|port| port.protocol == IpProtocol::Tcp && name.is_none_or(|name| *name == port.name))
 }
 
 /// The status of a policy.
@@ -94,7 +116,8 @@ fn accepted(
     target: &PolicyTarget,
     found: &Authorities,
 ) -> Derived {
-    let key = target_key(target, &policy.metadata.namespace).filter(|key| key.kind == Kind::Service);
+    let is_target = |kind| kind == Kind::Service || (kind == Kind::Backend && state.enforces_settings());
+    let key = target_key(target, &policy.metadata.namespace).filter(|key| is_target(key.kind));
     let Some(key) = key else {
         let message = format!("a {} cannot be the target; use a Service", target.kind);
         return Derived::fails(ACCEPTED, "Invalid", message);
@@ -111,6 +134,16 @@ fn accepted(
     if let Some(rival) = rival(state, any, target) {
         return conflicted(&rival);
     }
+    if let Object::Service(service) = service
+        && state.enforces_settings()
+        && !has_tcp_port(service, target.section_name.as_ref())
+    {
+        return Derived::fails(
+            ACCEPTED,
+            "Invalid",
+            format!("the target has no TCP port: {NOT_FOR_UDP}"),
+        );
+    }
     if let Some(problem) = unsupported(&policy.spec.validation) {
         return Derived::fails(ACCEPTED, "Invalid", problem);
     }
@@ -121,7 +154,11 @@ fn accepted(
         );
         return Derived::fails(ACCEPTED, "NoValidCACertificate", message);
     }
-    let message = "endpoints are talked to by TLS where the TLS of clients ends here";
+    let message = if state.enforces_settings() {
+        "connections to the endpoints use TLS; Passthrough listeners forward the client's own TLS instead"
+    } else {
+        "endpoints are talked to by TLS where the TLS of clients ends here"
+    };
     Derived::holds(ACCEPTED, "Accepted", message)
 }
 
@@ -202,7 +239,8 @@ fn ancestors(state: &State, target: &PolicyTarget, namespace: &str) -> Vec<Paren
     let mut gateways = BTreeSet::new();
     if let Some(service) = target_key(target, namespace) {
         let routes = state.index().routes_of_backend.of(&service);
-        for route in routes.filter(|route| route.kind == Kind::TlsRoute) {
+        let applies = |kind| kind == Kind::TlsRoute || (kind == Kind::TcpRoute && state.enforces_settings());
+        for route in routes.filter(|route| applies(route.kind)) {
             gateways.extend(gateways_of(state, route));
         }
     }

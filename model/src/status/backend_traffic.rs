@@ -6,7 +6,7 @@ use super::policy::{as_ancestor, conflicted, rival, status, winner};
 use crate::kind::Kind;
 use crate::object::{Object, ObjectKey};
 use crate::plan::{Affinity, AffinityKind, BackendSettings};
-use crate::resource::{AnyPolicy, AnyRoute, BackendTrafficPolicy, HealthCheck, PolicyStatus, PolicyTarget, Service};
+use crate::resource::{AnyPolicy, AnyRoute, BackendTrafficPolicy, HealthCheck, PolicyStatus, PolicyTarget};
 use crate::state::State;
 use crate::state::index::{Name, target_key};
 
@@ -26,8 +26,13 @@ pub(crate) fn affinity(state: &State, route: &AnyRoute<'_>) -> Affinity {
     });
     let mut affinity = policy.map(|policy| policy.spec.affinity.settings()).unwrap_or_default();
     // A policy that asks for client-IP affinity itself has the finer settings.
+    let of_service = |backend| match resolve(state, &key, backend) {
+        Ok(Referent::Service(service, _)) => service.affinity(),
+        Ok(Referent::Backend(..)) | Err(_) => None,
+    };
     if affinity.kind == AffinityKind::FiveTuple
-        && let Some(kind) = state.generating_service(route.metadata).and_then(Service::affinity)
+        && state.enforces_settings()
+        && let Some(kind) = route.spec.backend_refs().iter().find_map(of_service)
     {
         affinity.kind = kind;
     }

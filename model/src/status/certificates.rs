@@ -5,7 +5,7 @@ use super::listener::terminates;
 use super::owner::Owner;
 use crate::certificate;
 use crate::kind::Kind;
-use crate::object::Object;
+use crate::object::{Object, ObjectKey};
 use crate::resource::{Listener, Secret, SecretReference};
 use crate::sealing::{self, Sealer};
 use crate::state::State;
@@ -50,7 +50,7 @@ pub(crate) fn certificates<'a>(state: &'a State, owner: &Owner<'_>, listener: &L
     let refs = listener.tls.as_ref().map_or(&[][..], |tls| &tls.certificate_refs);
     let mut found = Certificates::default();
     for reference in refs {
-        match look_up(state, owner, reference) {
+        match look_up(state, &owner.key, reference) {
             Ok(secret) => found.valid.push(secret),
             Err(fault) => found.faults.push(fault),
         }
@@ -84,22 +84,20 @@ fn names_of(secret: &Secret) -> Vec<String> {
     facts.map(|facts| facts.dns_names).unwrap_or_default()
 }
 
-fn look_up<'a>(
+/// The Secret with a certificate and key that a reference of the object `owner` leads to.
+pub(super) fn look_up<'a>(
     state: &'a State,
-    owner: &Owner<'_>,
+    owner: &ObjectKey,
     reference: &SecretReference,
 ) -> Result<&'a Secret, CertificateFault> {
-    let name = secret_name(reference, &owner.key.namespace);
+    let name = secret_name(reference, &owner.namespace);
     let fault = |reason, problem: &str| CertificateFault {
         reason,
         message: format!("{} {name}: {problem}", reference.kind),
     };
     // Before anything is looked up: the answer must not tell whether an object exists in a namespace out of reach.
-    if !permits(state, &owner.key, (&reference.group, &reference.kind), &name) {
-        return Err(fault(
-            CertificateReason::RefNotPermitted,
-            &not_permitted(&owner.key, &name),
-        ));
+    if !permits(state, owner, (&reference.group, &reference.kind), &name) {
+        return Err(fault(CertificateReason::RefNotPermitted, &not_permitted(owner, &name)));
     }
     let invalid = |problem: &str| fault(CertificateReason::InvalidCertificateRef, problem);
     if Kind::by_name(&reference.group, &reference.kind) != Some(Kind::Secret) {

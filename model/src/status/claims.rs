@@ -19,7 +19,7 @@ pub(crate) fn claims(state: &State, owner: &Owner<'_>) -> Claims {
     let rank = owner.rank();
     let listeners = owner.placed(state);
     for listener in listeners {
-        let shape = shape(listener);
+        let shape = shape(state, listener);
         let Some(protocol) = shape.transport() else { continue };
         if shape.kinds.is_empty() || !rivals(listeners, listener).is_empty() {
             continue;

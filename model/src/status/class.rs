@@ -2,7 +2,7 @@
 
 use super::condition::{ACCEPTED, Derived, Moment, SUPPORTED_VERSION, merge};
 use crate::resource::{GatewayClass, GatewayClassStatus, SupportedFeature};
-use crate::state::CONTROLLER_NAME;
+use crate::state::{CONTROLLER_NAME, State};
 
 /// Types that are ours in a GatewayClass that is ours.
 pub(crate) const OWN: [&str; 2] = [ACCEPTED, SUPPORTED_VERSION];
@@ -23,6 +23,13 @@ const FEATURES: [&str; 12] = [
     "UDPRoute",
 ];
 
+/// Features that [`State::ENFORCED_SETTINGS`] adds.
+const TLS_FEATURES: [&str; 3] = [
+    "GatewayBackendClientCertificate",
+    "GatewayFrontendClientCertificateValidation",
+    "GatewayFrontendClientCertificateValidationInsecureFallback",
+];
+
 /// Whether this controller serves the class.
 pub(crate) fn is_ours(class: &GatewayClass) -> bool {
     class.spec.controller_name == CONTROLLER_NAME
@@ -38,7 +45,7 @@ pub(crate) fn fault(class: &GatewayClass) -> Option<String> {
 }
 
 /// The status of a class of ours.
-pub(crate) fn derive(class: &GatewayClass, moment: Moment) -> GatewayClassStatus {
+pub(crate) fn derive(state: &State, class: &GatewayClass, moment: Moment) -> GatewayClassStatus {
     let accepted = match fault(class) {
         None => Derived::holds(
             ACCEPTED,
@@ -52,9 +59,14 @@ pub(crate) fn derive(class: &GatewayClass, moment: Moment) -> GatewayClassStatus
         "SupportedVersion",
         "gateway.networking.k8s.io/v1 is served as of Gateway API v1.6",
     );
+    let mut features = FEATURES.to_vec();
+    if state.enforces_settings() {
+        features.extend(TLS_FEATURES);
+        features.sort_unstable();
+    }
     GatewayClassStatus {
         conditions: merge(&class.status.conditions, &OWN, vec![accepted, version], moment),
-        supported_features: FEATURES
+        supported_features: features
             .iter()
             .map(|name| SupportedFeature {
                 name: (*name).to_owned(),

@@ -15,7 +15,7 @@ use crate::state::State;
 use crate::state::index::Name;
 
 /// What is wrong with a reference: reason and sentence.
-type Fault = (&'static str, String);
+pub(super) type Fault = (&'static str, String);
 
 /// Who may have signed the certificates of clients; `None` where the policy asks for none. With any reference that cannot be
 /// used nobody may: a missing list of revoked ones must not let them in.
@@ -59,18 +59,16 @@ fn look_up(
     sealer: Option<&dyn Sealer>,
 ) -> (Vec<Vec<u8>>, Vec<Vec<u8>>, Vec<Fault>) {
     let (mut trusted, mut revoked, mut faults) = (Vec::new(), Vec::new(), Vec::new());
+    let own = Name::of(&policy.metadata).key(Kind::ClientTrafficPolicy);
     let asked = policy.spec.client_certificate.iter();
     for reference in asked.clone().flat_map(|asked| &asked.ca_certificate_refs) {
-        let kinds = [Kind::ConfigMap, Kind::Secret];
-        let found = referent(state, policy, reference, &kinds, "ca.crt")
-            .and_then(|(key, object)| authorities(object, sealer).map_err(|problem| invalid(&key, &problem)));
-        match found {
+        match bundle(state, &own, reference, sealer) {
             Ok(found) => trusted.extend(found),
             Err(fault) => faults.push(fault),
         }
     }
     for reference in asked.flat_map(|asked| &asked.crl_refs) {
-        let found = referent(state, policy, reference, &[Kind::ConfigMap], "ca.crl").and_then(|(key, object)| {
+        let found = referent(state, &own, reference, &[Kind::ConfigMap], "ca.crl").and_then(|(key, object)| {
             let Object::ConfigMap(map) = object else {
                 return Err(invalid(&key, "it holds no lists"));
             };
@@ -84,21 +82,31 @@ fn look_up(
     (trusted, revoked, faults)
 }
 
+/// The CA certificates that a reference of the object `own` leads to.
+pub(super) fn bundle(
+    state: &State,
+    own: &ObjectKey,
+    reference: &ReferentReference,
+    sealer: Option<&dyn Sealer>,
+) -> Result<Vec<Vec<u8>>, Fault> {
+    let (key, object) = referent(state, own, reference, &[Kind::ConfigMap, Kind::Secret], "ca.crt")?;
+    authorities(object, sealer).map_err(|problem| invalid(&key, &problem))
+}
+
 fn referent<'a>(
     state: &'a State,
-    policy: &ClientTrafficPolicy,
+    own: &ObjectKey,
     reference: &ReferentReference,
     kinds: &[Kind],
     data_key: &str,
 ) -> Result<(ObjectKey, &'a Object), Fault> {
-    let own = Name::of(&policy.metadata).key(Kind::ClientTrafficPolicy);
     let name = Name::new(
         reference.namespace.as_deref().unwrap_or(&own.namespace),
         &reference.name,
     );
     // Before anything is looked up: the answer must not tell whether an object exists in a namespace out of reach.
-    if !permits(state, &own, (&reference.group, &reference.kind), &name) {
-        let message = format!("{} {name}: {}", reference.kind, not_permitted(&own, &name));
+    if !permits(state, own, (&reference.group, &reference.kind), &name) {
+        let message = format!("{} {name}: {}", reference.kind, not_permitted(own, &name));
         return Err(("RefNotPermitted", message));
     }
     let kind = Kind::by_name(&reference.group, &reference.kind).filter(|kind| kinds.contains(kind));

@@ -17,6 +17,8 @@ pub const CONFLICTED: &str = "Conflicted";
 /// Whether another TLS listener of the port serves some of the same host names, or shows a certificate for some of the
 /// same names; never False.
 pub const OVERLAPPING_TLS_CONFIG: &str = "OverlappingTLSConfig";
+/// Whether a Gateway admits clients whose certificate is missing or invalid although it asks for one; never False.
+pub const INSECURE_FRONTEND_VALIDATION: &str = "InsecureFrontendValidationMode";
 /// Whether a part of a route is not implemented; never False.
 pub const PARTIALLY_INVALID: &str = "PartiallyInvalid";
 /// Whether the version of the Gateway API is one that is served.

@@ -4,17 +4,32 @@ use std::collections::BTreeSet;
 
 use super::addresses::{dialled, unusable};
 use super::binds::Verdict;
-use super::condition::{ACCEPTED, Derived, HEALTHY, Moment, PROGRAMMED, enumerate, merge, waiting};
-use super::healthy;
+use super::condition::{
+    ACCEPTED, Derived, HEALTHY, INSECURE_FRONTEND_VALIDATION, Moment, PROGRAMMED, RESOLVED_REFS, enumerate, merge,
+    waiting,
+};
 use super::owner::{Owner, gateway_key};
 use super::view::{Judged, View};
+use super::{gateway_tls, healthy};
 use crate::node::SocketKey;
 use crate::resource::{Gateway, GatewayStatus};
 use crate::state::State;
 use crate::state::index::Name;
 
 /// Types that are ours in a Gateway of a class that is ours.
-pub(crate) const OWN: [&str; 3] = [ACCEPTED, PROGRAMMED, HEALTHY];
+pub(crate) fn own(state: &State) -> &'static [&'static str] {
+    if state.enforces_settings() {
+        &[
+            ACCEPTED,
+            PROGRAMMED,
+            HEALTHY,
+            RESOLVED_REFS,
+            INSECURE_FRONTEND_VALIDATION,
+        ]
+    } else {
+        &[ACCEPTED, PROGRAMMED, HEALTHY]
+    }
+}
 
 /// What a Gateway has before its controller has looked at it, and when it has none.
 pub(crate) fn unclaimed() -> GatewayStatus {
@@ -34,10 +49,11 @@ pub(crate) fn derive(state: &State, owner: &Owner<'_>, moment: Moment) -> Gatewa
     let healthy = accepted.is_true().then(|| healthy::of_listeners(state, owner, &views));
     let mut conditions = vec![accepted, programmed];
     conditions.extend(healthy);
+    conditions.extend(gateway_tls::conditions(state, gateway));
     let held: BTreeSet<SocketKey> = views.iter().flat_map(|view| view.judged.sockets()).collect();
     GatewayStatus {
         addresses: dialled(state, gateway, &held),
-        conditions: merge(&gateway.status.conditions, &OWN, conditions, moment),
+        conditions: merge(&gateway.status.conditions, own(state), conditions, moment),
         listeners: views
             .into_iter()
             .map(|view| view.status(state, owner, moment))

@@ -4,14 +4,17 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::attach::{Attachment, selects};
 use super::backend_ref::{RefReason, resolve};
+use super::backend_tls;
 use super::binds::{Binds, Verdict};
-use super::condition::{Derived, HEALTHY, enumerate};
+use super::condition::{ACCEPTED, Derived, HEALTHY, PROGRAMMED, enumerate};
 use super::listener::shape;
 use super::owner::{Owner, gateway_key};
-use super::view::View;
+use super::view::{NO_CERTIFICATE, View};
 use crate::diagnosis::{Cause, Finding, Subject, advice, explain};
+use crate::meta::ConditionStatus;
+use crate::plan::pool::originates_tls;
 use crate::plan::{ListenerName, undrained};
-use crate::resource::{AnyRoute, ParentReference};
+use crate::resource::{AnyRoute, ListenerStatus, ParentReference};
 use crate::state::State;
 use crate::state::index::Name;
 
@@ -27,7 +30,7 @@ pub(super) fn of_route(
 ) -> Option<Derived> {
     let listeners = match attachment {
         Attachment::Attached(listeners) => listeners,
-        Attachment::NotAllowedByListeners(message) if !is_carried(route, owner, parent) => {
+        Attachment::NotAllowedByListeners(message) if !is_carried(state, route, owner, parent) => {
             return Some(Derived::fails(HEALTHY, UNSUPPORTED_KIND, message.clone()));
         }
         Attachment::NoMatchingParent(message)
@@ -37,6 +40,11 @@ pub(super) fn of_route(
         }
     };
     let names: BTreeSet<&str> = listeners.iter().map(|(listener, _)| listener.name.as_str()).collect();
+    let statuses = names.iter().filter_map(|name| owner.status_of(name));
+    let refusing = statuses.filter_map(|status| Some((status.name.as_str(), refusal_of(status)?)));
+    if let Some(condition) = not_valid(state, refusing) {
+        return Some(condition);
+    }
     let verdicts: Vec<(&str, Verdict)> = names.iter().map(|name| (*name, verdict(state, owner, name))).collect();
     let unbound = verdicts.iter().filter_map(|(name, verdict)| match verdict {
         Verdict::Failed(message) => Some(format!("listener {name:?}: {message}")),
@@ -53,6 +61,9 @@ pub(super) fn of_route(
     }
     if let Some(message) = of_unsupported_kind(state, route) {
         return Some(Derived::fails(HEALTHY, UNSUPPORTED_KIND, message));
+    }
+    if let Some(message) = without_backend_tls(state, route) {
+        return Some(Derived::fails(HEALTHY, "BackendTLSNotValid", message));
     }
     if let Some(message) = without_endpoints(state, route) {
         return Some(Derived::fails(HEALTHY, Cause::NoEndpoints.reason(), message));
@@ -79,6 +90,21 @@ pub(super) fn of_route(
 
 /// Of a Gateway or ListenerSet that is accepted.
 pub(super) fn of_listeners(state: &State, owner: &Owner<'_>, views: &[View<'_>]) -> Derived {
+    let refusing = views
+        .iter()
+        .map(|view| &view.judged)
+        .filter(|judged| !judged.is_valid());
+    let refusing = refusing.map(|judged| {
+        let fault = if judged.accepted.is_true() {
+            &judged.resolved
+        } else {
+            &judged.accepted
+        };
+        (judged.shape.listener.name.as_str(), fault.message.as_str())
+    });
+    if let Some(condition) = not_valid(state, refusing) {
+        return condition;
+    }
     let failed: Vec<String> = views
         .iter()
         .filter_map(|view| match &view.binds {
@@ -105,6 +131,40 @@ pub(super) fn of_listeners(state: &State, owner: &Owner<'_>, views: &[View<'_>])
     )
 }
 
+/// Why a listener serves nobody on account of its configuration, according to its status.
+pub(crate) fn refusal_of(status: &ListenerStatus) -> Option<&str> {
+    let failed = |name: &str| {
+        let mut conditions = status.conditions.iter();
+        conditions.find(|found| found.condition_type == name && found.status == ConditionStatus::False)
+    };
+    let uncertified = || failed(PROGRAMMED).filter(|found| found.message.starts_with(NO_CERTIFICATE));
+    failed(ACCEPTED)
+        .or_else(uncertified)
+        .map(|found| found.message.as_str())
+}
+
+/// The condition for listeners, each with its name, that serve nobody.
+fn not_valid<'a>(state: &State, refusing: impl Iterator<Item = (&'a str, &'a str)>) -> Option<Derived> {
+    let messages: Vec<String> = refusing
+        .map(|(name, why)| format!("listener {name:?}: {why}"))
+        .collect();
+    (state.enforces_settings() && !messages.is_empty())
+        .then(|| Derived::fails(HEALTHY, "ListenerNotValid", enumerate(&messages, "; ")))
+}
+
+/// The backendRefs whose sessions are refused because their BackendTLSPolicy cannot be followed.
+fn without_backend_tls(state: &State, route: &AnyRoute<'_>) -> Option<String> {
+    let key = Name::of(route.metadata).key(route.kind);
+    if !state.enforces_settings() || !originates_tls(state, &key) {
+        return None;
+    }
+    let refs = route.spec.backend_refs().iter().filter(|backend| backend.weight > 0);
+    let referents = refs.filter_map(|backend| resolve(state, &key, backend).ok());
+    let faults = referents.filter_map(|referent| backend_tls::tls(state, route.kind, &referent, None).err());
+    let messages: Vec<String> = faults.collect();
+    (!messages.is_empty()).then(|| enumerate(&messages, "; "))
+}
+
 /// The condition for listeners whose Gateway lacks an address from a pool.
 fn unassigned(state: &State, owner: &Owner<'_>) -> Option<Derived> {
     let (reason, message) = state.address_shortfall(&gateway_key(owner.gateway))?;
@@ -112,9 +172,9 @@ fn unassigned(state: &State, owner: &Owner<'_>) -> Option<Derived> {
 }
 
 /// Whether one of the listeners that a parentRef selects is of a protocol that carries routes of this kind.
-fn is_carried(route: &AnyRoute<'_>, owner: &Owner<'_>, parent: &ParentReference) -> bool {
+fn is_carried(state: &State, route: &AnyRoute<'_>, owner: &Owner<'_>, parent: &ParentReference) -> bool {
     let mut selected = owner.listeners.iter().filter(|listener| selects(parent, listener));
-    selected.any(|listener| shape(listener).carries == Some(route.kind))
+    selected.any(|listener| shape(state, listener).can_carry(route.kind))
 }
 
 /// The backendRefs of a kind that cannot be a backend.

@@ -3,6 +3,7 @@
 use crate::kind::Kind;
 use crate::node::Protocol;
 use crate::resource::{Listener, RouteGroupKind, TlsMode};
+use crate::state::State;
 
 /// Protocols that are served, for messages.
 pub(crate) const SERVED: &str = "TCP, UDP and TLS are";
@@ -13,6 +14,8 @@ pub(crate) struct Shape<'a> {
     pub(crate) listener: &'a Listener,
     /// The kind of route that its protocol carries; `None` for a protocol that is not served.
     pub(crate) carries: Option<Kind>,
+    /// Whether it carries TCPRoutes too, as a listener that terminates TLS does.
+    carries_tcp: bool,
     /// Route kinds that may attach: what the protocol carries, if `allowedRoutes.kinds` names it or is empty.
     pub(crate) kinds: Vec<RouteGroupKind>,
     /// Kinds in `allowedRoutes.kinds` that the protocol does not carry.
@@ -20,6 +23,16 @@ pub(crate) struct Shape<'a> {
 }
 
 impl Shape<'_> {
+    /// Whether its protocol carries routes of a kind.
+    pub(crate) fn can_carry(&self, kind: Kind) -> bool {
+        self.carries == Some(kind) || (self.carries_tcp && kind == Kind::TcpRoute)
+    }
+
+    /// Whether routes of a kind may attach.
+    pub(crate) fn allows(&self, kind: Kind) -> bool {
+        self.kinds.contains(&route_kind(kind))
+    }
+
     /// Protocol of its sockets.
     pub(crate) fn transport(&self) -> Option<Protocol> {
         self.carries.map(|kind| match kind {
@@ -55,24 +68,23 @@ fn route_kind(kind: Kind) -> RouteGroupKind {
 }
 
 /// Which routes `listener` can carry.
-pub(crate) fn shape(listener: &Listener) -> Shape<'_> {
+pub(crate) fn shape<'a>(state: &State, listener: &'a Listener) -> Shape<'a> {
     let carries = match listener.protocol.as_str() {
         "TCP" => Some(Kind::TcpRoute),
         "UDP" => Some(Kind::UdpRoute),
         "TLS" => Some(Kind::TlsRoute),
         _ => None,
     };
-    let carried = carries.map(route_kind);
+    let carries_tcp = state.enforces_settings() && terminates(listener);
+    let carried = carries.into_iter().chain(carries_tcp.then_some(Kind::TcpRoute));
+    let mut kinds: Vec<RouteGroupKind> = carried.map(route_kind).collect();
     let named = &listener.allowed_routes.kinds;
-    let (kinds, wrong_kinds) = if named.is_empty() {
-        (carried.into_iter().collect(), Vec::new())
-    } else {
-        let (right, wrong): (Vec<_>, Vec<_>) = named.iter().partition(|kind| carried.as_ref() == Some(kind));
-        (right.into_iter().take(1).cloned().collect(), wrong)
-    };
+    let wrong_kinds = named.iter().filter(|kind| !kinds.contains(kind)).collect();
+    kinds.retain(|kind| named.is_empty() || named.contains(kind));
     Shape {
         listener,
         carries,
+        carries_tcp,
         kinds,
         wrong_kinds,
     }

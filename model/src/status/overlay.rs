@@ -25,7 +25,7 @@ pub(crate) fn keep_ours(state: &State, stored: &Object, mut written: Object) -> 
         }
         (Object::Gateway(stored), Object::Gateway(written)) if ours => {
             let written = &mut Arc::make_mut(written).status;
-            keep_own(&stored.status.conditions, &gateway::OWN, &mut written.conditions);
+            keep_own(&stored.status.conditions, gateway::own(state), &mut written.conditions);
             keep_listeners(&stored.status.listeners, &mut written.listeners);
         }
         (Object::ListenerSet(stored), Object::ListenerSet(written)) if ours => {

@@ -13,7 +13,7 @@ pub(crate) struct Owner<'a> {
     pub(crate) key: ObjectKey,
     pub(crate) listeners: &'a [Listener],
     /// What the listeners' status was last.
-    statuses: &'a [ListenerStatus],
+    pub(crate) statuses: &'a [ListenerStatus],
     /// The Gateway itself, or the parent.
     pub(crate) gateway: &'a Gateway,
     set: Option<&'a ListenerSet>,

@@ -111,8 +111,8 @@ fn superseded(
             let pair = (owner.point(&listener.name), name.clone());
             let carrier = state.index().carried.first(&pair);
             if let Some(carrier) = carrier.filter(|carrier| carrier.key != own) {
-                let what = match route.kind {
-                    Kind::TlsRoute => format!("{name} of listener {:?}", listener.name),
+                let what = match listener.protocol.as_str() {
+                    "TLS" => format!("{name} of listener {:?}", listener.name),
                     _ => format!("listener {:?}", listener.name),
                 };
                 lost.push(format!("{what} by {}", carrier.key));

@@ -2,6 +2,7 @@
 
 use super::condition::{Derived, LOAD_BALANCER_READY, Moment, NO_ENDPOINT_SLICES, merge};
 use super::load_balancer;
+use crate::kind::Kind;
 use crate::resource::{LoadBalancerStatus, Service, ServiceStatus};
 use crate::state::State;
 use crate::state::index::Name;
@@ -18,7 +19,8 @@ pub(crate) fn own(state: &State) -> &'static [&'static str] {
 /// The status of a Service.
 pub(crate) fn derive(state: &State, service: &Service, moment: Moment) -> ServiceStatus {
     let name = Name::of(&service.metadata);
-    let has_slices = state.index().slices_of_service.first(&name).is_some();
+    let has_slices =
+        state.index().slices_of_service.first(&name).is_some() || state.get(&name.key(Kind::Endpoints)).is_some();
     let leads_nowhere = !service.spec.selector.is_empty() && !has_slices;
     let derived = leads_nowhere.then(|| {
         let message = format!(

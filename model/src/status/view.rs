@@ -10,6 +10,7 @@ use super::certificates::certificates;
 use super::condition::{
     ACCEPTED, CONFLICTED, Derived, Moment, OVERLAPPING_TLS_CONFIG, PROGRAMMED, RESOLVED_REFS, enumerate, merge,
 };
+use super::gateway_tls;
 use super::listener::{SERVED, Shape, rivals, shape};
 use super::overlap::overlapping;
 use super::owner::Owner;
@@ -20,6 +21,9 @@ use crate::state::index::{Claim, Conflict, Name};
 
 /// Types that are ours in a listener.
 pub(crate) const OWN: [&str; 5] = [ACCEPTED, PROGRAMMED, RESOLVED_REFS, CONFLICTED, OVERLAPPING_TLS_CONFIG];
+
+/// Begins the `Programmed` message of a listener that has no certificate.
+pub(super) const NO_CERTIFICATE: &str = "without a certificate its connections are refused";
 
 /// What follows from the configuration.
 pub(crate) struct Judged<'a> {
@@ -46,16 +50,17 @@ impl<'a> Judged<'a> {
         let claims = state.index().claims_of(&owner.key);
         let (placed, beyond) = owner.listeners.split_at(owner.placed(state).len());
         let placed = placed.iter().map(|listener| {
-            let shape = shape(listener);
+            let shape = shape(state, listener);
             let own = claims.iter().filter(|(_, claim)| claim.listener == listener.name);
             let own: Vec<(SocketKey, Claim)> = own.cloned().collect();
             let conflict = conflict(state, owner, &shape, &own);
-            let accepted = accepted(&shape, conflict.as_ref());
+            let refusal = gateway_tls::refusal(state, owner, listener);
+            let accepted = accepted(&shape, conflict.as_ref().or(refusal.as_ref()));
             Judged::of(state, owner, shape, accepted, conflict, own)
         });
         let beyond = beyond.iter().map(|listener| {
             let accepted = Derived::fails(ACCEPTED, "TooManyListeners", too_many(owner));
-            Judged::of(state, owner, shape(listener), accepted, None, Vec::new())
+            Judged::of(state, owner, shape(state, listener), accepted, None, Vec::new())
         });
         placed.chain(beyond).collect()
     }
@@ -153,8 +158,8 @@ impl<'a> View<'a> {
     }
 }
 
-fn accepted(shape: &Shape<'_>, conflict: Option<&(&'static str, String)>) -> Derived {
-    match conflict {
+fn accepted(shape: &Shape<'_>, fault: Option<&(&'static str, String)>) -> Derived {
+    match fault {
         Some((reason, message)) => Derived::fails(ACCEPTED, reason, message.clone()),
         None if shape.carries.is_none() => {
             let message = format!("protocol {} is not served; {SERVED}", shape.listener.protocol);
@@ -272,10 +277,7 @@ fn programmed(judged: &Judged<'_>, rejected: bool, binds: Option<&Verdict>) -> D
         return Derived::fails(PROGRAMMED, "Invalid", "the object that it belongs to is not accepted");
     }
     if !judged.certified {
-        let message = format!(
-            "without a certificate its connections are refused: {}",
-            judged.resolved.message
-        );
+        let message = format!("{NO_CERTIFICATE}: {}", judged.resolved.message);
         return Derived::fails(PROGRAMMED, "Invalid", message);
     }
     match binds {
@@ -309,6 +311,10 @@ fn resolved(state: &State, owner: &Owner<'_>, shape: &Shape<'_>) -> (Derived, bo
             .min()
             .map(|reason| reason.as_str());
         messages.extend(found.faults.into_iter().map(|fault| fault.message));
+    }
+    if let Some(frontend) = gateway_tls::frontend(state, owner, shape.listener, None) {
+        reason = reason.or(frontend.faults.first().map(|(reason, _)| *reason));
+        messages.extend(frontend.faults.into_iter().map(|(_, message)| message));
     }
     if !shape.wrong_kinds.is_empty() {
         let wrong = shape

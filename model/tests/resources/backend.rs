@@ -47,11 +47,7 @@ fn endpoints_that_are_refused() {
             vec![("spec.endpoints[0].ip", "is a multicast address")],
         ),
         (
-            "[{hostname: 1.1.1.1, port: 80}]",
-            vec![("spec.endpoints[0].hostname", "is an address, must be a DNS name")],
-        ),
-        (
-            "[{hostname: Db.example.com, port: 80}]",
+            "[{hostname: db_1!.example.com, port: 80}]",
             vec![("spec.endpoints[0].hostname", "must be lower-case letters")],
         ),
         (

@@ -65,9 +65,8 @@ fn a_load_balancer_warns_of_settings_without_effect() {
             .collect();
         assert_eq!(named, expected.as_slice(), "{found:?}");
     }
-    for spec in ["{ports: [{port: 1}]}", "{type: NodePort, ports: [{port: 1}]}"] {
-        assert_eq!(warnings(spec), [""; 0]);
-    }
+    assert_eq!(warnings("{ports: [{port: 1}]}"), [""; 0]);
+    assert!(warnings("{type: NodePort, ports: [{port: 1}]}")[0].starts_with("spec.type"));
 }
 
 #[test]

@@ -127,7 +127,8 @@ pub(super) fn source_addresses(value: &DeValue<'_>) -> Option<Vec<IpAddr>> {
 pub(super) fn name_servers(value: &DeValue<'_>) -> Option<Vec<SocketAddr>> {
     let mut servers = Vec::new();
     for entry in value.as_array()?.iter() {
-        let next = reachable(entry.get_ref())?;
+        let on_port_53 = address(entry.get_ref().as_str()?).filter(|ip| !ip.is_unspecified() && !ip.is_multicast());
+        let next = reachable(entry.get_ref()).or(on_port_53.map(|ip| SocketAddr::new(ip, 53)))?;
         if servers.contains(&next) || servers.len() == MOST_NAME_SERVERS {
             return None;
         }
@@ -235,21 +236,17 @@ pub(super) fn log_format(value: &DeValue<'_>) -> Option<LogFormat> {
 
 /// IPv4-mapped addresses count as IPv4, as in flow keys.
 fn address(text: &str) -> Option<IpAddr> {
+    let text = text.trim();
+    let text = text
+        .strip_prefix('[')
+        .and_then(|rest| rest.strip_suffix(']'))
+        .unwrap_or(text);
     text.parse::<IpAddr>().ok().map(|address| address.to_canonical())
 }
 
-/// A whole number and a unit, `500ms`; within `least..=most`.
+/// A duration within `least..=most`.
 fn duration(value: &DeValue<'_>, least: Duration, most: Duration) -> Option<Duration> {
-    let (count, unit) = number_and_unit(value.as_str()?)?;
-    let unit_ms = match unit {
-        "ms" => 1,
-        "s" => 1000,
-        "m" => 60_000,
-        "h" => 3_600_000,
-        "d" => 86_400_000,
-        _ => return None,
-    };
-    let duration = Duration::from_millis(count.checked_mul(unit_ms)?);
+    let duration = guideway_model::duration::parse(value.as_str()?)?;
     (least..=most).contains(&duration).then_some(duration)
 }
 

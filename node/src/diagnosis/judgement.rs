@@ -167,6 +167,11 @@ impl Course {
                     of,
                     seconds: now.saturating_sub(self.window.older.0).max(1),
                     endpoint: counts.endpoints[cause.index()],
+                    detail: match cause {
+                        Cause::EndpointHandshakeFailed => counts.endpoint_tls_error.map(str::to_owned),
+                        Cause::BadClientCertificate => counts.client_tls_error.map(str::to_owned),
+                        _ => None,
+                    },
                 };
                 self.found.insert(
                     cause,

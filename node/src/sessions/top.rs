@@ -24,7 +24,7 @@ pub(crate) struct Arguments {
     #[arg(long, value_name = "COUNT", default_value_t = 20, value_parser = clap::value_parser!(u32).range(1..=10_000))]
     limit: u32,
     /// Seconds between two looks
-    #[arg(long, value_name = "SECONDS", default_value_t = 2, value_parser = clap::value_parser!(u32).range(1..=3600))]
+    #[arg(long, value_name = "SECONDS", default_value_t = 2, value_parser = seconds)]
     interval: u32,
     /// Show it once and end
     #[arg(long)]
@@ -143,6 +143,14 @@ fn page(busy: &[Busy], replaces: bool) -> String {
     } else {
         table + "\n"
     }
+}
+
+/// A number of seconds, or a duration.
+fn seconds(text: &str) -> Result<u32, &'static str> {
+    let duration = guideway_model::duration::parse(text).filter(|duration| duration.subsec_nanos() == 0);
+    let seconds = text.parse().ok().or_else(|| u32::try_from(duration?.as_secs()).ok());
+    (seconds.filter(|seconds| (1..=3600).contains(seconds)))
+        .ok_or("must be whole seconds from 1s to 1h, such as 5 or 5s")
 }
 
 #[cfg(test)]

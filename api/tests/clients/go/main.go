@@ -101,6 +101,9 @@ func (f *follower) difference(wanted map[string]string) string {
 func run(url string) error {
 	// Typed clients of core kinds prefer protobuf for what they send and take; the others send JSON.
 	config := &rest.Config{Host: url, QPS: -1, BearerToken: os.Getenv("GUIDEWAY_TOKEN")}
+	if err := discover(config); err != nil {
+		return err
+	}
 	typed, err := kubernetes.NewForConfig(config)
 	if err != nil {
 		return err

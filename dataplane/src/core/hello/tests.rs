@@ -141,6 +141,36 @@ fn a_client_that_is_too_old_is_told_apart() {
     assert_eq!(garbage.reason, CloseReason::BadHello);
 }
 
+#[test]
+fn the_lenient_parser_agrees_with_rustls_and_needs_a_whole_hello() {
+    for record in [None, Some(32)] {
+        let bytes = written("Shop.Test", &both(), &["h2", "http/1.1"], record);
+        let greeting = read(&bytes, &[]).expect("good").expect("whole");
+        assert_eq!(Hello::parse_leniently(&bytes), Some(greeting.hello));
+        assert!((0..bytes.len()).all(|cut| Hello::parse_leniently(&bytes[..cut]).is_none()));
+    }
+    assert_eq!(Hello::parse_leniently(b"GET / HTTP/1.1\r\n\r\n"), None);
+}
+
+#[test]
+fn the_lenient_parser_reads_names_that_rustls_refuses() {
+    let bytes = written("aaaaaaa.test", &both(), &[], None);
+    let place = bytes
+        .windows(12)
+        .position(|text| text == b"aaaaaaa.test")
+        .expect("the name");
+    for (sent, expected) in [
+        (b"MQ.test:8883", Some("mq.test")),
+        (b"a/b=c+d.test", Some("a/b=c+d.test")),
+        (b"evil\x1b[2J.com", None),
+    ] {
+        let mut bytes = bytes.clone();
+        bytes[place..place + 12].copy_from_slice(sent);
+        let hello = Hello::parse_leniently(&bytes).expect("a ClientHello");
+        assert_eq!(hello.name.as_deref(), expected);
+    }
+}
+
 /// A handshake message of type ClientHello and this length, in full records.
 fn long(length: usize) -> Vec<u8> {
     let mut message = vec![1, 0, 0, 0];

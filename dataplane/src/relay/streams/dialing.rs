@@ -22,10 +22,10 @@ impl Sessions {
             return Some(Event::Reset { side: Side::Client });
         }
         let record = self.records.get_mut(key)?;
+        let is_plain = record.may_send_with_connect();
         let (port, address) = (record.endpoint.as_mut()?, record.account.endpoint.as_ref()?.address);
         let first: &[u8] = match &record.flights[Side::Client.index()] {
-            // A PROXY header goes before them, and is made when the endpoint has accepted.
-            Flight::Kept(kept) if record.terms.proxy.is_none() && kept.bytes.len() <= Ring::FIRST_BYTES => &kept.bytes,
+            Flight::Kept(kept) if is_plain && kept.bytes.len() <= Ring::FIRST_BYTES => &kept.bytes,
             _ => &[],
         };
         port.before_send(first.len(), true);
@@ -44,8 +44,9 @@ impl Sessions {
     /// Keeps what the client has said, unless there is something already. It counts when the endpoint has accepted.
     fn hear_first(&mut self, key: Key) -> Option<Pulled> {
         let record = self.records.get_mut(key)?;
+        let is_plain = record.may_send_with_connect();
         let flight = &mut record.flights[Side::Client.index()];
-        if !matches!(flight, Flight::Empty) || record.terms.proxy.is_some() {
+        if !matches!(flight, Flight::Empty) || !is_plain {
             return Some(Pulled::Nothing);
         }
         let scratch = &mut self.transfer.scratch[..Ring::FIRST_BYTES];
@@ -89,6 +90,11 @@ impl Sessions {
 }
 
 impl Record {
+    /// Whether the client's first bytes may be linked to the connect: no PROXY header and no TLS handshake goes before them.
+    fn may_send_with_connect(&self) -> bool {
+        self.terms.proxy.is_none() && self.endpoint_tls().is_none()
+    }
+
     /// Whether a newcomer has a socket toward an endpoint that is yet to be connected.
     pub(super) fn is_to_be_dialed(&self) -> bool {
         let is_new = self.endpoint.as_ref().is_some_and(|port| port.watched == Watched::Not);

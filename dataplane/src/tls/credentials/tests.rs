@@ -65,7 +65,7 @@ fn the_same_certificates_give_the_same_configuration() {
     assert!(third.server(&one).is_none(), "what no plan has any more is forgotten");
     // One key for tickets: what was resumable stays so.
     let rotated = third.server(&rotated).expect("configuration");
-    assert!(Arc::ptr_eq(&config.ticketer, &rotated.ticketer));
+    assert!(Arc::ptr_eq(&config.config.ticketer, &rotated.config.ticketer));
 }
 
 #[test]
@@ -83,7 +83,7 @@ fn certificates_that_are_not_fit_are_left_out() {
     assert!(matches!(unfit(&broken(|one| one.chain.clear())), Unfit::NoChain));
     assert!(matches!(
         unfit(&broken(|one| one.chain[0].truncate(40))),
-        Unfit::Certificate(_)
+        Unfit::Certificate
     ));
     assert!(matches!(
         unfit(&broken(|one| one.key = b"nothing".to_vec())),
@@ -91,7 +91,7 @@ fn certificates_that_are_not_fit_are_left_out() {
     ));
     let mut mixed = broken(|_| {});
     mixed.key.clone_from(&other.key);
-    assert!(matches!(unfit(&mixed), Unfit::Mismatch(_)));
+    assert!(matches!(unfit(&mixed), Unfit::Mismatch));
 
     let alone = listener(&[Arc::new(mixed.clone())]);
     assert!(Credentials::default().renewed(&plan(&alone)).server(&alone).is_none());

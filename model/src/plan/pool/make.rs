@@ -20,8 +20,8 @@ use crate::state::pools::{PoolRecord, WeightedList, names};
 pub(in crate::plan) struct Making<'a> {
     pub(in crate::plan) state: &'a State,
     pub(in crate::plan) size: TableSize,
-    /// Whether TLS ends at a listener of the route.
-    pub(in crate::plan) terminates: bool,
+    /// Whether BackendTLSPolicies apply to the route.
+    pub(in crate::plan) originates_tls: bool,
     /// What the route had before: its tables are taken over where they would be built from the same list.
     pub(in crate::plan) before: Option<&'a Made>,
     /// Opens Secrets; without it the pool trusts nobody that a Secret names.
@@ -34,7 +34,7 @@ impl Making<'_> {
     /// The pool of a route's first rule.
     pub(in crate::plan) fn make(&self, route: &AnyRoute<'_>, key: &ObjectKey, id: PoolId) -> Option<Made> {
         let record = self.state.pool(key)?;
-        let shares = shares(self.state, route, self.terminates, self.sealer);
+        let shares = shares(self.state, route, self.originates_tls, self.sealer);
         let mut tables = Tables::of(self);
         let mut entries = Entries::of(self.state, record, &shares);
         let table = tables.get(&record.active)?;
@@ -74,7 +74,7 @@ impl Making<'_> {
         Some(Made {
             pool: before.map_or_else(|| Arc::new(pool), |before| Arc::clone(&before.pool)),
             tables: tables.made,
-            terminates: self.terminates,
+            originates_tls: self.originates_tls,
         })
     }
 }

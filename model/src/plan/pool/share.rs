@@ -38,10 +38,15 @@ pub(super) struct Share {
 }
 
 /// The shares of a route's rule, in the order of its backendRefs. Only the first rule is served.
-pub(super) fn shares(state: &State, route: &AnyRoute<'_>, terminates: bool, sealer: Option<&dyn Sealer>) -> Vec<Share> {
+pub(super) fn shares(
+    state: &State,
+    route: &AnyRoute<'_>,
+    originates_tls: bool,
+    sealer: Option<&dyn Sealer>,
+) -> Vec<Share> {
     let mut shares: Vec<Share> = Vec::new();
     for backend in route.spec.backend_refs() {
-        let found = share(state, route, backend, terminates, sealer);
+        let found = share(state, route, backend, originates_tls, sealer);
         let mut found = found.unwrap_or_else(|problem| Share::refused(backend, problem));
         if let Some(same) = shares.iter().find(|share| share.upstream == found.upstream) {
             found.upstream = Arc::clone(&same.upstream);
@@ -83,14 +88,15 @@ fn share(
     state: &State,
     route: &AnyRoute<'_>,
     backend: &BackendRef,
-    terminates: bool,
+    originates_tls: bool,
     sealer: Option<&dyn Sealer>,
 ) -> Result<Share, String> {
     let key = Name::of(route.metadata).key(route.kind);
     let referent = resolve(state, &key, backend).map_err(|fault| fault.message)?;
-    let tls = match referent {
-        Referent::Service(service, port) if terminates => backend_tls::tls(state, service, port, sealer)?,
-        Referent::Service(..) | Referent::Backend(..) => None,
+    let tls = if originates_tls {
+        backend_tls::tls(state, route.kind, &referent, sealer)?
+    } else {
+        None
     };
     let (found, origin) = endpoints(state, route, &referent);
     let found = found.drained(state, route.kind == Kind::UdpRoute);
@@ -184,14 +190,21 @@ impl Found {
     }
 }
 
-fn slices<'a>(state: &'a State, service: &Name) -> impl Iterator<Item = Arc<EndpointSlice>> + use<'a> {
-    let names: Vec<Name> = state.index().slices_of_service.of(service).cloned().collect();
-    names
-        .into_iter()
-        .filter_map(|name| match state.get(&name.key(Kind::EndpointSlice)) {
-            Some(Object::EndpointSlice(slice)) => Some(Arc::clone(slice)),
-            _ => None,
-        })
+/// The EndpointSlices of a Service, and its Endpoints object in the same form.
+fn slices(state: &State, service: &Name) -> Vec<Arc<EndpointSlice>> {
+    let names = state.index().slices_of_service.of(service);
+    let keys = names
+        .map(|name| name.key(Kind::EndpointSlice))
+        .chain([service.key(Kind::Endpoints)]);
+    let mut slices = Vec::new();
+    for key in keys {
+        match state.get(&key) {
+            Some(Object::EndpointSlice(slice)) => slices.push(Arc::clone(slice)),
+            Some(Object::Endpoints(endpoints)) => slices.extend(endpoints.slices().map(Arc::new)),
+            _ => {}
+        }
+    }
+    slices
 }
 
 /// Endpoints of a Service's slices, each address and port once, all of one weight. A slice port serves a Service port when
@@ -208,7 +221,7 @@ fn of_service(state: &State, service: &Service, port: &ServicePort, protocol: Ip
             .filter_map(|candidate| candidate.port);
         for number in numbers {
             for endpoint in &slice.endpoints {
-                if let Some(readiness) = Readiness::of(endpoint.conditions)
+                if let Some(readiness) = Readiness::of(state, service, endpoint.conditions)
                     && let Some(ip) = slice.address(endpoint)
                 {
                     let best = found.entry(SocketAddr::new(ip, number)).or_insert(readiness);
@@ -236,7 +249,13 @@ enum Readiness {
 
 impl Readiness {
     /// `None` for an endpoint that takes nothing.
-    fn of(conditions: EndpointConditions) -> Option<Readiness> {
+    fn of(state: &State, service: &Service, mut conditions: EndpointConditions) -> Option<Readiness> {
+        if !state.enforces_settings() {
+            // Level 6 reads an absent `serving` as `ready`.
+            conditions.serving = conditions.serving.or(conditions.ready);
+        } else if service.spec.publish_not_ready_addresses {
+            conditions.ready = Some(true);
+        }
         if conditions.terminating == Some(true) {
             conditions.is_serving().then_some(Readiness::Terminating)
         } else {

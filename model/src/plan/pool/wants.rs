@@ -179,9 +179,9 @@ fn takes(excluded: &BTreeSet<Watched>, health: Option<&Exclusion>, target: Targe
     }
 }
 
-/// What the pool of a route's first rule should be. `terminates` says whether TLS ends at a listener of the route.
-pub(crate) fn wants(state: &State, route: &AnyRoute<'_>, terminates: bool) -> Wants {
-    let shares = shares(state, route, terminates, None);
+/// What the pool of a route's first rule should be. `originates_tls` says whether BackendTLSPolicies apply to it.
+pub(crate) fn wants(state: &State, route: &AnyRoute<'_>, originates_tls: bool) -> Wants {
+    let shares = shares(state, route, originates_tls, None);
     let draining: BTreeSet<SocketAddr> = shares.iter().flat_map(|share| share.draining.iter().copied()).collect();
     let idle = idle(affinity(state, route), &shares).as_millis();
     let refs = shares.into_iter().map(|share| Wanted {
@@ -214,10 +214,10 @@ fn idle(affinity: Affinity, shares: &[Share]) -> Duration {
     }
 }
 
-/// Whether TLS ends at a listener that the route is attached to.
-pub(crate) fn ends_tls(state: &State, route: &ObjectKey) -> bool {
+/// Whether BackendTLSPolicies apply to a route: to all but a TLSRoute that is only passed through.
+pub(crate) fn originates_tls(state: &State, route: &ObjectKey) -> bool {
     if route.kind != Kind::TlsRoute {
-        return false;
+        return state.enforces_settings();
     }
     let points = state.index().attachments_of(route);
     let listeners: BTreeSet<&AttachPoint> = points.iter().map(|(point, _)| point).collect();

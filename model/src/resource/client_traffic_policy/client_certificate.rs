@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use crate::meta::is_default;
 use crate::resource::reference::ReferentReference;
 
-/// Which certificates clients show to listeners of mode Terminate; others take no notice of it.
+/// Which certificates clients show to listeners of mode Terminate. Other listeners cannot verify them, and refuse clients if one is required.
 ///
 /// Where a reference leads to nothing that can be used, every client is refused: a listener that is to ask for certificates
 /// does not serve without.

@@ -94,7 +94,7 @@ fn check_domain_name(name: &str, path: &str, faults: &mut Faults) {
 }
 
 impl EndpointPort {
-    fn check(&self, path: &str, faults: &mut Faults) {
+    pub(in crate::resource) fn check(&self, path: &str, faults: &mut Faults) {
         // Longer than a port's name elsewhere, since it can be the name of a Service's port.
         if !self.name.is_empty() && !is_dns_label(&self.name) {
             faults.invalid_text(format!("{path}.name"), &self.name, format::DNS_LABEL_RULE);

@@ -1,8 +1,9 @@
-//! Gateway-wide TLS: certificates toward backends, and checks of the clients of HTTPS listeners.
+//! Gateway-wide TLS: certificates toward backends, and checks of the clients of listeners of mode Terminate.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use super::Gateway;
 use crate::resource::reference::{ReferentReference, SecretReference};
 
 /// `tls` of a Gateway.
@@ -12,7 +13,7 @@ pub struct GatewayTls {
     /// Toward backends.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub backend: Option<GatewayBackendTls>,
-    /// Toward the clients of HTTPS listeners.
+    /// Toward the clients of listeners of mode Terminate.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub frontend: Option<FrontendTls>,
 }
@@ -26,7 +27,7 @@ pub struct GatewayBackendTls {
     pub client_certificate_ref: Option<SecretReference>,
 }
 
-/// TLS toward the clients of HTTPS listeners.
+/// TLS toward the clients of listeners of mode Terminate.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct FrontendTls {
@@ -78,4 +79,34 @@ pub enum FrontendValidationMode {
     AllowValidOnly,
     /// They are let in.
     AllowInsecureFallback,
+}
+
+impl Gateway {
+    /// The validation of client certificates at a port, and whether `perPort` names that port.
+    pub(crate) fn frontend_validation(&self, port: u16) -> Option<(&FrontendValidation, bool)> {
+        let frontend = self.spec.tls.as_ref()?.frontend.as_ref()?;
+        let named = frontend.per_port.iter().find(|named| named.port == port);
+        let config = named.map_or(&frontend.default, |named| &named.tls);
+        Some((config.validation.as_ref()?, named.is_some()))
+    }
+
+    /// Every validation of client certificates, whatever its port.
+    pub(crate) fn frontend_validations(&self) -> impl Iterator<Item = &FrontendValidation> {
+        let frontend = self.spec.tls.iter().filter_map(|tls| tls.frontend.as_ref());
+        let configs = frontend.flat_map(|frontend| {
+            std::iter::once(&frontend.default).chain(frontend.per_port.iter().map(|named| &named.tls))
+        });
+        configs.filter_map(|config| config.validation.as_ref())
+    }
+
+    /// The Secret with the client certificate toward endpoints.
+    pub(crate) fn backend_certificate_ref(&self) -> Option<&SecretReference> {
+        self.spec
+            .tls
+            .as_ref()?
+            .backend
+            .as_ref()?
+            .client_certificate_ref
+            .as_ref()
+    }
 }

@@ -94,7 +94,7 @@ pub struct UdpActiveHealthCheck {
 pub struct TlsActiveHealthCheck {
     /// The name that is asked for (SNI). Default: none.
     #[serde(skip_serializing_if = "Option::is_none")]
-    #[schemars(length(min = 1, max = 253), regex(pattern = format::DNS_SUBDOMAIN))]
+    #[schemars(length(min = 1, max = 253), regex(pattern = format::DNS_NAME_INPUT))]
     pub hostname: Option<String>,
     /// Certificates of authorities, in PEM: one of them must have signed the endpoint's, which must be for `hostname`, or
     /// without one for the address.
@@ -113,7 +113,7 @@ pub struct TlsActiveHealthCheck {
 pub struct DnsActiveHealthCheck {
     /// The name whose start of authority is asked for. Default: the root.
     #[serde(skip_serializing_if = "Option::is_none")]
-    #[schemars(length(min = 1, max = 253), regex(pattern = format::DNS_SUBDOMAIN))]
+    #[schemars(length(min = 1, max = 253), regex(pattern = format::DNS_NAME_INPUT))]
     pub name: Option<String>,
 }
 

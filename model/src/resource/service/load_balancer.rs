@@ -3,8 +3,7 @@
 use std::time::Duration;
 
 use super::defaults::AFFINITY_TIMEOUT_SECONDS;
-use super::port::IpProtocol;
-use super::{ExternalTrafficPolicy, Service, ServiceType, SessionAffinity};
+use super::{Service, SessionAffinity};
 use crate::plan::{AffinityKind, SourceFilter};
 use crate::session::Network;
 
@@ -55,41 +54,5 @@ impl Service {
             v6_prefix: 128,
             timeout: Duration::from_secs(seconds.unwrap_or(AFFINITY_TIMEOUT_SECONDS).into()),
         })
-    }
-
-    /// Warnings about load balancer settings that cannot take effect.
-    pub(super) fn load_balancer_warnings(&self) -> Vec<String> {
-        let spec = &self.spec;
-        if spec.service_type != ServiceType::LoadBalancer {
-            return Vec::new();
-        }
-        let ours = Service::LOAD_BALANCER_CLASS;
-        if let Some(class) = spec.load_balancer_class.as_ref().filter(|class| *class != ours) {
-            return vec![format!(
-                "spec.loadBalancerClass: {class:?} is another load balancer's, so this Service gets no address; use {ours}"
-            )];
-        }
-        let warnings = [
-            (
-                spec.external_traffic_policy == Some(ExternalTrafficPolicy::Local),
-                "spec.externalTrafficPolicy: Local has no effect, because every node proxies to every endpoint; to pass on the \
-                 client's address, set proxyProtocol in a BackendTrafficPolicy",
-            ),
-            (
-                spec.health_check_node_port != 0,
-                "spec.healthCheckNodePort has no effect; a node's readiness is at /readyz of its API",
-            ),
-            (
-                spec.ports.iter().any(|port| port.node_port != 0),
-                "spec.ports[].nodePort has no effect; clients connect to the load balancer's address and spec.ports[].port",
-            ),
-            (
-                spec.ports.iter().any(|port| port.protocol == IpProtocol::Sctp),
-                "spec.ports[].protocol: SCTP is not supported, so that port is not served",
-            ),
-        ];
-        let warnings = warnings.into_iter().filter(|(applies, _)| *applies);
-        let warnings = warnings.map(|(_, warning)| warning.to_owned());
-        warnings.chain(self.source_ranges().err()).collect()
     }
 }

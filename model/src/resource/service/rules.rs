@@ -41,7 +41,7 @@ impl Rules for Service {
     }
 
     fn warnings(&self) -> Vec<String> {
-        self.load_balancer_warnings()
+        self.source_ranges().err().into_iter().collect()
     }
 
     fn wants_same(&self, other: &Self) -> bool {

@@ -8,8 +8,8 @@ use serde_json::{Map, Value};
 
 use super::{Field, List, Shape, Text, TextFormat};
 use crate::faults::Faults;
-use crate::format;
 use crate::resource::Blob;
+use crate::{duration, format};
 
 /// Paths of fields that the type does not have; those beyond [`UNKNOWN_MOST`] are not listed.
 pub(crate) type Unknown = Vec<String>;
@@ -37,7 +37,17 @@ impl Shape {
                 }
             }
             (Shape::List(list), Value::Array(entries)) => check_list(list, entries, path, faults, unknown),
-            (Shape::Text(text), Value::String(found)) => text.check(found, path, faults),
+            (Shape::Text(text), Value::String(found)) => {
+                text.normalize(found);
+                text.check(found, path, faults);
+            }
+            (Shape::Text(text), value @ Value::Number(_)) if text.pattern == Some(format::DURATION_INPUT) => {
+                faults.invalid(
+                    path.as_str(),
+                    value,
+                    format_args!("must have a unit, such as {value}s or {value}ms"),
+                );
+            }
             (Shape::Integer { least, most }, value @ Value::Number(_)) => {
                 check_integer(*least, *most, value, path, faults);
             }
@@ -166,6 +176,22 @@ fn check_integer(least: i64, most: i64, value: &Value, path: &str, faults: &mut 
 }
 
 impl Text {
+    /// Rewrites a duration, DNS name or address into the form that is stored, which every supported version can read.
+    fn normalize(&self, found: &mut String) {
+        let normal = match (self.pattern, self.format) {
+            (Some(format::DURATION_INPUT), _) => duration::canonical(found),
+            (Some(format::DNS_NAME_INPUT), _) if format::matches(format::DNS_NAME_INPUT, found) => {
+                let name = found.trim();
+                Some(name.strip_suffix('.').unwrap_or(name).to_ascii_lowercase())
+            }
+            (_, Some(TextFormat::Ip)) => single_address(found).map(str::to_owned),
+            _ => None,
+        };
+        if let Some(normal) = normal {
+            *found = normal;
+        }
+    }
+
     fn check(&self, found: &str, path: &str, faults: &mut Faults) {
         if !self.words.is_empty() {
             if !self.words.iter().any(|word| word == found) {
@@ -183,6 +209,8 @@ impl Text {
                 found,
                 format_args!("must have at least {} characters", self.least),
             );
+        } else if self.pattern == Some(format::DURATION_INPUT) && !format::matches(format::DURATION, found) {
+            faults.invalid_text(path, found, duration::RULE);
         } else if let Some(pattern) = self.pattern {
             format::check(pattern, found, path, faults);
         } else {
@@ -210,6 +238,19 @@ impl Text {
     fn is_hidden(&self) -> bool {
         matches!(self.format, Some(TextFormat::Bytes | TextFormat::Hidden))
     }
+}
+
+/// An address without the brackets, or the prefix length of a single host, that it may be typed with.
+fn single_address(text: &str) -> Option<&str> {
+    let text = text.trim();
+    let text = text
+        .strip_suffix(if text.contains(':') { "/128" } else { "/32" })
+        .unwrap_or(text);
+    let text = text
+        .strip_prefix('[')
+        .and_then(|rest| rest.strip_suffix(']'))
+        .unwrap_or(text);
+    text.parse::<IpAddr>().is_ok().then_some(text)
 }
 
 /// Runs `step`, then takes off the path what it added.

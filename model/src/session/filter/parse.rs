@@ -5,7 +5,6 @@ use std::time::Duration;
 use super::{Bound, Field, Named, Place, Test, canonical};
 use crate::node::Protocol;
 use crate::plan::Why;
-use crate::resource::TimeSpan;
 use crate::session::{SessionQueryError, SessionState};
 
 /// Most tests in one selector.
@@ -175,9 +174,7 @@ fn place(value: &str) -> Result<Place, &'static str> {
 }
 
 fn span(value: &str) -> Result<Duration, &'static str> {
-    TimeSpan::try_from(value.to_owned())
-        .map(|span| span.length())
-        .map_err(|_| "must be a span of time such as 1h30m, 10s or 500ms")
+    crate::duration::parse(value).ok_or(crate::duration::RULE)
 }
 
 /// A number, perhaps with a suffix of Kubernetes' quantities.

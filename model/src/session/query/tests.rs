@@ -120,7 +120,7 @@ fn what_cannot_be_read_is_named() {
         ("endpoint=db", "endpoint: \"db\": must be an address"),
         ("age=5m", "age: \"5m\": must be compared with > or <"),
         ("age!=5m", "must be compared with > or <"),
-        ("age>5", "age: \"5\": must be a span of time"),
+        ("age>5", "age: \"5\": must be a duration"),
         ("why>pin", "why: \"pin\": must be compared with = or !="),
         (
             "why=luck",

@@ -4,7 +4,7 @@ use std::net::IpAddr;
 
 use super::services;
 use crate::kind::Kind;
-use crate::object::{Object, ObjectKey};
+use crate::object::{Object, ObjectKey, spec_equal};
 use crate::outcome::{Cause, CauseReason, Refusal};
 use crate::resource::{Announce, FloatingAddress, IpAddressPool};
 use crate::state::State;
@@ -13,7 +13,11 @@ use crate::status::condition::enumerate;
 impl State {
     /// Checks a create (`stored` is `None`) or a replace.
     pub(in crate::state) fn admit_addresses(&self, object: &Object, stored: Option<&Object>) -> Result<(), Refusal> {
-        stored.map_or(Ok(()), check_not_generated)?;
+        // Labels and annotations of a generated object are the user's, so that an export can be applied again.
+        let is_altered = |stored: &&Object| {
+            !spec_equal(stored, object) || stored.meta().owner_references != object.meta().owner_references
+        };
+        stored.filter(is_altered).map_or(Ok(()), check_not_generated)?;
         let cause = match (object, stored) {
             (Object::IpAddressPool(_), None) if self.address_pools().count() >= State::ADDRESS_POOLS_KEPT => {
                 return Err(Refusal::TooMany {

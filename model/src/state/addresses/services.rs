@@ -114,33 +114,27 @@ impl State {
             }
     }
 
-    /// Warnings about a write that depend on the state: a Service of type LoadBalancer that will get no address.
-    pub fn warnings_for(&self, object: &Object) -> Vec<String> {
-        let Object::Service(service) = object else {
-            return Vec::new();
-        };
-        let (spec, key) = (&service.spec, object.key());
+    /// The warning for a Service of type LoadBalancer that will get no address.
+    pub(in crate::state) fn load_balancer_warning(&self, service: &Service, has_pool: bool) -> Option<String> {
+        let (spec, key) = (&service.spec, Name::of(&service.metadata).key(Kind::Service));
         let is_foreign = (spec.load_balancer_class.as_ref()).is_some_and(|class| class != Service::LOAD_BALANCER_CLASS);
         let class = Service::LOAD_BALANCER_CLASS;
         let obstacle = if spec.service_type != ServiceType::LoadBalancer || is_foreign {
-            return Vec::new();
+            return None;
         } else if self.level < State::FLOATING_ADDRESSES {
             format!(
                 "the upgrade is not finalized; run `guideway cluster finalize`, and set spec.loadBalancerClass to {class}"
             )
         } else if self.get(&key).is_some() && !self.exposes(service) {
             format!("the Service is older than the upgrade; set spec.loadBalancerClass to {class} to expose it")
-        } else if self.address_pools().next().is_none()
-            && spec.load_balancer_ip.is_empty()
-            && spec.external_ips.is_empty()
-        {
+        } else if !has_pool && spec.load_balancer_ip.is_empty() && spec.external_ips.is_empty() {
             "there is no IPAddressPool; create one, or put a Gateway and a route in front of the Service".to_owned()
         } else {
-            return Vec::new();
+            return None;
         };
-        vec![format!(
+        Some(format!(
             "spec.type: LoadBalancer opens no listener yet, because {obstacle}"
-        )]
+        ))
     }
 
     /// The Service from which an object was generated.
@@ -162,11 +156,16 @@ impl State {
         {
             self.remove(batch, &key);
         }
-        for object in wanted {
+        for mut object in wanted {
             let kind = object.kind();
             match self.get(&object.key()) {
                 // An unchanged object costs no revision.
                 Some(stored) if generator(stored.meta()).is_some() => {
+                    let owner_references = std::mem::take(&mut object.meta_mut().owner_references);
+                    *object.meta_mut() = ObjectMeta {
+                        owner_references,
+                        ..stored.meta().clone()
+                    };
                     let replaced = halves::with_main(stored, object);
                     self.put(batch, replaced);
                 }

@@ -8,8 +8,8 @@ use crate::kind::Kind;
 use crate::meta::UnixMillis;
 use crate::object::{Object, ObjectKey};
 use crate::resource::{
-    AnyPolicy, AnyRoute, BackendRef, ClientCertificate, ClientTrafficPolicy, Drain, DrainPhase, Drained, Listener,
-    ListenerSet, ParentReference, PolicyTarget, SecretReference,
+    AnyPolicy, AnyRoute, BackendRef, ClientCertificate, Drain, DrainPhase, Drained, Listener, ListenerSet,
+    ParentReference, PolicyTarget, ReferentReference, SecretReference,
 };
 
 /// An edge that an object has by itself.
@@ -131,9 +131,19 @@ fn edges_of(object: &Object) -> Vec<Edge> {
             let key = object.key();
             edges.extend(addresses.map(|ip| Edge::Address(ip, key.clone())));
         }
+        Object::Endpoints(endpoints) => {
+            let key = object.key();
+            edges.extend(endpoints.addresses().map(|ip| Edge::Address(ip, key.clone())));
+        }
         Object::Gateway(gateway) => {
             edges.push(Edge::Class(gateway.spec.gateway_class_name.clone(), name));
-            edges.extend(certificate_edges(&gateway.spec.listeners, &object.key()));
+            let key = object.key();
+            edges.extend(certificate_edges(&gateway.spec.listeners, &key));
+            edges.extend(secret_edges(gateway.backend_certificate_ref(), &key));
+            let authorities = gateway
+                .frontend_validations()
+                .flat_map(|validation| &validation.ca_certificate_refs);
+            edges.extend(authority_edges(authorities, &key));
         }
         Object::ListenerSet(set) => {
             edges.extend(parent_of_set(set).map(|gateway| Edge::Set(gateway, name)));
@@ -148,7 +158,14 @@ fn edges_of(object: &Object) -> Vec<Edge> {
             edges.extend(addresses.map(|ip| Edge::Address(ip.to_canonical(), key.clone())));
         }
         Object::Drain(drain) => edges.extend(drain_edges(drain)),
-        Object::ClientTrafficPolicy(policy) => edges.extend(client_edges(policy, &object.key())),
+        Object::ClientTrafficPolicy(policy) => {
+            let references = policy
+                .spec
+                .client_certificate
+                .iter()
+                .flat_map(ClientCertificate::references);
+            edges.extend(authority_edges(references, &object.key()));
+        }
         Object::BackendTlsPolicy(policy) => {
             for authority in &policy.spec.validation.ca_certificate_refs {
                 let kind = Kind::by_name(&authority.group, &authority.kind);
@@ -162,10 +179,9 @@ fn edges_of(object: &Object) -> Vec<Edge> {
     edges
 }
 
-fn client_edges(policy: &ClientTrafficPolicy, user: &ObjectKey) -> Vec<Edge> {
-    let asked = policy.spec.client_certificate.iter();
+fn authority_edges<'a>(references: impl Iterator<Item = &'a ReferentReference>, user: &ObjectKey) -> Vec<Edge> {
     let mut edges = Vec::new();
-    for reference in asked.flat_map(ClientCertificate::references) {
+    for reference in references {
         let namespace = reference.namespace.as_deref().unwrap_or(&user.namespace);
         if namespace != user.namespace {
             edges.push(Edge::Stranger(namespace.to_owned(), user.clone()));
@@ -204,8 +220,12 @@ fn target_edges(policy: &AnyPolicy<'_>, object: &Object) -> Vec<Edge> {
 
 fn certificate_edges(listeners: &[Listener], owner: &ObjectKey) -> Vec<Edge> {
     let refs = listeners.iter().filter_map(|listener| listener.tls.as_ref());
+    secret_edges(refs.flat_map(|tls| &tls.certificate_refs), owner)
+}
+
+fn secret_edges<'a>(references: impl IntoIterator<Item = &'a SecretReference>, owner: &ObjectKey) -> Vec<Edge> {
     let mut edges = Vec::new();
-    for reference in refs.flat_map(|tls| &tls.certificate_refs) {
+    for reference in references {
         let secret = secret_name(reference, &owner.namespace);
         if secret.namespace != owner.namespace {
             edges.push(Edge::Stranger(secret.namespace.clone(), owner.clone()));

@@ -34,6 +34,9 @@ impl State {
                     }
                 }
             }
+            Kind::Endpoints => {
+                work.restate.insert(Name::of_key(key).key(Kind::Service));
+            }
             // Also for what was reported: whether sessions are closed depends on how far it is.
             Kind::Drain => {
                 work.redrain.insert(key.clone());
@@ -48,13 +51,14 @@ impl State {
             }
             Kind::Secret | Kind::ConfigMap => {
                 let users = self.index.users_of_certificate.of(key);
-                depend_on_certificate(users, work);
+                self.depend_on_certificate(users, work);
             }
             Kind::GatewayClass => {
                 let gateways = self.index.gateways_of_class.of(&key.name);
                 work.reclaim.extend(gateways.map(|gateway| gateway.key(Kind::Gateway)));
             }
             Kind::Gateway | Kind::ListenerSet => {
+                self.restate_sets(key, work);
                 work.reclaim.insert(key.clone());
             }
             Kind::TcpRoute | Kind::UdpRoute | Kind::TlsRoute => {
@@ -66,13 +70,14 @@ impl State {
             }
             Kind::ReferenceGrant => {
                 let strangers = self.index.strangers_of_namespace.of(&key.namespace);
-                depend_on_certificate(strangers, work);
+                self.depend_on_certificate(strangers, work);
             }
             Kind::BackendTlsPolicy | Kind::ClientTrafficPolicy | Kind::BackendTrafficPolicy => {
                 for policy in before.into_iter().chain(now).filter_map(Object::as_policy) {
                     let targets = policy.targets.iter();
                     for target in targets.filter_map(|target| target_key(target, &key.namespace)) {
                         self.restate_policies(&target, work);
+                        self.restate_target(key.kind, target, work);
                     }
                 }
             }
@@ -102,6 +107,7 @@ impl State {
                     let endpoints = slice.endpoints.iter();
                     endpoints.filter_map(|endpoint| slice.address(endpoint)).collect()
                 }
+                Object::Endpoints(endpoints) => endpoints.addresses().collect(),
                 Object::Backend(backend) => {
                     let endpoints = self.endpoints_of_backend(backend).into_iter();
                     endpoints.map(|(address, _)| address.ip()).collect()
@@ -138,14 +144,45 @@ impl State {
             }
         }
     }
-}
 
-/// Objects whose certificates may be others than before, or permitted no longer.
-fn depend_on_certificate<'a>(users: impl Iterator<Item = &'a ObjectKey>, work: &mut Work) {
-    for user in users {
-        if matches!(user.kind, Kind::Gateway | Kind::ListenerSet) {
-            work.recertify.insert(user.clone());
+    /// Objects whose certificates may be others than before, or permitted no longer.
+    fn depend_on_certificate<'a>(&self, users: impl Iterator<Item = &'a ObjectKey>, work: &mut Work) {
+        for user in users {
+            if matches!(user.kind, Kind::Gateway | Kind::ListenerSet) {
+                work.recertify.insert(user.clone());
+            }
+            if let Some(policy) = self.get(user).and_then(Object::as_policy) {
+                for target in policy
+                    .targets
+                    .iter()
+                    .filter_map(|target| target_key(target, &user.namespace))
+                {
+                    self.restate_target(user.kind, target, work);
+                }
+            }
+            self.restate_sets(user, work);
+            work.restate.insert(user.clone());
         }
-        work.restate.insert(user.clone());
+    }
+
+    /// What fails closed when a policy of `kind` for `target` cannot be enforced.
+    fn restate_target(&self, kind: Kind, target: ObjectKey, work: &mut Work) {
+        match kind {
+            _ if !self.enforces_settings() => {}
+            Kind::ClientTrafficPolicy => {
+                self.restate_sets(&target, work);
+                work.restate.insert(target);
+            }
+            Kind::BackendTlsPolicy => work.restate.extend(self.index.routes_of_backend.of(&target).cloned()),
+            _ => {}
+        }
+    }
+
+    /// The ListenerSets of a Gateway, to whose listeners its `spec.tls` and its policies apply.
+    pub(super) fn restate_sets(&self, gateway: &ObjectKey, work: &mut Work) {
+        if self.enforces_settings() && gateway.kind == Kind::Gateway {
+            let sets = self.index.sets_of_gateway.iter_of(&Name::of_key(gateway));
+            work.restate.extend(sets.map(|set| set.key(Kind::ListenerSet)));
+        }
     }
 }

@@ -41,7 +41,7 @@ impl State {
             }
             Object::Service(service) => replaced!(Service, service, service::derive(self, service, moment)),
             Object::GatewayClass(class) if class::is_ours(class) => {
-                replaced!(GatewayClass, class, class::derive(class, moment))
+                replaced!(GatewayClass, class, class::derive(self, class, moment))
             }
             Object::Gateway(gateway) => {
                 let owner = Owner::of(self, &object.key())?;
@@ -79,6 +79,7 @@ impl State {
             Object::Secret(_)
             | Object::ConfigMap(_)
             | Object::EndpointSlice(_)
+            | Object::Endpoints(_)
             | Object::ReferenceGrant(_)
             | Object::GatewayClass(_)
             | Object::Role(_)

@@ -50,6 +50,7 @@ fn finding(cause: Cause) -> Finding {
         of: 4,
         seconds: 10,
         endpoint: Some(([10, 0, 0, 1], 80).into()),
+        detail: None,
     }
 }
 

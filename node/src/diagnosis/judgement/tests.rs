@@ -62,6 +62,7 @@ fn three_failures_are_named_with_their_numbers_and_two_are_not() {
         of: 3,
         seconds: 2,
         endpoint: Some(([192, 0, 2, 1], 80).into()),
+        detail: None,
     };
     assert_eq!(scene.judge.findings()[&subject()], std::slice::from_ref(&expected));
     // What follows does not change what was said: each change would be written to the log.

@@ -153,7 +153,7 @@ fn is_drained(state: &State, address: SocketAddr) -> bool {
 /// The pool holds the endpoints of each ref with weight, and refuses exactly if one of them leads nowhere.
 pub(super) fn check_pool(state: &State, route: &AnyRoute<'_>, pool: &Pool) {
     assert_eq!(pool.id.route, route.metadata.uid);
-    if route.kind == Kind::TlsRoute && state.list(Kind::BackendTlsPolicy, None, None).next().is_some() {
+    if route.kind != Kind::UdpRoute && state.list(Kind::BackendTlsPolicy, None, None).next().is_some() {
         // What a policy makes of it is tested elsewhere.
         return;
     }
