@@ -48,8 +48,8 @@ pub fn disruption(old: &Table, new: &Table) -> Result<Disruption, SizesDiffer> {
         rows,
         ..Disruption::default()
     };
-    if old.rows().is_empty() || new.rows().is_empty() {
-        if old.rows().len() != new.rows().len() {
+    if old.targets().is_empty() || new.targets().is_empty() {
+        if old.targets().len() != new.targets().len() {
             result.moved = rows;
             result.own = rows;
             result.least = rows;
@@ -59,13 +59,13 @@ pub fn disruption(old: &Table, new: &Table) -> Result<Disruption, SizesDiffer> {
 
     let forward = positions(old, new);
     let backward = positions(new, old);
-    for (from, to) in old.rows().iter().zip(new.rows()) {
-        let stays_in = forward[usize::from(*from)];
-        if stays_in == Some(*to) {
+    for (from, to) in old.owners().zip(new.owners()) {
+        let stays_in = forward[usize::from(from)];
+        if stays_in == Some(to) {
             continue;
         }
         result.moved += 1;
-        if stays_in.is_none() || backward[usize::from(*to)].is_none() {
+        if stays_in.is_none() || backward[usize::from(to)].is_none() {
             result.own += 1;
         } else {
             result.collateral += 1;

@@ -2,28 +2,47 @@
 
 mod fill;
 mod quota;
+mod rows;
 mod walk;
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
+use std::sync::OnceLock;
 
 use thiserror::Error;
 
+use self::rows::Rows;
 use crate::hash::Seed;
 use crate::size::TableSize;
 use crate::target::{Target, Weighted};
 
-/// A built table; cheap to share behind an `Arc`.
+/// A table; cheap to share behind an `Arc`.
 ///
 /// Two tables are equal when every hash gives the same target in both.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug)]
 pub struct Table {
     size: TableSize,
+    seed: Seed,
     /// Canonical, ascending, each owning a row at least.
     targets: Box<[Target]>,
-    /// One index into `targets` for each row; empty when no target has weight.
-    rows: Box<[u16]>,
+    /// In the order of `targets`.
+    weights: Box<[u64]>,
+    /// Never filled for fewer than two targets, which need no rows.
+    rows: OnceLock<Rows>,
+    /// Only for callers of [`Table::rows`].
+    wide: OnceLock<Box<[u16]>>,
 }
+
+impl PartialEq for Table {
+    fn eq(&self, other: &Table) -> bool {
+        (self.size, &self.targets) == (other.size, &other.targets)
+            && (self.targets.len() < 2
+                || (self.seed, &self.weights) == (other.seed, &other.weights)
+                || (self.shares() == other.shares() && self.filled(&|| ()) == other.filled(&|| ())))
+    }
+}
+
+impl Eq for Table {}
 
 /// Why a table cannot be built.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
@@ -62,6 +81,13 @@ impl Table {
         targets: &[Weighted],
         pause: &dyn Fn(),
     ) -> Result<Table, BuildError> {
+        let table = Table::deferred(size, seed, targets)?;
+        table.fill(pause);
+        Ok(table)
+    }
+
+    /// The same table as [`Table::build`] gives, with its rows left to [`Table::fill`] or to the first lookup.
+    pub fn deferred(size: TableSize, seed: Seed, targets: &[Weighted]) -> Result<Table, BuildError> {
         let mut weights = BTreeMap::new();
         for weighted in targets {
             let target = weighted.target.canonical();
@@ -77,25 +103,67 @@ impl Table {
                 limit,
             });
         }
+        Ok(Table {
+            size,
+            seed,
+            weights: weights.values().copied().collect(),
+            targets: weights.into_keys().collect(),
+            rows: OnceLock::new(),
+            wide: OnceLock::new(),
+        })
+    }
 
-        let mut claims: Vec<fill::Claim> = weights
-            .iter()
-            .zip(0..)
+    /// Computes the rows unless it has them; `pause` is as for [`Table::build_with_pauses`].
+    pub fn fill(&self, pause: &dyn Fn()) {
+        if self.targets.len() > 1 {
+            self.filled(pause);
+        }
+    }
+
+    /// Whether rows have been computed.
+    pub fn is_filled(&self) -> bool {
+        self.rows.get().is_some()
+    }
+
+    fn filled(&self, pause: &dyn Fn()) -> &Rows {
+        // Not `get_or_init`: a lookup must not wait for a thread that pauses.
+        match self.rows.get() {
+            Some(rows) => rows,
+            None => {
+                let rows = Rows::of(fill::rows(self.size, self.claims(), pause), self.targets.len());
+                self.rows.get_or_init(|| rows)
+            }
+        }
+    }
+
+    fn claims(&self) -> Vec<fill::Claim> {
+        let weighted = self.targets.iter().zip(&self.weights).zip(0..);
+        let mut claims: Vec<fill::Claim> = weighted
             .map(|((target, weight), index)| fill::Claim {
                 index,
                 weight: *weight,
                 quota: 0,
-                walk: walk::Walk::new(size, seed, *target),
+                walk: walk::Walk::new(self.size, self.seed, *target),
             })
             .collect();
         // Heaviest first and otherwise in canonical order (the sort is stable): the order that breaks every tie.
         claims.sort_by_key(|claim| Reverse(claim.weight));
-        quota::assign(size, &mut claims);
-        Ok(Table {
-            size,
-            targets: weights.into_keys().collect(),
-            rows: fill::rows(size, claims, pause),
-        })
+        quota::assign(self.size, &mut claims);
+        claims
+    }
+
+    /// The owner of a row, as an index into [`Table::targets`]; `None` beyond the last row, or when no target has weight.
+    pub fn owner(&self, row: usize) -> Option<u16> {
+        match self.targets.len() {
+            0 => None,
+            1 => (row < self.size.rows()).then_some(0),
+            _ => self.filled(&|| ()).get(row),
+        }
+    }
+
+    /// The owner of each row in turn.
+    pub(crate) fn owners(&self) -> impl Iterator<Item = u16> {
+        (0..).map_while(|row| self.owner(row))
     }
 
     /// The size it was built with, also when it has no rows because no target has weight.
@@ -109,22 +177,24 @@ impl Table {
     }
 
     /// The owner of each row, as an index into [`Table::targets`]. Empty when no target has weight.
+    ///
+    /// This keeps a copy of two bytes a row; [`Table::owner`] does not.
     pub fn rows(&self) -> &[u16] {
-        &self.rows
+        self.wide.get_or_init(|| self.owners().collect())
     }
 
     /// The number of rows that each target owns, in the order of [`Table::targets`].
     pub fn shares(&self) -> Vec<usize> {
         let mut shares = vec![0; self.targets.len()];
-        for owner in &self.rows {
-            shares[usize::from(*owner)] += 1;
+        for claim in self.claims() {
+            shares[usize::from(claim.index)] = claim.quota as usize;
         }
         shares
     }
 
     /// The target of this hash.
     pub fn choose(&self, hash: u64) -> Option<u16> {
-        self.rows.get(self.row(hash)).copied()
+        self.owner(self.row(hash))
     }
 
     /// The chosen target first, then each further distinct target along the table.
@@ -164,10 +234,9 @@ impl Iterator for Candidates<'_> {
     type Item = u16;
 
     fn next(&mut self) -> Option<u16> {
-        let rows = self.table.rows();
         let targets = self.table.targets().len();
         if self.found == 0 {
-            let first = rows.get(self.row).copied()?;
+            let first = self.table.owner(self.row)?;
             self.found = 1;
             return Some(first);
         }
@@ -176,12 +245,16 @@ impl Iterator for Candidates<'_> {
         }
         if self.seen.is_empty() {
             self.seen = vec![0; targets.div_ceil(64)];
-            self.mark(rows[self.row]);
+            self.mark(self.table.owner(self.row)?);
         }
         // Each target owns a row, so one that has not been seen lies ahead.
         loop {
-            self.row = if self.row + 1 == rows.len() { 0 } else { self.row + 1 };
-            let target = rows[self.row];
+            self.row = if self.row + 1 == self.table.size.rows() {
+                0
+            } else {
+                self.row + 1
+            };
+            let target = self.table.owner(self.row)?;
             if self.mark(target) {
                 self.found += 1;
                 return Some(target);

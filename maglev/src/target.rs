@@ -37,7 +37,7 @@ impl fmt::Display for Target {
 /// A target and its weight; weight 0 gets no row.
 ///
 /// Weights count only by their ratio: 1 and 2 give the table that 50 and 100 give.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Weighted {
     /// What the rows point at.
     pub target: Target,

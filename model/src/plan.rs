@@ -19,6 +19,7 @@ pub(crate) mod memory;
 pub(crate) mod pool;
 mod settings;
 mod sources;
+mod tables;
 mod tls;
 mod workers;
 

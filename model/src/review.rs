@@ -330,7 +330,11 @@ impl<'a> Reviewing<'a> {
                 ));
             }
         }
-        let rows = pool.table.rows().len();
+        let rows = if pool.table.targets().is_empty() {
+            0
+        } else {
+            pool.table.size().rows()
+        };
         if rows == 0 {
             self.say("the table is empty: no backendRef has weight");
             return;

@@ -52,8 +52,8 @@ pub(super) fn facts(
 
 /// The endpoint that a row names and that is being drained.
 fn named_by(pool: &Pool, place: TablePlace) -> Option<SocketAddr> {
-    let entry = pool.table.rows().get(usize::try_from(place.row).ok()?)?;
-    match pool.entries.get(usize::from(*entry))? {
+    let entry = pool.table.owner(usize::try_from(place.row).ok()?)?;
+    match pool.entries.get(usize::from(entry))? {
         Entry::Endpoint {
             address,
             standing: Standing::Draining | Standing::Closing,

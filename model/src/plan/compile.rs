@@ -9,6 +9,7 @@ use guideway_maglev::TableSize;
 use super::draft::{Draft, Drafts, Kept, Served};
 use super::memory::{Made, Memory, Touched};
 use super::pool;
+use super::tables::{EAGER_ROUTES, SharedTables};
 use super::workers::spread;
 use super::{Listener, ListenerService, OpaqueListener, Plan, PoolId, Route, TlsListener, TlsPort};
 use crate::kind::Kind;
@@ -88,6 +89,11 @@ pub(super) fn compile_sized(
         sealer,
         before: usable.map(|(_, memory)| memory),
         touched,
+        tables: SharedTables::new(
+            size,
+            seed,
+            usable.map(|(_, memory)| memory.tables.clone()).unwrap_or_default(),
+        ),
         now: Memory::of(state, size),
     };
     let listeners = match usable {
@@ -96,6 +102,7 @@ pub(super) fn compile_sized(
         }
         _ => compilation.listeners(usable.map_or(&[], |(plan, _)| &plan.listeners)),
     };
+    compilation.now.tables = compilation.tables.into_known(compilation.now.made.len());
     Plan {
         generation: state.active_generation(),
         prepared: state.prepared_generation(),
@@ -112,6 +119,7 @@ struct Compilation<'a> {
     sealer: Option<&'a dyn Sealer>,
     before: Option<&'a Memory>,
     touched: Touched,
+    tables: SharedTables,
     now: Memory,
 }
 
@@ -287,7 +295,8 @@ impl Compilation<'_> {
         };
         let making = pool::Making {
             state: self.state,
-            size: self.now.size,
+            tables: &self.tables,
+            is_eager: self.state.pool_records().len() <= EAGER_ROUTES,
             originates_tls,
             before,
             sealer: self.sealer,

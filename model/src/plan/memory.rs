@@ -4,11 +4,12 @@ use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
-use guideway_maglev::{Table, TableSize};
+use guideway_maglev::TableSize;
 use imbl::OrdMap;
 use imbl::ordmap::DiffItem;
 
 use super::draft::Filter;
+use super::tables::Known;
 use super::{Certificate, Pool};
 use crate::kind::Kind;
 use crate::node::SocketKey;
@@ -18,7 +19,7 @@ use crate::state::State;
 use crate::state::edges::Edges;
 use crate::state::host::HostKey;
 use crate::state::index::{AttachPoint, Claim, Drainer, Name, Seniority, target_key};
-use crate::state::pools::{PoolRecord, WeightedList};
+use crate::state::pools::PoolRecord;
 
 /// The parts of the state that a plan was compiled from, and what was made of them. Everything is shared with the state;
 /// what it costs are the versions of objects that the state itself has dropped since.
@@ -28,6 +29,7 @@ pub(super) struct Memory {
     level: u32,
     /// By route.
     pub(super) made: OrdMap<ObjectKey, Made>,
+    pub(super) tables: Known,
     /// By Secret.
     pub(super) certificates: OrdMap<Name, Arc<Certificate>>,
     /// By ClientTrafficPolicy.
@@ -44,8 +46,6 @@ pub(super) struct Memory {
 #[derive(Clone)]
 pub(super) struct Made {
     pub(super) pool: Arc<Pool>,
-    /// Its tables, each with the list that it was built from.
-    pub(super) tables: Vec<(WeightedList, Arc<Table>)>,
     /// Whether BackendTLSPolicies apply to its route.
     pub(super) originates_tls: bool,
 }
@@ -66,6 +66,7 @@ impl Memory {
             size,
             level: state.level(),
             made: OrdMap::new(),
+            tables: Known::new(),
             certificates: OrdMap::new(),
             filters: OrdMap::new(),
             objects: state.objects().clone(),

@@ -318,7 +318,7 @@ fn only_the_table_that_is_touched_is_built() {
         let name = format!("n{number}");
         world.create(gateway(&name, json!([tcp("pg", 100 + number)])));
         world.create(service(&name, 80));
-        world.create(slice(&name, &name, 80, &["10.0.0.1", "10.0.0.2"]));
+        world.create(slice(&name, &name, 80, &["10.0.0.1", &format!("10.0.1.{number}")]));
         world.create(route(&name, &name, json!([{"name": name, "port": 80}])));
     }
     let first = compile_small(&world.state, None);
@@ -356,6 +356,18 @@ fn only_the_table_that_is_touched_is_built() {
 }
 
 #[test]
+fn routes_with_equal_endpoints_share_a_table() {
+    let mut world = World::new();
+    world.create(service("s", 80));
+    world.create(slice("s", "s", 80, &["10.0.0.1", "10.0.0.2"]));
+    for (name, port) in [("a", 1), ("b", 2)] {
+        world.create(gateway(name, json!([tcp("pg", port)])));
+        world.create(route(name, name, to_s()));
+    }
+    assert_eq!(compile_small(&world.state, None).tables_built(None), 1);
+}
+
+#[test]
 fn tables_survive_a_snapshot() {
     let mut world = world_with(to_s());
     world.create(service("s", 80));
@@ -375,7 +387,7 @@ fn threads_and_pauses_make_no_difference() {
         let name = format!("n{number}");
         world.create(gateway(&name, json!([tcp("pg", 100 + number)])));
         world.create(service(&name, 80));
-        world.create(slice(&name, &name, 80, &["10.0.0.1", "10.0.0.2"]));
+        world.create(slice(&name, &name, 80, &["10.0.0.1", &format!("10.0.1.{number}")]));
         world.create(route(&name, &name, json!([{"name": name, "port": 80}])));
     }
     let alone = compile_small(&world.state, None);

@@ -4,13 +4,14 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use guideway_maglev::{BuildError, Seed, Table, TableSize, Target, Weighted};
+use guideway_maglev::{Table, Target};
 
 use super::share::{Share, shares};
 use super::wants::affinity;
 use super::{Entry, Phase, Pool, PoolId, Standing};
 use crate::object::ObjectKey;
 use crate::plan::memory::Made;
+use crate::plan::tables::SharedTables;
 use crate::resource::AnyRoute;
 use crate::sealing::Sealer;
 use crate::state::State;
@@ -19,10 +20,12 @@ use crate::state::pools::{PoolRecord, WeightedList, names};
 /// What pools are made of.
 pub(in crate::plan) struct Making<'a> {
     pub(in crate::plan) state: &'a State,
-    pub(in crate::plan) size: TableSize,
+    pub(in crate::plan) tables: &'a SharedTables,
+    /// Whether every table gets its rows now, and not only those of a route that is in use.
+    pub(in crate::plan) is_eager: bool,
     /// Whether BackendTLSPolicies apply to the route.
     pub(in crate::plan) originates_tls: bool,
-    /// What the route had before: its tables are taken over where they would be built from the same list.
+    /// What the route had before.
     pub(in crate::plan) before: Option<&'a Made>,
     /// Opens Secrets; without it the pool trusts nobody that a Secret names.
     pub(in crate::plan) sealer: Option<&'a dyn Sealer>,
@@ -35,15 +38,24 @@ impl Making<'_> {
     pub(in crate::plan) fn make(&self, route: &AnyRoute<'_>, key: &ObjectKey, id: PoolId) -> Option<Made> {
         let record = self.state.pool(key)?;
         let shares = shares(self.state, route, self.originates_tls, self.sealer);
-        let mut tables = Tables::of(self);
+        let is_in_use = self
+            .before
+            .is_some_and(|before| before.pool.tables().any(|table| table.is_filled()));
+        let table_of = |list: &WeightedList| -> Option<Arc<Table>> {
+            let table = self.tables.get(list)?;
+            if self.is_eager || is_in_use {
+                table.fill(self.pause);
+            }
+            Some(table)
+        };
         let mut entries = Entries::of(self.state, record, &shares);
-        let table = tables.get(&record.active)?;
+        let table = table_of(&record.active)?;
         for target in table.targets() {
             entries.place(*target);
         }
         let prepared = self.state.prepared_generation().zip(record.prepared.as_ref());
         let mut phase = |(generation, list): (u64, &WeightedList)| {
-            let table = tables.get(list)?;
+            let table = table_of(list)?;
             let entries = table.targets().iter().map(|target| entries.place(*target)).collect();
             Some(Phase {
                 generation,
@@ -73,57 +85,8 @@ impl Making<'_> {
         let before = self.before.filter(|before| *before.pool == pool);
         Some(Made {
             pool: before.map_or_else(|| Arc::new(pool), |before| Arc::clone(&before.pool)),
-            tables: tables.made,
             originates_tls: self.originates_tls,
         })
-    }
-}
-
-/// The tables of one pool, each built once.
-struct Tables<'a> {
-    size: TableSize,
-    seed: Seed,
-    pause: &'a dyn Fn(),
-    before: &'a [(WeightedList, Arc<Table>)],
-    made: Vec<(WeightedList, Arc<Table>)>,
-}
-
-impl<'a> Tables<'a> {
-    fn of(making: &Making<'a>) -> Tables<'a> {
-        Tables {
-            size: making.size,
-            seed: making.state.seed(),
-            pause: making.pause,
-            before: making.before.map_or(&[], |before| &before.tables),
-            made: Vec::new(),
-        }
-    }
-
-    fn get(&mut self, list: &WeightedList) -> Option<Arc<Table>> {
-        let mut known = self.made.iter().chain(self.before);
-        let same = known.find(|(other, _)| other == list);
-        let table = match same {
-            Some((_, table)) => Arc::clone(table),
-            None => Arc::new(build(self.size, self.seed, list, self.pause)?),
-        };
-        if self.made.iter().all(|(other, _)| other != list) {
-            self.made.push((Arc::clone(list), Arc::clone(&table)));
-        }
-        Some(table)
-    }
-}
-
-/// The table. Of more targets than it can name it takes the first in canonical order: serving with those that fit
-/// beats serving with none.
-fn build(size: TableSize, seed: Seed, weighted: &[Weighted], pause: &dyn Fn()) -> Option<Table> {
-    match Table::build_with_pauses(size, seed, weighted, pause) {
-        Ok(table) => Some(table),
-        Err(BuildError::TooMany { limit, .. }) => {
-            let fitting = weighted.get(..limit)?;
-            Table::build_with_pauses(size, seed, fitting, pause).ok()
-        }
-        // Flattening names each target once.
-        Err(BuildError::Duplicate(_)) => None,
     }
 }
 
