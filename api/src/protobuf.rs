@@ -59,6 +59,7 @@ pub(crate) fn decode(body: &[u8]) -> Result<Value, ProtobufError> {
         "ConfigMap" => &tables::CONFIG_MAP,
         "EndpointSlice" => &tables::ENDPOINT_SLICE,
         "Endpoints" => &tables::ENDPOINTS,
+        "ResourceQuota" => &tables::RESOURCE_QUOTA,
         "DeleteOptions" => &tables::DELETE_OPTIONS,
         "Role" | "ClusterRole" => &access::ROLE,
         "RoleBinding" | "ClusterRoleBinding" => &access::BINDING,
@@ -97,7 +98,7 @@ fn message(bytes: &[u8], table: &Message) -> Result<Value, ProtobufError> {
         };
         let Some(value) = value(field, scalar)? else { continue };
         match (field.repeated, &field.kind, value) {
-            (false, Kind::TextMap | Kind::BytesMap, Value::Object(entry)) => {
+            (false, Kind::TextMap | Kind::BytesMap | Kind::QuantityMap, Value::Object(entry)) => {
                 if let Value::Object(present) = fields.entry(field.name).or_insert_with(|| json!({})) {
                     present.extend(entry);
                 }
@@ -146,6 +147,11 @@ fn value(field: &Field, scalar: Scalar<'_>) -> Result<Option<Value>, ProtobufErr
             let key = entry["key"].as_str().unwrap_or_default();
             Some(json!({ key: serde_json::to_value(value).unwrap_or_default() }))
         }
+        (Kind::QuantityMap, Scalar::Bytes(bytes)) => {
+            let entry = message(bytes, &tables::BYTES_MAP_ENTRY)?;
+            let quantity = String::from_utf8_lossy(bytes_of(bytes_of(bytes, tables::BYTES_MAP_VALUE)?, 1)?);
+            Some(json!({ entry["key"].as_str().unwrap_or_default(): quantity }))
+        }
         (Kind::Time, Scalar::Bytes(bytes)) => {
             let unix_seconds = message(bytes, &tables::TIME)?["seconds"].as_i64().unwrap_or_default();
             Some(Value::from(Timestamp { unix_seconds }.to_string()))
@@ -162,7 +168,13 @@ fn value(field: &Field, scalar: Scalar<'_>) -> Result<Option<Value>, ProtobufErr
             }
         }
         (
-            Kind::Text | Kind::Message(_) | Kind::TextMap | Kind::BytesMap | Kind::Time | Kind::IntOrString,
+            Kind::Text
+            | Kind::Message(_)
+            | Kind::TextMap
+            | Kind::BytesMap
+            | Kind::QuantityMap
+            | Kind::Time
+            | Kind::IntOrString,
             Scalar::Varint(_) | Scalar::Fixed,
         ) => return Err(expects("a run of bytes")),
         (Kind::Integer | Kind::Boolean, Scalar::Bytes(_) | Scalar::Fixed) => return Err(expects("a number")),

@@ -35,6 +35,49 @@ fn a_tenant_stays_in_its_namespace_on_every_node() {
     what_goes_on_ends_with_the_role(&tenancy);
 }
 
+#[test]
+fn a_tenant_keeps_to_its_quota_and_takes_no_port_from_another() {
+    let tenancy = Tenancy::start();
+    let (cluster, jane) = (&tenancy.cluster, tenancy.jane(0));
+    let (api, port) = (cluster.api(0), cluster.free_port());
+    let apply = |object: &Value| jane.apply("object", &placed(object.clone(), "shop").to_string());
+    apply(&manifest::gateway("older", &[("a", cluster.free_port())])).expect("her namespace");
+    let endpoint = Endpoint::start("bank", cluster.addresses().endpoint(0));
+    api.apply_all(&[
+        manifest::gateway("edge", &[("a", port)]),
+        manifest::backend("b", &[endpoint.address()]),
+        manifest::tcp_route_to_backend("r", "edge", "a", "b"),
+    ]);
+    let mut named = manifest::gateway("named", &[("a", port)]);
+    named["spec"]["addresses"] = json!([{"value": cluster.listener(0, port).ip()}]);
+    for (name, gateway) in [("older", manifest::gateway("older", &[("a", port)])), ("named", named)] {
+        apply(&gateway).expect("her namespace");
+        let status = jane.must(&["get", "gateway", name, "-n", "shop", "-o", "json"]);
+        assert!(status.contains("is already served by listener"), "{status}");
+    }
+    cluster.wait_traffic(&[0, 1, 2], port, "the first Gateway", |answer| {
+        *answer == Answer::Label("bank".to_owned())
+    });
+
+    let hard = "--hard=count/gateways.gateway.networking.k8s.io=2,configmaps=1k";
+    tenancy.admin.must(&["create", "quota", "shop", hard, "-n", "shop"]);
+    cluster.wait_caught_up(&[0, 1, 2]);
+    let refusal = apply(&manifest::gateway("third", &[("a", port)])).expect_err("over the quota");
+    assert!(
+        refusal.contains("Forbidden") && refusal.contains("exceeded quota: shop"),
+        "{refusal}"
+    );
+    let shown = jane.must(&["get", "quota", "-n", "shop"]);
+    assert!(
+        shown.contains("configmaps:0/1000") && shown.contains("k8s.io:2/2"),
+        "{shown}"
+    );
+    tenancy.refused(&["delete", "quota", "shop", "-n", "shop"]);
+    tenancy.refused(&["delete", "exposurepolicy", "shop", "-n", "shop"]);
+    jane.must(&["delete", "gateway", "named", "-n", "shop"]);
+    apply(&manifest::gateway("third", &[("a", port)])).expect("within the quota");
+}
+
 fn listeners_of_others_are_not_to_be_had(tenancy: &Tenancy) {
     let cluster = &tenancy.cluster;
     let api = cluster.api(0);

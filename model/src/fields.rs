@@ -73,6 +73,8 @@ fn groups(kind: Kind) -> &'static [Group] {
     match kind {
         Kind::Namespace => &[("", kubernetes::NAMESPACE)],
         Kind::Service => &[("", kubernetes::SERVICE)],
+        Kind::ResourceQuota => &[("spec", kubernetes::RESOURCE_QUOTA)],
+        Kind::ExposurePolicy => &[("spec", guideway::EXPOSURE_POLICY)],
         Kind::Secret => &[("", kubernetes::SECRET)],
         Kind::ConfigMap => &[("", kubernetes::CONFIG_MAP)],
         Kind::EndpointSlice => &[("", kubernetes::ENDPOINT_SLICE), ("ports[]", kubernetes::ENDPOINT_PORT)],

@@ -60,6 +60,10 @@ pub enum Kind {
     FloatingAddress,
     /// core/v1 Endpoints
     Endpoints,
+    /// core/v1 ResourceQuota
+    ResourceQuota,
+    /// guideway.dev/v1alpha1 ExposurePolicy
+    ExposurePolicy,
 }
 
 /// How the API names a kind.
@@ -385,6 +389,30 @@ const KINDS: &[KindInfo] = &[
         plural: "endpoints",
         singular: "endpoints",
         short_names: &["ep"],
+        namespaced: true,
+        has_status: false,
+    },
+    KindInfo {
+        kind: Kind::ResourceQuota,
+        group: "",
+        version: "v1",
+        accepted_versions: &[],
+        name: "ResourceQuota",
+        plural: "resourcequotas",
+        singular: "resourcequota",
+        short_names: &["quota"],
+        namespaced: true,
+        has_status: true,
+    },
+    KindInfo {
+        kind: Kind::ExposurePolicy,
+        group: "guideway.dev",
+        version: "v1alpha1",
+        accepted_versions: &[],
+        name: "ExposurePolicy",
+        plural: "exposurepolicies",
+        singular: "exposurepolicy",
+        short_names: &[],
         namespaced: true,
         has_status: false,
     },

@@ -16,9 +16,9 @@ use crate::outcome::Cause;
 use crate::resource::rules::{IMMUTABLE, Rules};
 use crate::resource::{
     AnyPolicy, AnyRoute, ApiToken, Backend, BackendTlsPolicy, BackendTrafficPolicy, ClientTrafficPolicy, ClusterRole,
-    ClusterRoleBinding, ConfigMap, Drain, EndpointSlice, Endpoints, FloatingAddress, Gateway, GatewayClass,
-    IpAddressPool, ListenerSet, Namespace, PolicyStatus, ReferenceGrant, Role, RoleBinding, RouteStatus, Secret,
-    Service, TcpRoute, TlsRoute, UdpRoute,
+    ClusterRoleBinding, ConfigMap, Drain, EndpointSlice, Endpoints, ExposurePolicy, FloatingAddress, Gateway,
+    GatewayClass, IpAddressPool, ListenerSet, Namespace, PolicyStatus, ReferenceGrant, ResourceQuota, Role,
+    RoleBinding, RouteStatus, Secret, Service, TcpRoute, TlsRoute, UdpRoute,
 };
 
 pub(crate) use variants::{for_each_pair, for_each_type, for_each_variant};
@@ -93,6 +93,10 @@ pub enum Object {
     FloatingAddress(Arc<FloatingAddress>),
     /// core/v1
     Endpoints(Arc<Endpoints>),
+    /// core/v1
+    ResourceQuota(Arc<ResourceQuota>),
+    /// guideway.dev/v1alpha1
+    ExposurePolicy(Arc<ExposurePolicy>),
 }
 
 /// What to do with fields that the type does not have, or has twice (Kubernetes `fieldValidation`).
@@ -145,6 +149,8 @@ impl Object {
             Object::IpAddressPool(_) => Kind::IpAddressPool,
             Object::FloatingAddress(_) => Kind::FloatingAddress,
             Object::Endpoints(_) => Kind::Endpoints,
+            Object::ResourceQuota(_) => Kind::ResourceQuota,
+            Object::ExposurePolicy(_) => Kind::ExposurePolicy,
         }
     }
 

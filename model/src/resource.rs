@@ -17,6 +17,7 @@ mod data;
 mod drain;
 mod endpoint_slice;
 mod endpoints;
+mod exposure_policy;
 mod floating_address;
 mod gateway;
 mod gateway_class;
@@ -29,6 +30,7 @@ mod namespace;
 mod policy;
 mod reference;
 mod reference_grant;
+mod resource_quota;
 mod role;
 mod role_binding;
 mod route;
@@ -68,6 +70,8 @@ pub use endpoint_slice::{
     AddressType, EndpointConditions, EndpointHints, EndpointPort, EndpointSlice, ForNode, ForZone, SliceEndpoint,
 };
 pub use endpoints::{EndpointAddress, EndpointSubset, Endpoints};
+pub(crate) use exposure_policy::port_range;
+pub use exposure_policy::{ExposurePolicy, ExposurePolicySpec};
 pub use floating_address::{
     AddressMove, AddressUser, AddressUserKind, FloatingAddress, FloatingAddressSpec, FloatingAddressStatus,
 };
@@ -99,6 +103,7 @@ pub use reference::{
     ParentReference, ReferentReference, SecretReference,
 };
 pub use reference_grant::{ReferenceGrant, ReferenceGrantFrom, ReferenceGrantSpec, ReferenceGrantTo};
+pub use resource_quota::{ResourceQuota, ResourceQuotaSpec, ResourceQuotaStatus};
 pub use role::{ClusterRole, PolicyRule, Role};
 pub use role_binding::{ClusterRoleBinding, RBAC_GROUP, RoleBinding, RoleKind, RoleRef, Subject, SubjectKind};
 pub use route::{AnyRoute, RouteParentStatus, RouteRule, RouteSpec, RouteStatus};

@@ -18,6 +18,7 @@ mod query;
 mod sort;
 
 pub use events::{Mark, Marks, NoMarks, SessionEvent, SessionEventQuery, SessionEvents};
+pub(crate) use filter::quantity;
 pub use filter::{Network, SessionFilter};
 pub use query::{NamedSession, Position, SessionPage, SessionQuery};
 pub use sort::{SessionSort, SortKey, SortValue};

@@ -23,6 +23,7 @@ mod doors;
 mod drains;
 pub(crate) mod edges;
 mod events;
+mod exposure;
 mod findings;
 mod foresight;
 mod generations;
@@ -31,12 +32,14 @@ mod halves;
 mod health;
 mod holds;
 pub(crate) mod host;
+mod incumbents;
 pub(crate) mod index;
 mod level;
 mod members;
 mod names;
 mod nonlocal;
 pub(crate) mod pools;
+mod quotas;
 pub(crate) mod ramp;
 mod roles;
 mod settle;
@@ -75,6 +78,8 @@ pub struct State {
     resolved: OrdMap<String, Arc<[IpAddr]>>,
     /// Gateways and Services that get a floating address without asking for one.
     auto_assigned: OrdSet<ObjectKey>,
+    /// Listeners that want what another Gateway serves.
+    held_back: OrdSet<incumbents::HeldBack>,
     names: Names,
     pools: Pools,
     generations: Generations,

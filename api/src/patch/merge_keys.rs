@@ -92,7 +92,9 @@ pub(crate) fn fields_of(resource: &Resource) -> &'static [Field] {
             | Kind::ApiToken
             | Kind::IpAddressPool
             | Kind::FloatingAddress
-            | Kind::Endpoints,
+            | Kind::Endpoints
+            | Kind::ResourceQuota
+            | Kind::ExposurePolicy,
         )
         | Source::Computed(_) => &[METADATA],
     }

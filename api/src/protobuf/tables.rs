@@ -24,6 +24,8 @@ pub(super) enum Kind {
     TextMap,
     /// Values are bytes, which JSON holds as base64.
     BytesMap,
+    /// Values are messages with the quantity as text in field 1.
+    QuantityMap,
     /// Seconds since 1970, which JSON holds as RFC 3339.
     Time,
     IntOrString,
@@ -151,6 +153,18 @@ pub(super) static ENDPOINT_SLICE: Message = Message(&[
 pub(super) static ENDPOINTS: Message = Message(&[
     one(1, "metadata", Kind::Message(&OBJECT_META)),
     many(2, "subsets", Kind::Message(&ENDPOINT_SUBSET)),
+]);
+
+pub(super) static RESOURCE_QUOTA: Message = Message(&[
+    one(1, "metadata", Kind::Message(&OBJECT_META)),
+    one(2, "spec", Kind::Message(&RESOURCE_QUOTA_SPEC)),
+]);
+
+/// Scopes are read so that they are reported as unknown fields, and not dropped.
+static RESOURCE_QUOTA_SPEC: Message = Message(&[
+    one(1, "hard", Kind::QuantityMap),
+    many(2, "scopes", Kind::Text),
+    optional(3, "scopeSelector", Kind::Message(&Message(&[]))),
 ]);
 
 static ENDPOINT_SUBSET: Message = Message(&[

@@ -15,6 +15,8 @@ pub(super) fn columns(resource: &Resource) -> &'static [Column] {
         ("", "Secret") => SECRET,
         ("", "ConfigMap") => CONFIG_MAP,
         ("", "Endpoints") => ENDPOINTS,
+        ("", "ResourceQuota") => RESOURCE_QUOTA,
+        ("guideway.dev", "ExposurePolicy") => EXPOSURE_POLICY,
         ("", "Event") => live::EVENT,
         ("discovery.k8s.io", "EndpointSlice") => ENDPOINT_SLICE,
         ("gateway.networking.k8s.io", "GatewayClass") => GATEWAY_CLASS,
@@ -196,6 +198,38 @@ static ENDPOINTS: &[Column] = &[
     }),
     AGE,
 ];
+
+static RESOURCE_QUOTA: &[Column] = &[
+    NAME,
+    column("Used", "What is in use, of each limit.", |object| {
+        let (hard, used) = (object["status"]["hard"].as_object(), &object["status"]["used"]);
+        all(hard
+            .into_iter()
+            .flatten()
+            .map(|(name, limit)| format!("{name}:{}/{}", plain(&used[name]), plain(limit))))
+    }),
+    AGE,
+];
+
+static EXPOSURE_POLICY: &[Column] = &[
+    NAME,
+    column("Ports", "Ports that may be used.", |object| {
+        allowed(object, "/spec/ports")
+    }),
+    column("Addresses", "Addresses that may be named.", |object| {
+        allowed(object, "/spec/addresses")
+    }),
+    column("Hostnames", "Hostnames that may be used.", |object| {
+        allowed(object, "/spec/hostnames")
+    }),
+    AGE,
+];
+
+fn allowed(object: &Value, pointer: &str) -> Value {
+    object
+        .pointer(pointer)
+        .map_or(Value::from("<any>"), |_| few(items(object, pointer).map(plain)))
+}
 
 static GATEWAY_CLASS: &[Column] = &[
     NAME,

@@ -20,11 +20,15 @@ async fn groups_and_versions() {
         .map(|group| &group["name"])
         .collect();
     let expected = [
+        "apiextensions.k8s.io",
+        "apps",
         "authentication.k8s.io",
         "authorization.k8s.io",
+        "batch",
         "discovery.k8s.io",
         "gateway.networking.k8s.io",
         "guideway.dev",
+        "networking.k8s.io",
         "rbac.authorization.k8s.io",
     ];
     assert_eq!(names, expected);
@@ -71,7 +75,14 @@ async fn resources_list_only_what_works() {
             ("services/status".to_owned(), status.clone()),
             ("secrets".to_owned(), all.clone()),
             ("configmaps".to_owned(), all.clone()),
+            ("endpoints".to_owned(), all.clone()),
+            ("resourcequotas".to_owned(), all.clone()),
+            ("resourcequotas/status".to_owned(), status.clone()),
             ("events".to_owned(), json!(["get", "list", "watch"])),
+            ("persistentvolumes".to_owned(), json!([])),
+            ("persistentvolumeclaims".to_owned(), json!([])),
+            ("pods".to_owned(), json!([])),
+            ("replicationcontrollers".to_owned(), json!([])),
         ]
     );
     let own = client.get("/apis/guideway.dev/v1alpha1").await.expect(200);
@@ -103,8 +114,8 @@ async fn resources_list_only_what_works() {
         "{old:?}"
     );
     for missing in [
-        "/apis/apps",
-        "/apis/apps/v1",
+        "/apis/policy",
+        "/apis/policy/v1",
         "/api/v2",
         "/apis/gateway.networking.k8s.io/v9",
     ] {
@@ -120,7 +131,12 @@ async fn aggregated_discovery_says_the_same() {
     let accept = "application/json;g=apidiscovery.k8s.io;v=v2;as=APIGroupDiscoveryList,application/json";
     for (path, group, version, resource) in [
         ("/api", Value::Null, "v1", "namespaces"),
-        ("/apis", json!("authentication.k8s.io"), "v1", "selfsubjectreviews"),
+        (
+            "/apis",
+            json!("apiextensions.k8s.io"),
+            "v1",
+            "customresourcedefinitions",
+        ),
     ] {
         let answer = client.send(Method::GET, path, &[("accept", accept)], "").await;
         assert_eq!(

@@ -34,6 +34,10 @@ const ROWS: &[Row] = &[
     row("services", "caevo", "cae"),
     row("secrets", "cae", "cae"),
     row("configmaps", "caevo", "cae"),
+    row("endpoints", "caevo", "cae"),
+    row("resourcequotas", "caevo", "c"),
+    row("exposurepolicies.guideway.dev", "caevo", "c"),
+    row("customresourcedefinitions.apiextensions.k8s.io", "*", ""),
     row("events", "caevo", ""),
     row("endpointslices.discovery.k8s.io", "caevo", "cae"),
     row("gatewayclasses.gateway.networking.k8s.io", "caevo", "c"),
@@ -217,6 +221,8 @@ async fn listed(root: &Client) -> Vec<Listed> {
             });
         }
     }
+    // Workload kinds are known by name only.
+    all.retain(|listed| !listed.verbs.is_empty());
     all
 }
 

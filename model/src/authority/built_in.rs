@@ -65,6 +65,10 @@ pub fn rules_of(name: &str, level: u32) -> Vec<PolicyRule> {
             if level >= State::FLOATING_ADDRESSES {
                 rules.push(rule(READ, &[OWN_GROUP], &["ipaddresspools", "floatingaddresses"]));
             }
+            if level >= State::TENANCY {
+                rules.push(rule(READ, &[""], &["resourcequotas"]));
+                rules.push(rule(READ, &[OWN_GROUP], &["exposurepolicies"]));
+            }
             rules.push(PolicyRule {
                 verbs: words(&["get"]),
                 non_resource_urls: words(&["/metrics"]),
@@ -117,6 +121,8 @@ fn is_configuration(kind: Kind) -> bool {
         | Kind::ClusterRoleBinding
         | Kind::ApiToken
         | Kind::IpAddressPool
+        | Kind::ResourceQuota
+        | Kind::ExposurePolicy
         | Kind::FloatingAddress => false,
     }
 }

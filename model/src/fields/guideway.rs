@@ -141,3 +141,5 @@ pub(super) const IP_ADDRESS_POOL: &[Row] = &[
 ];
 
 pub(super) const FLOATING_ADDRESS: &[Row] = &[applies("", "moveTo")];
+
+pub(super) const EXPOSURE_POLICY: &[Row] = &[applies("", "ports addresses allowNodeAddresses hostnames")];

@@ -168,3 +168,9 @@ pub(super) const BINDING: &[Row] = &[
     applies("subjects[]", "kind apiGroup name namespace"),
     applies("roleRef", "apiGroup kind name"),
 ];
+
+pub(super) const RESOURCE_QUOTA: &[Row] = &[noted(
+    "",
+    "hard",
+    "A resource that is not counted, such as `cpu`, gets a warning.",
+)];

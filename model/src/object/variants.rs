@@ -29,6 +29,8 @@ macro_rules! for_each_variant {
             $crate::object::Object::IpAddressPool($inner) => $body,
             $crate::object::Object::FloatingAddress($inner) => $body,
             $crate::object::Object::Endpoints($inner) => $body,
+            $crate::object::Object::ResourceQuota($inner) => $body,
+            $crate::object::Object::ExposurePolicy($inner) => $body,
         }
     };
 }
@@ -75,6 +77,8 @@ macro_rules! for_each_pair {
                 $body
             }
             ($crate::object::Object::Endpoints($first), $crate::object::Object::Endpoints($second)) => $body,
+            ($crate::object::Object::ResourceQuota($first), $crate::object::Object::ResourceQuota($second)) => $body,
+            ($crate::object::Object::ExposurePolicy($first), $crate::object::Object::ExposurePolicy($second)) => $body,
             _ => $otherwise,
         }
     };
@@ -184,6 +188,14 @@ macro_rules! for_each_type {
                 type $inner = $crate::resource::Endpoints;
                 $body
             }
+            $crate::kind::Kind::ResourceQuota => {
+                type $inner = $crate::resource::ResourceQuota;
+                $body
+            }
+            $crate::kind::Kind::ExposurePolicy => {
+                type $inner = $crate::resource::ExposurePolicy;
+                $body
+            }
         }
     };
 }
@@ -225,6 +237,8 @@ impl_from_each! {
     IpAddressPool
     FloatingAddress
     Endpoints
+    ResourceQuota
+    ExposurePolicy
 }
 
 pub(crate) use for_each_pair;

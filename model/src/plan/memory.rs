@@ -211,6 +211,8 @@ impl Touched {
             | Object::ClusterRoleBinding(_)
             | Object::IpAddressPool(_)
             | Object::FloatingAddress(_)
+            | Object::ResourceQuota(_)
+            | Object::ExposurePolicy(_)
             | Object::ApiToken(_) => {}
         }
     }

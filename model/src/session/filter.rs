@@ -12,6 +12,8 @@ use crate::plan::Why;
 mod network;
 mod parse;
 
+pub(crate) use parse::quantity;
+
 pub use network::Network;
 
 /// Which sessions are meant: those that pass every test. The default means all.

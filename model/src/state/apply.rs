@@ -269,14 +269,16 @@ impl State {
         if self.objects.contains_key(&key) {
             return Err(Refusal::AlreadyExists(key));
         }
-        if self.objects.len() >= State::OBJECTS_KEPT {
+        if self.objects.len() >= self.object_limit(key.kind) {
             return Err(Refusal::TooMany {
                 what: "objects".to_owned(),
-                limit: State::OBJECTS_KEPT as u64,
+                limit: self.object_limit(key.kind) as u64,
             });
         }
         self.admit_drain(&object, None)?;
         self.admit_addresses(&object, None)?;
+        self.admit_exposure(&object, None)?;
+        self.admit_usage(&object, None)?;
         self.insert_new(batch, object, uid);
         Ok(key)
     }
@@ -328,6 +330,8 @@ impl State {
                 check_built_in_role(stored, &object)?;
                 self.admit_drain(&object, Some(stored))?;
                 self.admit_addresses(&object, Some(stored))?;
+                self.admit_exposure(&object, Some(stored))?;
+                self.admit_usage(&object, Some(stored))?;
                 halves::with_main(stored, labelled(object))
             }
             Part::Status => keep_ours(self, stored, halves::with_status(stored, &object)),

@@ -34,6 +34,7 @@ pub(super) fn with_fresh_status(mut object: Object) -> Object {
         Object::Service(object) => Arc::make_mut(object).status = Default::default(),
         Object::EndpointSlice(_)
         | Object::Endpoints(_)
+        | Object::ExposurePolicy(_)
         | Object::Secret(_)
         | Object::ConfigMap(_)
         | Object::ReferenceGrant(_)
@@ -59,6 +60,7 @@ pub(super) fn with_fresh_status(mut object: Object) -> Object {
         Object::Backend(object) => Arc::make_mut(object).status = Default::default(),
         Object::IpAddressPool(object) => Arc::make_mut(object).status = Default::default(),
         Object::FloatingAddress(object) => Arc::make_mut(object).status = Default::default(),
+        Object::ResourceQuota(object) => Arc::make_mut(object).status = Default::default(),
         Object::Drain(object) => Arc::make_mut(object).status = Default::default(),
     }
     object
@@ -95,6 +97,7 @@ fn copy_status(from: &Object, to: &mut Object) {
         }
         (Object::TcpRoute(from), Object::TcpRoute(to)) => Arc::make_mut(to).status.clone_from(&from.status),
         (Object::Backend(from), Object::Backend(to)) => Arc::make_mut(to).status.clone_from(&from.status),
+        (Object::ResourceQuota(from), Object::ResourceQuota(to)) => Arc::make_mut(to).status.clone_from(&from.status),
         (Object::Drain(from), Object::Drain(to)) => Arc::make_mut(to).status.clone_from(&from.status),
         (Object::IpAddressPool(from), Object::IpAddressPool(to)) => Arc::make_mut(to).status.clone_from(&from.status),
         (Object::FloatingAddress(from), Object::FloatingAddress(to)) => {

@@ -10,6 +10,7 @@ use imbl::{OrdMap, OrdSet};
 use super::addresses::Allocations;
 use super::edges::Edges;
 use super::host::HostKey;
+use super::incumbents::HeldBack;
 use crate::meta::UnixMillis;
 use crate::node::SocketKey;
 use crate::object::ObjectKey;
@@ -19,12 +20,14 @@ mod links;
 mod merged;
 mod name;
 mod sockets;
+mod usage;
 
 pub(crate) use certified::{Certified, CertifiedName};
 pub(crate) use links::{backend_key, parent_key, parent_of_set, secret_name, target_key};
 pub(crate) use merged::MergedSet;
 pub(crate) use name::{AttachPoint, Claim, Name, Rank, Seniority, Takes};
 pub(crate) use sockets::{Conflict, Holder};
+pub(crate) use usage::{Measure, Usage, measures};
 
 /// The sockets that one Gateway or ListenerSet claims, each with its listener.
 pub(crate) type Claims = BTreeSet<(SocketKey, Claim)>;
@@ -90,6 +93,10 @@ pub(crate) struct Index {
     pub(super) drained_by: OrdMap<ObjectKey, (Drainer, Arc<BTreeSet<SocketAddr>>)>,
     /// Floating addresses and their users.
     pub(crate) allocations: Allocations,
+    /// The stored set of listeners that are held back, by Gateway or ListenerSet.
+    pub(super) held_back_of: OrdMap<ObjectKey, BTreeSet<HeldBack>>,
+    /// What each namespace stores.
+    pub(crate) usage: Usage,
     /// Gateways whose class is ours, and ListenerSets whose Gateway is.
     pub(crate) ours: OrdSet<ObjectKey>,
     /// ListenerSets that their Gateway lets in, whether they are accepted or not.

@@ -130,6 +130,7 @@ impl Kind {
     pub fn level(self) -> u32 {
         match self {
             Kind::IpAddressPool | Kind::FloatingAddress => State::FLOATING_ADDRESSES,
+            Kind::ResourceQuota | Kind::ExposurePolicy => State::TENANCY,
             Kind::Endpoints => State::ENFORCED_SETTINGS,
             _ => State::OLDEST_LEVEL,
         }

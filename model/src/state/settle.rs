@@ -101,7 +101,7 @@ impl State {
             self.reconsider_all(&mut work);
         }
         readdress(events, &mut work);
-        let (lost, freed) = self.reclaim(&mut work);
+        let (lost, freed) = self.reclaim(&mut work, Some(events));
         for key in lost {
             self.reset_status(batch, &key);
         }
@@ -126,6 +126,7 @@ impl State {
         for address in drained.differing(&self.index.drained) {
             work.touched.routes.extend(self.routes_of_endpoint(*address));
         }
+        self.measure_routes(&work.touched.routes, &mut work.restate);
         // Whether there is an endpoint is said on the route.
         work.restate.extend(work.touched.routes.iter().cloned());
         self.restate_addresses(events, &freed, &mut work);
@@ -172,12 +173,15 @@ impl State {
             }
         }
         self.index_allocations();
+        self.index_held_back();
         let mut work = Work::default();
         for (key, object) in self.objects.clone() {
             self.relink(&key, None, Some(&object), &mut work);
         }
-        self.reclaim(&mut work);
+        self.reclaim(&mut work, None);
         self.certify(&mut work);
+        let routes = work.reattach.clone();
+        self.measure_routes(&routes, &mut work.restate);
         self.reattach(&mut work);
         self.judge_sets(&mut work);
         // The time may be past a deadline that no command has settled yet.
@@ -186,37 +190,31 @@ impl State {
 
     /// Computes again what each Gateway and ListenerSet in `work` claims, and notes who is touched by it. Returns those
     /// that have ceased to be ours, and the socket groups that no one claims any more.
-    fn reclaim(&mut self, work: &mut Work) -> (Vec<ObjectKey>, BTreeSet<SocketKey>) {
+    ///
+    /// Without `events` the index is being rebuilt, and who is held back stays as it was stored.
+    fn reclaim(&mut self, work: &mut Work, events: Option<&Events>) -> (Vec<ObjectKey>, BTreeSet<SocketKey>) {
         let mut lost = Vec::new();
         let mut moved: BTreeMap<SocketKey, Moved> = BTreeMap::new();
         self.merge(work);
-        while let Some(key) = work.reclaim.pop_first() {
-            let owner = Owner::of(self, &key);
-            let ours = owner.is_some();
-            let claims = owner.map(|owner| claims(self, &owner)).unwrap_or_default();
-            let was_ours = if ours {
-                self.index.ours.insert(key.clone()).is_some()
-            } else {
-                self.index.ours.remove(&key).is_some()
-            };
-            if was_ours && !ours {
-                lost.push(key.clone());
-            }
-            let before = self.index.claims_of(&key);
-            for (socket, claim) in before.symmetric_difference(&claims) {
-                let moved = moved.entry(*socket).or_insert_with(|| Moved {
-                    before: self.index.holder(socket),
-                    names: BTreeSet::new(),
-                });
-                if let Takes::Name(name) = &claim.takes {
-                    moved.names.insert(name.clone());
+        let mut round: Vec<ObjectKey> = std::mem::take(&mut work.reclaim).into_iter().collect();
+        if events.is_some_and(|events| events.members || !events.locality.is_empty()) {
+            round.extend(self.waiting_for(None));
+        }
+        // Those who wait get what was given up, once all who give something up have.
+        while !round.is_empty() {
+            let mut ports = BTreeSet::new();
+            for key in round {
+                let was_ours = self.index.ours.contains(&key);
+                ports.extend(self.claim(&key, events.is_some(), &mut moved));
+                if was_ours && !self.index.ours.contains(&key) {
+                    lost.push(key.clone());
                 }
+                work.reattach.extend(self.index.routes_of_parent.iter_of(&key).cloned());
+                self.restate_policies(&key, work);
+                work.recertify.insert(key.clone());
+                work.restate.insert(key);
             }
-            self.index.set_claims(&key, claims);
-            work.reattach.extend(self.index.routes_of_parent.iter_of(&key).cloned());
-            self.restate_policies(&key, work);
-            work.recertify.insert(key.clone());
-            work.restate.insert(key);
+            round = self.waiting_for(Some(&ports));
         }
         for (socket, moved) in &moved {
             self.restate_claimants(socket, moved, work);
@@ -224,6 +222,34 @@ impl State {
         let freed = moved.into_keys();
         let freed = freed.filter(|socket| self.index.claims.first(socket).is_none());
         (lost, freed.collect())
+    }
+
+    /// Computes again what one Gateway or ListenerSet claims. Returns the ports on which that has changed.
+    fn claim(&mut self, key: &ObjectKey, may_hold_back: bool, moved: &mut BTreeMap<SocketKey, Moved>) -> Vec<u16> {
+        let wanted = Owner::of(self, key).map(|owner| claims(self, &owner));
+        if wanted.is_some() {
+            self.index.ours.insert(key.clone());
+        } else {
+            self.index.ours.remove(key);
+        }
+        let mut claims = wanted.unwrap_or_default();
+        if may_hold_back {
+            self.hold_back(key, &claims);
+        }
+        claims.retain(|(socket, claim)| !self.is_held_back(socket, claim));
+        let mut ports = Vec::new();
+        for (socket, claim) in self.index.claims_of(key).symmetric_difference(&claims) {
+            let moved = moved.entry(*socket).or_insert_with(|| Moved {
+                before: self.index.holder(socket),
+                names: BTreeSet::new(),
+            });
+            if let Takes::Name(name) = &claim.takes {
+                moved.names.insert(name.clone());
+            }
+            ports.push(socket.port);
+        }
+        self.index.set_claims(key, claims);
+        ports
     }
 
     fn restate_claimants(&self, socket: &SocketKey, moved: &Moved, work: &mut Work) {

@@ -1,7 +1,7 @@
 //! The state as records for a snapshot, and back.
 //!
 //! Records come in this order: header, nodes, binds, tokens to join with, resolved names and what is said of them,
-//! objects in key order, those of them that get an address automatically, generations, pools, pins,
+//! objects in key order, those of them that get an address automatically, listeners that are held back, generations, pools, pins,
 //! verdicts about the health of endpoints.
 //! Each is JSON behind one byte that says whether the next record goes on with it, so that no record passes
 //! [`RECORD_BYTES`].
@@ -12,6 +12,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use super::changes::ChangeRing;
+use super::incumbents::HeldBack;
 use super::{Cluster, JoinTokenRecord, State};
 use crate::meta::{Uid, UnixMillis};
 use crate::node::{BindResult, NodeId, NodeRecord, SocketKey};
@@ -59,6 +60,7 @@ enum Record {
     Holds(phases::HoldsRecord),
     Verdict(health::VerdictRecord),
     AutoAssigned(Vec<ObjectKey>),
+    HeldBack(HeldBack),
 }
 
 #[derive(Serialize, Deserialize)]
@@ -83,6 +85,8 @@ struct Header {
     objects: usize,
     #[serde(default, skip_serializing_if = "is_none")]
     auto_assigned: usize,
+    #[serde(default, skip_serializing_if = "is_none")]
+    held_back: usize,
     phases: phases::Counts,
     health: health::HealthHeader,
 }
@@ -125,6 +129,7 @@ impl State {
             names: self.names.records.len(),
             objects: self.objects.len(),
             auto_assigned: self.auto_assigned.len(),
+            held_back: self.held_back.len(),
             phases: phases::counts(self),
             health: health::header(self),
         };
@@ -159,6 +164,7 @@ impl State {
             .chain(names::records(self))
             .chain(objects)
             .chain(auto_assigned)
+            .chain(self.held_back.clone().into_iter().map(Record::HeldBack))
             .chain(phases::records(self))
             .chain(health::records(self))
             .flat_map(|record| encode(&record))
@@ -270,6 +276,9 @@ impl Reader {
                 self.state.objects.insert(object.key(), object);
             }
             Record::AutoAssigned(keys) => self.state.auto_assigned.extend(keys),
+            Record::HeldBack(listener) => {
+                self.state.held_back.insert(listener);
+            }
             Record::Phases(record) => self.phases.phases(record)?,
             Record::Pool(record) => self.phases.pool(record),
             Record::Holds(record) => self.phases.holds(record),
@@ -289,6 +298,7 @@ impl Reader {
             ("tokens to join with", header.join_tokens, state.join_tokens.len()),
             ("resolved names", header.resolved, state.resolved.len()),
             ("names with something to say", header.names, self.names.len()),
+            ("listeners that are held back", header.held_back, state.held_back.len()),
             ("objects", header.objects, state.objects.len()),
             (
                 "objects with automatic addresses",

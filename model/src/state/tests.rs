@@ -15,5 +15,6 @@ mod oracle;
 mod phases;
 mod ramp;
 mod snapshots;
+mod tenancy;
 mod together;
 pub(crate) mod universe;

@@ -17,7 +17,7 @@ use super::owner::Owner;
 use crate::node::{BindAddress, SocketKey};
 use crate::resource::ListenerStatus;
 use crate::state::State;
-use crate::state::index::{Claim, Conflict, Name};
+use crate::state::index::{Claim, Claims, Conflict, Name, Takes};
 
 /// Types that are ours in a listener.
 pub(crate) const OWN: [&str; 5] = [ACCEPTED, PROGRAMMED, RESOLVED_REFS, CONFLICTED, OVERLAPPING_TLS_CONFIG];
@@ -48,12 +48,21 @@ impl<'a> Judged<'a> {
     /// Each listener of `owner`, with what the configuration makes of it.
     pub(crate) fn all(state: &'a State, owner: &Owner<'a>) -> Vec<Judged<'a>> {
         let claims = state.index().claims_of(&owner.key);
+        let wanted = if state.has_held_back(&owner.key) {
+            super::claims::claims(state, owner)
+        } else {
+            Claims::new()
+        };
         let (placed, beyond) = owner.listeners.split_at(owner.placed(state).len());
         let placed = placed.iter().map(|listener| {
             let shape = shape(state, listener);
             let own = claims.iter().filter(|(_, claim)| claim.listener == listener.name);
             let own: Vec<(SocketKey, Claim)> = own.cloned().collect();
-            let conflict = conflict(state, owner, &shape, &own);
+            let mut waiting = wanted
+                .iter()
+                .filter(|(socket, claim)| claim.listener == listener.name && state.is_held_back(socket, claim));
+            let conflict = waiting.find_map(|(socket, claim)| held_back(state, socket, claim));
+            let conflict = conflict.or_else(|| self::conflict(state, owner, &shape, &own));
             let refusal = gateway_tls::refusal(state, owner, listener);
             let accepted = accepted(&shape, conflict.as_ref().or(refusal.as_ref()));
             Judged::of(state, owner, shape, accepted, conflict, own)
@@ -187,6 +196,35 @@ fn conflict(
     conflict_with_unserved(state, owner, shape).or_else(|| conflict_on_sockets(state, owner, shape, claims))
 }
 
+/// What a listener that is held back waits for.
+fn held_back(state: &State, socket: &SocketKey, claim: &Claim) -> Option<(&'static str, String)> {
+    let (taken, incumbent) = state.incumbent(socket, claim)?;
+    let (reason, what) = match (&claim.takes, &incumbent.takes) {
+        (Takes::Name(own), Takes::Name(theirs)) if taken == *socket && own == theirs => {
+            ("HostnameConflict", format!("{own} at "))
+        }
+        (Takes::Name(own), Takes::Name(theirs)) if taken == *socket => {
+            ("HostnameConflict", format!("{own}, as part of {theirs}, at "))
+        }
+        _ => ("ProtocolConflict", String::new()),
+    };
+    let message = format!(
+        "{what}port {} of {} is already served by listener {:?} of {}, which keeps it; choose another port, address or hostname",
+        socket.port,
+        place(&taken),
+        incumbent.listener,
+        incumbent.rank.owner
+    );
+    Some((reason, message))
+}
+
+fn place(socket: &SocketKey) -> String {
+    match socket.address {
+        BindAddress::NodeDefault => "the nodes' data address".to_owned(),
+        BindAddress::Exactly(address) => address.to_string(),
+    }
+}
+
 /// A listener of the same object that is not served and cannot share the port.
 fn conflict_with_unserved(state: &State, owner: &Owner<'_>, shape: &Shape<'_>) -> Option<(&'static str, String)> {
     let rivals = rivals(owner.placed(state), shape.listener);
@@ -237,10 +275,7 @@ fn conflict_on_sockets(
 }
 
 fn conflict_message(owner: &Owner<'_>, shape: &Shape<'_>, socket: &SocketKey, conflict: &Conflict) -> String {
-    let place = match socket.address {
-        BindAddress::NodeDefault => "the nodes' data address".to_owned(),
-        BindAddress::Exactly(address) => address.to_string(),
-    };
+    let place = place(socket);
     match conflict {
         Conflict::Siblings(names) => {
             let names: Vec<String> = names.iter().map(|name| format!("{name:?}")).collect();

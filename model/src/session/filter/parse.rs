@@ -178,7 +178,7 @@ fn span(value: &str) -> Result<Duration, &'static str> {
 }
 
 /// A number, perhaps with a suffix of Kubernetes' quantities.
-fn quantity(value: &str) -> Result<u64, &'static str> {
+pub(crate) fn quantity(value: &str) -> Result<u64, &'static str> {
     let rule = "must be a number of bytes such as 5000, 10k, 4Mi or 1G";
     let digits = value
         .find(|letter: char| !letter.is_ascii_digit())

@@ -91,13 +91,16 @@ impl Seniority {
 ///
 /// A Gateway goes before its ListenerSets, and those by age (GEP-1713). Between different Gateways it is age that counts:
 /// of a ListenerSet, the time since when both it and its Gateway have been there. So no one who may create a
-/// ListenerSet can take a port from another Gateway that is running.
+/// ListenerSet can take a port from another Gateway that is running. From cluster level 7 on, a claim that would take anything from
+/// another Gateway is held back before it is ranked; see `state::incumbents`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Rank {
     since_seconds: u64,
     is_set: bool,
     created_seconds: u64,
     pub(crate) owner: ObjectKey,
+    /// The owner itself, or its parent.
+    pub(crate) gateway: Name,
 }
 
 impl Rank {
@@ -108,6 +111,7 @@ impl Rank {
             is_set: false,
             created_seconds: created,
             owner: Name::of(&gateway.metadata).key(Kind::Gateway),
+            gateway: Name::of(&gateway.metadata),
         }
     }
 
@@ -118,6 +122,7 @@ impl Rank {
             is_set: true,
             created_seconds: created,
             owner: Name::of(set).key(Kind::ListenerSet),
+            gateway: Name::of(&gateway.metadata),
         }
     }
 }

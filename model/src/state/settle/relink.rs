@@ -13,6 +13,7 @@ impl State {
     /// Moves the edges of one object, and notes who depends on it.
     pub(super) fn relink(&mut self, key: &ObjectKey, before: Option<&Object>, now: Option<&Object>, work: &mut Work) {
         self.index.relink(before, now);
+        self.measure(key, now, &mut work.restate);
         work.restate.insert(key.clone());
         let generation = |object: &Object| (object.meta().uid.clone(), object.meta().generation);
         let same_spec = before.map(generation) == now.map(generation);
@@ -85,6 +86,8 @@ impl State {
             Kind::IpAddressPool | Kind::FloatingAddress => {}
             // They say who may do what, and nothing of traffic.
             Kind::Role | Kind::ClusterRole | Kind::RoleBinding | Kind::ClusterRoleBinding | Kind::ApiToken => {}
+            // They apply when objects are written.
+            Kind::ResourceQuota | Kind::ExposurePolicy => {}
         }
     }
 

@@ -70,6 +70,7 @@ impl State {
                     backend_traffic::derive(self, policy, moment)
                 )
             }
+            Object::ResourceQuota(quota) => replaced!(ResourceQuota, quota, self.quota_status(quota)),
             Object::IpAddressPool(pool) => replaced!(IpAddressPool, pool, floating_address::derive_pool(self, pool)),
             Object::FloatingAddress(stored) => {
                 let derived = floating_address::derive(self, stored, moment)?;
@@ -80,6 +81,7 @@ impl State {
             | Object::ConfigMap(_)
             | Object::EndpointSlice(_)
             | Object::Endpoints(_)
+            | Object::ExposurePolicy(_)
             | Object::ReferenceGrant(_)
             | Object::GatewayClass(_)
             | Object::Role(_)

@@ -97,6 +97,12 @@ pub(super) fn candidates(state: &State) -> Vec<Candidate<'_>> {
         }
     }
     found.retain(Candidate::may_be_served);
+    // Who waits for another Gateway depends on the order of writes, which the objects do not tell.
+    found.retain(|one| {
+        let owner = crate::fixture::key(one.kind, &one.metadata.namespace, &one.metadata.name);
+        !state.has_held_back(&owner)
+            || (state.index().claims_of(&owner).iter()).any(|(_, claim)| claim.listener == one.listener.name)
+    });
     found
 }
 
@@ -114,7 +120,20 @@ impl Candidate<'_> {
             let pair = (listener.protocol.as_str(), other.protocol.as_str());
             other.port == listener.port && (pair == ("TCP", "HTTP") || pair == ("TCP", "HTTPS"))
         });
-        !clash && (kinds.is_empty() || kinds.iter().any(|kind| kind.kind == carried))
+        !clash
+            && (kinds.is_empty()
+                || kinds
+                    .iter()
+                    .any(|kind| kind.kind == carried || (kind.kind == "TCPRoute" && self.terminates())))
+    }
+
+    pub(super) fn terminates(&self) -> bool {
+        self.by_name()
+            && self
+                .listener
+                .tls
+                .as_ref()
+                .is_some_and(|tls| tls.mode == TlsMode::Terminate)
     }
 
     pub(super) fn by_name(&self) -> bool {
@@ -188,8 +207,11 @@ impl Candidate<'_> {
                     .as_ref()
                     .is_none_or(|name| *name == self.listener.name)
                 && parent.port.is_none_or(|port| port == self.listener.port)
+                && (route.kind == carried || parent.section_name.is_some() || parent.port.is_some())
         });
-        route.kind == carried && let_in && asked
+        let kinds = &self.listener.allowed_routes.kinds;
+        let is_allowed = kinds.is_empty() || kinds.iter().any(|kind| kind.kind == route.kind.info().name);
+        (route.kind == carried || (route.kind == Kind::TcpRoute && self.terminates())) && is_allowed && let_in && asked
     }
 
     /// Whether it can end TLS, or need not.
