@@ -16,7 +16,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use guideway_chaos_tests::certificate::Certificate;
-use guideway_chaos_tests::datagrams::DatagramEndpoint;
+use guideway_chaos_tests::datagrams::{self, DatagramEndpoint};
 use guideway_chaos_tests::tls_server::TlsServer;
 use guideway_chaos_tests::traffic::Answer;
 use guideway_chaos_tests::trouble::{CrookedServer, Firewall, Manner, NoWay, TroubleServer};
@@ -137,6 +137,39 @@ fn datagrams_without_replies_are_explained() {
     );
     configure(&cluster, &stage.scenes);
     play(&cluster, &kubectl, &stage.scenes);
+}
+
+/// One sender with one source port, and two collectors, of which the one that it sends to dies.
+#[test]
+fn a_one_way_route_leaves_a_dead_collector_and_names_the_loss() {
+    let (cluster, _) = start();
+    let (api, port) = (cluster.api(0), cluster.free_port());
+    let start = |number| DatagramEndpoint::start(cluster.addresses().endpoint(number), true);
+    let mut collectors = vec![start(0), start(1)];
+    let addresses: Vec<SocketAddr> = collectors.iter().map(DatagramEndpoint::address).collect();
+    let gateway = manifest::gateway_with("syslog", json!([{"name": "syslog", "protocol": "UDP", "port": port}]));
+    let route = manifest::route_to_backend("UDPRoute", "syslog", "syslog", "syslog", "syslog");
+    let policy = manifest::backend_traffic_policy("syslog", "UDPRoute", "syslog", json!({"udp": {"mode": "OneWay"}}));
+    api.apply_all(&[
+        manifest::backend("syslog", &addresses),
+        policy,
+        route.clone(),
+        gateway.clone(),
+    ]);
+    api.wait_condition(&gateway, "Programmed", "True");
+    let sender = datagrams::client(cluster.listener(0, port), cluster.addresses().client(0)).expect("a socket");
+    let send_until_collected = |collectors: &[DatagramEndpoint]| {
+        wait::until("a message is collected", || {
+            let found = collectors.iter().position(|collector| !collector.received().is_empty());
+            found.ok_or_else(|| format!("sent another: {:?}", sender.send(b"message")))
+        })
+    };
+    let dead = collectors.remove(send_until_collected(&collectors)).address();
+    send_until_collected(&collectors);
+    let found = api.wait_parent_condition(&route, HEALTHY, "False", "DatagramsRefused");
+    assert!(found.message.contains(&dead.to_string()), "{}", found.message);
+    let (dropped, labels) = ("guideway_dataplane_datagrams_dropped_total", [("reason", "refused")]);
+    cluster.wait_sample(&[0], dropped, &labels, |count| count >= 1.0);
 }
 
 /// What else is sent to this machine and taken by no socket looks like replies from elsewhere, so the reason may be that.

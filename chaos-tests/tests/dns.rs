@@ -157,12 +157,11 @@ fn flows_end_as_told(cluster: &Cluster) {
         });
     }
 
-    // One of two endpoints is gone. Where replies are expected, ICMP errors and silence move a flow to the other; where
-    // they are not, a flow stays where it was put.
+    // One of two endpoints is gone. ICMP errors move its flows to the other, whether replies are expected or not.
     let gone = DatagramEndpoint::start(cluster.addresses().endpoint(3), false).address();
-    for (name, policy, all_arrive) in [
-        ("two-way", json!({"idleTimeout": "1h"}), true),
-        ("one-way", json!({"idleTimeout": "1h", "mode": "OneWay"}), false),
+    for (name, policy) in [
+        ("two-way", json!({"idleTimeout": "1h"})),
+        ("one-way", json!({"idleTimeout": "1h", "mode": "OneWay"})),
     ] {
         let living = DatagramEndpoint::start(cluster.addresses().endpoint(4), true);
         let port = cluster.free_port();
@@ -178,25 +177,12 @@ fn flows_end_as_told(cluster: &Cluster) {
                 client.send(format!("{number}").as_bytes()).ok();
             }
             let arrived = living.received().len();
-            let enough = if all_arrive {
-                arrived == clients.len()
-            } else {
-                arrived > 0 && rounds >= 50
-            };
-            if enough {
+            if arrived == clients.len() {
                 Ok(())
             } else {
                 Err(format!("{arrived} of {} after {rounds} rounds", clients.len()))
             }
         });
-        let arrived = living.received().len();
-        // That chance puts 24 flows on one of two endpoints happens once in 16 million runs.
-        assert_eq!(
-            arrived == clients.len(),
-            all_arrive,
-            "{name}: {arrived} of {}",
-            clients.len()
-        );
     }
 }
 

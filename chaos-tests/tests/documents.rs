@@ -36,7 +36,7 @@ fn manifests_in_documents_are_in_force() {
         clean(&kubectl);
     }
     let protocols = applied.keys().filter(|page| page.contains("/protocols/")).count();
-    assert_eq!(protocols, 11, "each protocol has a manifest: {applied:?}");
+    assert_eq!(protocols, 12, "each protocol has a manifest: {applied:?}");
 }
 
 /// Every page of docs/, and README.

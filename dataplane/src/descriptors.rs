@@ -5,10 +5,14 @@
 //! less those that sessions hold. Between two measurements others may open more; a margin is left for that, and a thread
 //! that still finds none has a socket in reserve (see the driver).
 
+mod count;
+
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
+use self::count::Counter;
+pub use self::count::open_descriptors;
 use crate::shared::Seat;
 
 /// What a TCP session needs: a socket toward the client, one toward the endpoint.
@@ -21,8 +25,6 @@ const KEPT: u64 = 400;
 const MARGIN: std::ops::RangeInclusive<u64> = 4..=64;
 /// Descriptors that the kernel's table has room for from the start, at 8 bytes each.
 const TABLE: u64 = 1 << 18;
-/// Has a descriptor of the process in each entry, and since Linux 6.2 their number as its size.
-const OPEN: &str = "/proc/self/fd";
 
 /// How many descriptors the process may have, and who has them.
 #[derive(Debug)]
@@ -31,6 +33,7 @@ pub(crate) struct Descriptors {
     /// Open, and not held by a session, when last measured.
     others: AtomicU64,
     promised: AtomicU64,
+    counter: Counter,
 }
 
 impl Descriptors {
@@ -58,6 +61,7 @@ impl Descriptors {
             limit,
             others: AtomicU64::new(0),
             promised: AtomicU64::new(0),
+            counter: Counter::new(),
         }
     }
 
@@ -87,9 +91,9 @@ impl Descriptors {
         self.promised.fetch_sub(count, Ordering::AcqRel);
     }
 
-    /// Looks how many there are beside those that sessions hold. Without a `/proc` the last finding stays.
+    /// Looks how many there are beside those that sessions hold. Without a new count the last finding stays.
     pub(crate) fn measure(&self, seats: &[Seat]) {
-        if let Some(open) = open_descriptors() {
+        if let Some(open) = self.counter.fresh() {
             self.others.store(open.saturating_sub(held(seats)), Ordering::Relaxed);
         }
     }
@@ -98,6 +102,7 @@ impl Descriptors {
     pub(crate) fn exhausted(&self, seats: &[Seat]) {
         self.others
             .store(self.limit.saturating_sub(held(seats)), Ordering::Relaxed);
+        self.counter.invalidate();
     }
 }
 
@@ -111,15 +116,6 @@ fn grow_table(descriptors: u64) {
 
 fn held(seats: &[Seat]) -> u64 {
     seats.iter().map(Seat::held).sum()
-}
-
-/// How many descriptors the process has open; `None` without `/proc`. They are counted one by one only where the kernel does not
-/// tell their number.
-pub fn open_descriptors() -> Option<u64> {
-    match std::fs::metadata(OPEN).ok()?.len() {
-        0 => u64::try_from(std::fs::read_dir(OPEN).ok()?.count()).ok(),
-        open => Some(open),
-    }
 }
 
 #[cfg(test)]

@@ -310,7 +310,7 @@ metric!(
     Counter,
     Count,
     &["namespace", "gateway", "listener", "route", "reason"],
-    "Datagrams not passed on; reason is no_route, no_endpoint, rejected_share, acl_denied, rate_limited, flow_limit, ports_exhausted, overload, connect_failed or node_shutdown where no flow could be opened, and rate_limited (from the client), amplification (to the client), no_room, too_long, unsendable, handover_full, handover_lost or refused (by every endpoint) where there was one."
+    "Datagrams not passed on; reason is no_route, no_endpoint, rejected_share, acl_denied, rate_limited, flow_limit, ports_exhausted, overload, connect_failed or node_shutdown where no flow could be opened, and rate_limited (from the client), amplification (to the client), no_room, too_long, unsendable, handover_full, handover_lost or refused (ICMP error, and no other endpoint took it) where there was one."
 );
 metric!(
     DATAGRAMS_HANDED_OVER,

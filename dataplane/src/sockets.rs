@@ -13,6 +13,7 @@ use rustix::net::{AddressFamily, Shutdown, SocketFlags, SocketType, sockopt};
 
 use crate::core::selection::ConnectFailure;
 use crate::sockets::tuning::Tuning;
+use crate::udp::sockets::is_routable;
 use crate::udp::wire::Name;
 
 const FLAGS: SocketFlags = SocketFlags::NONBLOCK.union(SocketFlags::CLOEXEC);
@@ -189,8 +190,12 @@ pub(crate) fn local_address(socket: impl AsFd) -> SocketAddr {
 pub(crate) const WILDCARDS: [IpAddr; 2] = [IpAddr::V4(Ipv4Addr::UNSPECIFIED), IpAddr::V6(Ipv6Addr::UNSPECIFIED)];
 
 /// What an errno of connect means for the session.
-pub(crate) fn connect_failure(errno: Errno) -> ConnectFailure {
+pub(crate) fn connect_failure(errno: Errno, endpoint: SocketAddr) -> ConnectFailure {
     match errno {
+        // The kernel has no IPv6.
+        Errno::AFNOSUPPORT => ConnectFailure::Unreachable,
+        // Where IPv6 is disabled there is no source address, which has the same errno as having no ephemeral port.
+        Errno::ADDRNOTAVAIL if endpoint.is_ipv6() && is_routable(endpoint) == Ok(false) => ConnectFailure::Unreachable,
         Errno::CONNREFUSED | Errno::CONNRESET => ConnectFailure::Refused,
         Errno::TIMEDOUT => ConnectFailure::TimedOut,
         Errno::HOSTUNREACH | Errno::NETUNREACH | Errno::HOSTDOWN | Errno::NETDOWN | Errno::ACCESS | Errno::PERM => {

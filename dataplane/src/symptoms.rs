@@ -40,6 +40,7 @@ pub(crate) struct Symptoms {
     served: Cell<i64>,
     /// Why the last handshake failed: with a client, with an endpoint.
     tls_errors: [Cell<Option<&'static str>>; 2],
+    one_way_refused: Cell<u64>,
     dirty: Cell<bool>,
     /// Empty while the board is full.
     sum: OnceCell<Arc<Sum>>,
@@ -114,6 +115,7 @@ impl Default for Symptoms {
             of: Default::default(),
             served: Cell::default(),
             tls_errors: Default::default(),
+            one_way_refused: Cell::default(),
             dirty: Cell::default(),
             sum: OnceCell::new(),
             unwatched: Cell::default(),
@@ -139,6 +141,12 @@ impl Symptoms {
     pub(crate) fn saw_often(&self, cause: Cause, times: u64) {
         let seen = &self.seen[cause.index()];
         seen.set(seen.get().saturating_add_unsigned(times));
+        self.dirty.set(true);
+    }
+
+    /// A refused datagram belonged to a one-way flow.
+    pub(crate) fn one_way_refused(&self) {
+        self.one_way_refused.set(self.one_way_refused.get() + 1);
         self.dirty.set(true);
     }
 
@@ -194,6 +202,7 @@ impl Symptoms {
             *total += cell.take();
         }
         counts.served = counts.served.saturating_add_signed(self.served.take());
+        counts.one_way_refused += self.one_way_refused.take();
     }
 }
 

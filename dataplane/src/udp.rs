@@ -7,8 +7,10 @@
 pub(crate) mod census;
 pub(crate) mod directory;
 pub(crate) mod dispatch;
+pub(crate) mod error_queue;
 pub(crate) mod handover;
 pub(crate) mod intake;
+pub(crate) mod neighbors;
 pub(crate) mod ports;
 pub(crate) mod sockets;
 pub(crate) mod wire;

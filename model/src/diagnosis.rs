@@ -97,9 +97,9 @@ pub enum Basis {
     Sessions,
     /// Attempts to connect to an endpoint.
     Attempts,
-    /// Datagrams to endpoints that are expected to reply.
+    /// Datagrams to endpoints.
     Requests,
-    /// Datagrams that came back from them.
+    /// Datagrams that came back from those that are expected to reply.
     Replies,
     /// Of the requests, those of clients that their endpoint has never answered.
     FirstRequests,
@@ -308,6 +308,8 @@ pub struct Counts {
     pub endpoint_tls_error: Option<&'static str>,
     /// Why the last client certificate was refused.
     pub client_tls_error: Option<&'static str>,
+    /// How many of those seen as [`Cause::DatagramsRefused`] belonged to one-way flows.
+    pub one_way_refused: u64,
 }
 
 impl Default for Counts {
@@ -319,6 +321,7 @@ impl Default for Counts {
             endpoints: [None; Cause::COUNT],
             endpoint_tls_error: None,
             client_tls_error: None,
+            one_way_refused: 0,
         }
     }
 }

@@ -28,9 +28,9 @@ pub enum DropReason {
     ConnectFailed,
     /// The node is shutting down and takes no new flow.
     NodeShutdown,
-    /// The socket that was to send it has no room.
+    /// The socket that was to send it has no room, or little room and the client does not answer ARP or NDP.
     NoRoom,
-    /// It is longer than the receiver's family allows.
+    /// It is longer than the receiver's family allows, or than the MTU of an IPv6 path that was not known yet.
     TooLong,
     /// The kernel refused to send it for another reason.
     Unsendable,
@@ -38,7 +38,7 @@ pub enum DropReason {
     HandoverFull,
     /// It came to the wrong thread, and the right one knew its flow no more.
     HandoverLost,
-    /// Every endpoint that was tried refused it, or it was kept no more when the first had.
+    /// An ICMP error came back for it, and it was not sent to another endpoint, or every endpoint that was tried refused it.
     Refused,
 }
 

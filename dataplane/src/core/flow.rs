@@ -14,7 +14,8 @@
 //!  every state: Unserved ─▶ Close(listener_closed), Killed(reason) ─▶ Close(reason), last Reply ─▶ DeliverLast
 //! ```
 //!
-//! An endpoint that has not answered yet has nothing of the flow that could be lost: there the first Error is enough.
+//! An endpoint that has not answered yet has nothing of the flow that could be lost: there the first Error is enough. So it is for a
+//! one-way flow, whose client would never notice the loss.
 //!
 //! A flow never moves: the endpoint that it was opened with is the one that it ends with. What moves is the client,
 //! from a flow that lost its endpoint to a new one.
@@ -36,7 +37,7 @@ pub struct Terms {
     pub idle: Duration,
     /// Replies for each datagram of the client after which it is closed; 0 is not limited.
     pub replies: u32,
-    /// No reply is expected, so errors say nothing about the endpoint.
+    /// No reply is expected, so only errors tell that the endpoint is gone.
     pub one_way: bool,
 }
 
@@ -155,6 +156,11 @@ impl Flow {
         !self.terms.one_way && self.datagrams[1] == 0
     }
 
+    /// Whether no reply is expected.
+    pub fn is_one_way(&self) -> bool {
+        self.terms.one_way
+    }
+
     /// When a datagram last came, either way.
     pub fn touched(&self) -> Micros {
         self.touched
@@ -183,14 +189,12 @@ impl Flow {
             }
             (Event::Replies(count), State::Removed) => self.replied(count, now),
             (Event::Error, State::Answering { errors }) => {
-                if !self.terms.one_way {
-                    let errors = errors + 1;
-                    self.state = if errors < ERRORS_LIMIT && !self.is_unanswered() {
-                        State::Answering { errors }
-                    } else {
-                        State::Silent
-                    };
-                }
+                let errors = errors + 1;
+                self.state = if errors < ERRORS_LIMIT && !self.is_unanswered() && !self.is_one_way() {
+                    State::Answering { errors }
+                } else {
+                    State::Silent
+                };
                 Step::Nothing
             }
             (Event::Error, State::Silent | State::Removed) => Step::Nothing,

@@ -120,10 +120,10 @@ impl DatagramTally {
     fn flush(&self, board: &Board) {
         self.dirty.set(false);
         let unanswered = self.unanswered.take();
+        let [requests, replies] = &self.taken;
+        self.symptoms.of(Basis::Requests, requests.get());
         if self.two_way {
             self.symptoms.of(Basis::FirstRequests, unanswered);
-            let [requests, replies] = &self.taken;
-            self.symptoms.of(Basis::Requests, requests.get());
             self.symptoms.of(Basis::Replies, replies.get());
         }
         for (reason, cause) in CAUSES {

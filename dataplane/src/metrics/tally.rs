@@ -100,6 +100,12 @@ impl Tallies {
         self.mark(listener);
     }
 
+    /// A datagram that was seen as [`Cause::DatagramsRefused`] belonged to a one-way flow.
+    pub(crate) fn one_way_refused(&mut self, listener: &Rc<ListenerTally>) {
+        listener.symptoms.one_way_refused();
+        self.mark(listener);
+    }
+
     /// One of those times it has turned out to be well.
     pub(crate) fn take_back(&mut self, listener: &Rc<ListenerTally>, cause: Cause) {
         listener.symptoms.take_back(cause);

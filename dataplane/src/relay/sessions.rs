@@ -426,7 +426,8 @@ impl Sessions {
 
     /// An attempt failed: what to try next.
     pub(super) fn dial_failed(&mut self, key: Key, errno: Errno) -> Option<Event> {
-        self.attempt_failed(key, sockets::connect_failure(errno), Some(errno))
+        let endpoint = self.records.get(key)?.account.endpoint.as_ref()?.address;
+        self.attempt_failed(key, sockets::connect_failure(errno, endpoint), Some(errno))
     }
 
     /// An attempt failed, whoever says so: what to try next.

@@ -10,6 +10,7 @@
 mod bounds;
 mod carrier;
 mod door;
+mod errors;
 mod heading;
 mod ledger;
 mod opening;
@@ -19,6 +20,7 @@ mod plans;
 mod record;
 mod returning;
 mod rows;
+mod send_queue;
 
 use std::net::SocketAddr;
 use std::ops::Range;
@@ -52,6 +54,7 @@ use crate::shared::Shared;
 use crate::sockets;
 use crate::udp::dispatch::{self, Dispatch, Envelope, Post, Report};
 use crate::udp::intake::{BATCH, Intake};
+use crate::udp::neighbors::Unresolved;
 use crate::udp::sockets::{is_icmp, receive_together};
 
 /// Batches taken from one door before others have their turn.
@@ -74,6 +77,7 @@ pub(super) struct Flows {
     intake: Intake,
     outbox: Outbox,
     dispatch: Dispatch,
+    unresolved: Unresolved,
     /// Where an io_uring carries the datagrams.
     carrier: Option<Carrier>,
     /// What a batch has for flows, in the order in which it came.
@@ -140,6 +144,7 @@ impl Flows {
             intake: Intake::new(),
             outbox: Outbox::new(),
             dispatch: Dispatch::new(),
+            unresolved: Unresolved::default(),
             carrier: ring.map(|ring| Carrier::new(ring, shared.metrics.ring_buffers_exhausted.clone())),
             pieces: Vec::with_capacity(BATCH),
             gathered: Vec::new(),
@@ -251,8 +256,10 @@ impl Flows {
         let Some(record) = self.records.get_mut(key) else {
             return;
         };
-        if event.contains(EventFlags::ERR) && sockets::take_error(&record.socket).is_some() {
-            self.ledger.refused(&record.lane, &record.endpoint, &mut record.flow);
+        if event.contains(EventFlags::ERR) {
+            // The socket has an error even if its queue had no room for the entry, and would stay ready.
+            sockets::take_error(&record.socket);
+            record.read_errors(&mut self.ledger);
         }
         if !event.contains(EventFlags::IN) {
             return;
@@ -274,7 +281,7 @@ impl Flows {
             let (place, segment) = match self.outbox.receive(&record.socket, record.together) {
                 Ok(received) => received,
                 Err(errno) if is_icmp(errno) => {
-                    self.ledger.refused(&record.lane, &record.endpoint, &mut record.flow);
+                    record.read_errors(&mut self.ledger);
                     continue;
                 }
                 Err(Errno::INTR) => continue,
@@ -399,14 +406,12 @@ impl Flows {
             let Some(record) = self.records.get_mut(flow) else {
                 continue;
             };
+            let mut reports = Vec::new();
             // The one datagram of a quiet flow needs no message around it.
             if let [place] = self.gathered.as_slice() {
-                let sent = rustix::net::send(&record.socket, &bytes[place.clone()], SendFlags::DONTWAIT);
-                match sent {
+                match rustix::net::send(&record.socket, &bytes[place.clone()], SendFlags::DONTWAIT) {
                     Ok(_) => continue,
-                    Err(errno) if is_icmp(errno) => {
-                        self.ledger.refused(&record.lane, &record.endpoint, &mut record.flow);
-                    }
+                    Err(errno) if is_icmp(errno) => reports.push(Report::Icmp),
                     Err(_) => {}
                 }
             }
@@ -416,15 +421,9 @@ impl Flows {
             };
             self.post.clear();
             self.post.push(0, envelope, self.gathered.iter().cloned());
-            let ledger = &mut self.ledger;
             self.dispatch
-                .send(&record.socket, bytes, &self.post, |_, report| match report {
-                    Report::Icmp => {
-                        ledger.refused(&record.lane, &record.endpoint, &mut record.flow);
-                    }
-                    Report::Singly => record.singly[Side::Endpoint.index()] = true,
-                    Report::Failed(errno, count) => ledger.dropped(&record.lane, drop_reason(errno), count),
-                });
+                .send(&record.socket, bytes, &self.post, |_, report| reports.push(report));
+            record.handle_reports(&reports, &mut self.ledger);
             self.returned.extend(record.returned());
         }
         self.pieces.clear();
@@ -432,6 +431,7 @@ impl Flows {
 
     /// Sends what the outbox holds.
     fn send_replies(&mut self) {
+        self.shed_unresolved();
         while let Some(key) = self.outbox.next_door() {
             self.post.clear();
             self.outbox

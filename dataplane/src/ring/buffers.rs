@@ -9,6 +9,7 @@ use std::sync::atomic::{AtomicU16, Ordering};
 
 use io_uring::IoUring;
 use io_uring::types::BufRingEntry;
+use rustix::param::page_size;
 
 use crate::memory;
 use crate::udp::intake::LONGEST;
@@ -49,18 +50,18 @@ const _: () = assert!(
     DATAGRAMS.length as usize == LONGEST + HEAD,
     "a buffer holds the head and the longest datagram"
 );
-/// The kernel wants the list of buffers to begin where a page does.
-const PAGE: usize = 4096;
 
 impl Group {
     const fn stride(self) -> usize {
         self.length as usize + self.gap
     }
 
-    /// Of the list of buffers.
-    fn layout(self) -> Layout {
+    /// Of the list of buffers. The kernel wants it to begin where a page does, and pins whole pages; they are 16 or 64 KiB on some
+    /// arm64 and POWER kernels.
+    fn layout(self, page_bytes: usize) -> Layout {
         let size = usize::from(self.count) * size_of::<BufRingEntry>();
-        Layout::from_size_align(size, PAGE).unwrap_or_else(|error| panic!("{self:?}: {error}"))
+        let layout = Layout::from_size_align(size, page_bytes).unwrap_or_else(|error| panic!("{self:?}: {error}"));
+        layout.pad_to_align()
     }
 }
 
@@ -85,9 +86,9 @@ pub(crate) struct Place {
 impl Buffers {
     pub(super) fn new(group: Group) -> Buffers {
         // SAFETY: the layout has a size.
-        let list = unsafe { std::alloc::alloc_zeroed(group.layout()) };
+        let list = unsafe { std::alloc::alloc_zeroed(group.layout(page_size())) };
         let Some(list) = NonNull::new(list.cast()) else {
-            std::alloc::handle_alloc_error(group.layout())
+            std::alloc::handle_alloc_error(group.layout(page_size()))
         };
         let mut buffers = Buffers {
             group,
@@ -196,13 +197,23 @@ impl Buffers {
 impl Drop for Buffers {
     fn drop(&mut self) {
         // SAFETY: allocated with this layout; the ring that knew of it is gone.
-        unsafe { std::alloc::dealloc(self.list.as_ptr().cast(), self.group.layout()) }
+        unsafe { std::alloc::dealloc(self.list.as_ptr().cast(), self.group.layout(page_size())) }
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_list_takes_whole_pages_of_any_size() {
+        for page in [4 << 10, 16 << 10, 64 << 10] {
+            for group in [DATAGRAMS, STREAMS] {
+                let layout = group.layout(page);
+                assert_eq!((layout.align(), layout.size() % page), (page, 0), "{group:?}");
+            }
+        }
+    }
 
     #[test]
     fn nonsense_is_not_read_beyond_its_end() {

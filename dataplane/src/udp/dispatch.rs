@@ -65,7 +65,7 @@ pub(crate) struct Envelope {
 /// What became of a message, by its tag.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Report {
-    /// An error had come back for an earlier datagram; this one is tried again.
+    /// An error may have come back for an earlier datagram; this one is tried again.
     Icmp,
     /// The kernel does not take pieces toward this receiver; its datagrams are sent one by one.
     Singly,
@@ -205,10 +205,15 @@ impl Dispatch {
         let datagrams = post.datagrams[message.datagrams.clone()].iter().cloned();
         single.push(message.tag, envelope, datagrams);
         let mut next = 0;
+        let mut retried = None;
         while next < single.messages.len() {
             match self.submit(socket, bytes, &single, next..single.messages.len()) {
                 Ok(count) => next += count.max(1),
                 Err(Errno::INTR) => {}
+                Err(errno) if is_icmp(errno) && retried != Some(next) => {
+                    report(message.tag, Report::Icmp);
+                    retried = Some(next);
+                }
                 Err(errno) => {
                     report(message.tag, Report::Failed(errno, 1));
                     next += 1;

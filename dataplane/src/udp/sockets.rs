@@ -12,6 +12,9 @@ use crate::sockets::Listen;
 /// Bytes that may wait in a socket that clients send to; the kernel counts its own overhead in. Where the kernel's limit
 /// is lower and may not be passed, that limit. What comes when it is full is lost, and counted by the kernel.
 const RECEIVE_BUFFER: usize = 4 << 20;
+/// Send buffer of a listener socket, under the same limits. Replies that wait for ARP or NDP are charged to it, up to 208 KiB for
+/// each client: as much as a socket has by default.
+const SEND_BUFFER: usize = 1 << 20;
 /// Datagrams at most that may have come to a socket between its bind and its connect.
 const STRAY: usize = 64;
 
@@ -38,6 +41,10 @@ pub(crate) fn listen(listen: Listen, beside_flows: bool) -> Result<OwnedFd, Errn
     if sockopt::set_socket_recv_buffer_size_force(&socket, RECEIVE_BUFFER).is_err() {
         sockopt::set_socket_recv_buffer_size(&socket, RECEIVE_BUFFER)?;
     }
+    if sockopt::set_socket_send_buffer_size_force(&socket, SEND_BUFFER).is_err() {
+        sockopt::set_socket_send_buffer_size(&socket, SEND_BUFFER)?;
+    }
+    allow_fragmentation(&socket, listen.address)?;
     receive_together(&socket);
     Ok(socket)
 }
@@ -49,6 +56,12 @@ pub(crate) fn connect(endpoint: SocketAddr, local: SocketAddr, share: bool) -> R
     if endpoint.is_ipv6() {
         sockopt::set_ipv6_v6only(&socket, true)?;
     }
+    // Without the error queue the kernel hides "soft" errors, such as the host unreachable of a machine that is switched off.
+    match endpoint {
+        SocketAddr::V4(_) => set(&socket, libc::IPPROTO_IP, libc::IP_RECVERR, 1)?,
+        SocketAddr::V6(_) => set(&socket, libc::IPPROTO_IPV6, libc::IPV6_RECVERR, 1)?,
+    }
+    allow_fragmentation(&socket, endpoint)?;
     if share {
         sockopt::set_socket_reuseaddr(&socket, true)?;
     }
@@ -61,17 +74,45 @@ pub(crate) fn connect(endpoint: SocketAddr, local: SocketAddr, share: bool) -> R
     Ok(socket)
 }
 
-/// Whether an errno tells of an error that came back for an earlier datagram (ICMP), not of this call.
+/// Whether an errno may report an ICMP error for an earlier datagram, and not a failure of this call. These are all the values that
+/// the kernel converts ICMP and ICMPv6 errors to.
 pub(crate) fn is_icmp(errno: Errno) -> bool {
+    is_unreachable(errno)
+        || matches!(
+            errno,
+            Errno::MSGSIZE | Errno::NOPROTOOPT | Errno::OPNOTSUPP | Errno::PROTO
+        )
+}
+
+/// Whether an errno says that the destination cannot be reached.
+pub(crate) fn is_unreachable(errno: Errno) -> bool {
     matches!(
         errno,
-        Errno::CONNREFUSED
-            | Errno::HOSTUNREACH
-            | Errno::NETUNREACH
-            | Errno::NOPROTOOPT
-            | Errno::HOSTDOWN
-            | Errno::NONET
+        Errno::CONNREFUSED | Errno::HOSTUNREACH | Errno::NETUNREACH | Errno::HOSTDOWN | Errno::NONET | Errno::ACCESS
     )
+}
+
+/// Whether the kernel has a route and a source address for a destination. Sends nothing.
+pub(crate) fn is_routable(destination: SocketAddr) -> Result<bool, Errno> {
+    Ok(rustix::net::connect(datagram(destination)?, &destination).is_ok())
+}
+
+/// Bytes that are charged to the send buffer (udp(7), `SIOCOUTQ`).
+pub(crate) fn send_queue_bytes(socket: &OwnedFd) -> usize {
+    let mut bytes: libc::c_int = 0;
+    // SAFETY: the descriptor is open for the duration of the call, and the kernel writes one integer through the pointer. On
+    // failure it writes nothing, which reads as an empty queue.
+    unsafe { libc::ioctl(socket.as_raw_fd(), libc::TIOCOUTQ, &raw mut bytes) };
+    usize::try_from(bytes).unwrap_or(0)
+}
+
+/// Clears the DF bit, so that routers fragment. A relay cannot see whether the sender set it, and the sender never sees the ICMP
+/// error for a relayed datagram. IPv6 has no such bit: the kernel fragments once it has learned the path MTU.
+fn allow_fragmentation(socket: &OwnedFd, family_of: SocketAddr) -> Result<(), Errno> {
+    match family_of {
+        SocketAddr::V4(_) => set(socket, libc::IPPROTO_IP, libc::IP_MTU_DISCOVER, libc::IP_PMTUDISC_DONT),
+        SocketAddr::V6(_) => Ok(()),
+    }
 }
 
 /// Lets the kernel hand over datagrams of one sender and size in one piece, where it can (UDP_GRO).

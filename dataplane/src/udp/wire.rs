@@ -110,6 +110,17 @@ impl Control {
         })
     }
 
+    /// The errno of an entry of the error queue (`sock_extended_err`), if an ICMP error caused it.
+    pub(crate) fn icmp_errno(&self) -> Option<i32> {
+        self.messages().find_map(|(level, kind, data)| match (level, kind) {
+            (libc::IPPROTO_IP, libc::IP_RECVERR) | (libc::IPPROTO_IPV6, libc::IPV6_RECVERR) => {
+                let is_icmp = matches!(*data.get(4)?, libc::SO_EE_ORIGIN_ICMP | libc::SO_EE_ORIGIN_ICMP6);
+                first(data).map(i32::from_ne_bytes).filter(|_| is_icmp)
+            }
+            _ => None,
+        })
+    }
+
     fn push(&mut self, level: i32, kind: i32, data: &[u8]) {
         let length = HEADER + data.len();
         let end = self.length + aligned(length);

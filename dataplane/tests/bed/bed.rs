@@ -5,6 +5,7 @@
 pub(crate) mod datagrams;
 pub(crate) mod endpoint;
 pub(crate) mod namespace;
+pub(crate) mod network;
 pub(crate) mod plans;
 pub(crate) mod recorder;
 pub(crate) mod tls;

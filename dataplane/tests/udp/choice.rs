@@ -179,28 +179,6 @@ fn a_flow_without_another_endpoint_stays_where_it_is() {
 }
 
 #[test]
-fn a_one_way_flow_is_not_moved_by_refusals() {
-    for driver in DRIVERS {
-        let dead = Nobody::at();
-        let live = Server::reflecting();
-        let shares = [
-            (Target::Endpoint(dead.address()), 100_000),
-            (Target::Endpoint(live.address()), 1),
-        ];
-        let settings = UdpSettings {
-            one_way: true,
-            ..UdpSettings::default()
-        };
-        let gate = Gate::reserve();
-        let _bed = bed(config(driver), &gate, &shares, &settings);
-        let client = client();
-        for _ in 0..12 {
-            assert!(!answers(&client, gate.address()));
-        }
-    }
-}
-
-#[test]
 fn a_reply_between_refusals_starts_the_count_anew() {
     for driver in DRIVERS {
         // Answers one datagram, and refuses two: it is closed while they come.

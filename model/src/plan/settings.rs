@@ -71,7 +71,7 @@ pub struct BackendSettings {
 pub struct UdpSettings {
     /// A flow without a datagram either way for this long is closed. Default 60 s.
     pub idle_timeout: Option<Duration>,
-    /// No reply is expected (syslog, statsd): missing replies and ICMP errors never cause another choice of endpoint.
+    /// No reply is expected (syslog, statsd): missing replies are no fault, and the first ICMP error moves a flow.
     pub one_way: bool,
     /// The flow ends after this many replies (DNS: 1). Default: not limited.
     pub expected_replies: Option<u32>,

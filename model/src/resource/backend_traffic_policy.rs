@@ -117,7 +117,7 @@ pub enum UdpMode {
     /// They are.
     #[default]
     TwoWay,
-    /// They are not (syslog, statsd): neither missing replies nor ICMP errors cause another choice of endpoint.
+    /// They are not (syslog, statsd): missing replies are no fault, and the first ICMP error moves a flow to the next endpoint.
     OneWay,
 }
 

@@ -3,6 +3,9 @@
 //! A cause is named when it was seen [`LEAST`] times within a window and in its [share](Cause::share_percent) of what it is
 //! out of. It is over when there was traffic in the window and it was less than half that share, or when it was not seen for
 //! [`QUIET_SECONDS`]. In between it stays, so that it does not flap. That everybody meets it is over with the first who does not.
+//!
+//! A refused datagram of a one-way flow is the exception. Its sender cannot notice the loss, and the flow moves at once, so there may
+//! be no second one. It is named the first time, and is over only after [`QUIET_SECONDS`].
 
 use std::collections::BTreeMap;
 
@@ -39,6 +42,8 @@ struct Course {
 struct Found {
     finding: Finding,
     last_seen: u64,
+    /// A one-way flow has lost datagrams: that traffic flows again does not end it.
+    is_latched: bool,
 }
 
 /// Two values of the past, of which the older is what the present one is compared with.
@@ -159,8 +164,9 @@ impl Course {
     fn decide(&mut self, now: u64, cause: Cause, (seen, of): (u64, u64), is_new: bool, counts: &Counts) {
         let share = seen.saturating_mul(100);
         let wanted = of.saturating_mul(cause.share_percent());
+        let is_latched = cause == Cause::DatagramsRefused && counts.one_way_refused > self.window.last.one_way_refused;
         let Some(found) = self.found.get_mut(&cause) else {
-            if seen >= LEAST && share >= wanted {
+            if is_latched || (seen >= LEAST && share >= wanted) {
                 let finding = Finding {
                     cause,
                     seen,
@@ -178,6 +184,7 @@ impl Course {
                     Found {
                         finding,
                         last_seen: now,
+                        is_latched,
                     },
                 );
             }
@@ -186,9 +193,10 @@ impl Course {
         if is_new {
             found.last_seen = now;
         }
+        found.is_latched |= is_latched;
         // That nobody is served is over with the first who is.
         let is_less = share < wanted && (cause.share_percent() == 100 || share.saturating_mul(2) < wanted);
-        let is_better = of >= LEAST && is_less;
+        let is_better = of >= LEAST && is_less && !found.is_latched;
         let is_quiet = now.saturating_sub(found.last_seen) >= QUIET_SECONDS;
         if is_better || is_quiet {
             self.found.remove(&cause);

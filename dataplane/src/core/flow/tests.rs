@@ -83,13 +83,12 @@ fn the_first_error_is_enough_for_an_endpoint_that_has_not_answered() {
 }
 
 #[test]
-fn a_one_way_flow_does_not_mind_errors() {
+fn a_one_way_flow_moves_after_the_first_error() {
     let terms = Terms { one_way: true, ..TERMS };
     let mut flow = Flow::open(terms, NOW);
-    for _ in 0..100 {
-        assert_eq!(flow.on(Event::Error, NOW), Step::Nothing);
-    }
-    assert_eq!(flow.on(Event::Datagrams(1), NOW), Step::Forward);
+    assert_eq!(flow.on(Event::Datagrams(100), NOW), Step::Forward);
+    assert_eq!(flow.on(Event::Error, NOW), Step::Nothing);
+    assert_eq!(flow.on(Event::Datagrams(1), NOW), Step::Choose(Choice::Next));
     assert!(!flow.is_unanswered());
 }
 

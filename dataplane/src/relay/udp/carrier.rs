@@ -423,12 +423,11 @@ impl Flows {
                     None => continue,
                 },
             };
-            let count = sent.datagrams.places().len();
-            let (mut errors, mut singly, mut lost) = (0, false, None);
+            let mut reports = Vec::new();
             if errno == Errno::AGAIN {
-                lost = Some((errno, count));
+                reports.push(Report::Failed(errno, sent.datagrams.places().len()));
             } else {
-                errors += u32::from(is_icmp(errno));
+                reports.extend(is_icmp(errno).then_some(Report::Icmp));
                 let envelope = Envelope {
                     to: sent.to,
                     from: sent.from,
@@ -436,30 +435,26 @@ impl Flows {
                 };
                 carrier.post.clear();
                 carrier.post.push(0, envelope, sent.datagrams.places().iter().cloned());
+                let bytes = carrier.ring.bytes();
                 self.dispatch
-                    .send(socket, carrier.ring.bytes(), &carrier.post, |_, report| match report {
-                        Report::Icmp => errors += 1,
-                        Report::Singly => singly = true,
-                        Report::Failed(errno, count) => lost = Some((errno, count)),
-                    });
+                    .send(socket, bytes, &carrier.post, |_, report| reports.push(report));
             }
-            if let Some((errno, count)) = lost {
-                self.ledger.dropped(lane, drop_reason(errno), count);
+            if sent.door.is_some() {
+                for report in &reports {
+                    if let Report::Failed(errno, count) = *report {
+                        self.ledger.dropped(lane, drop_reason(errno), count);
+                    }
+                }
             }
-            let side = if sent.door.is_some() {
-                Side::Client
-            } else {
-                Side::Endpoint
-            };
             let Some(record) = self.records.get_mut(sent.flow) else {
                 continue;
             };
-            record.singly[side.index()] |= singly;
-            // What comes back to a door is about no flow in particular.
-            for _ in 0..if sent.door.is_some() { 0 } else { errors } {
-                self.ledger.refused(&record.lane, &record.endpoint, &mut record.flow);
+            if sent.door.is_some() {
+                record.singly[Side::Client.index()] |= reports.contains(&Report::Singly);
+            } else {
+                record.handle_reports(&reports, &mut self.ledger);
+                self.returned.extend(record.returned());
             }
-            self.returned.extend(record.returned());
         }
     }
 
@@ -515,7 +510,7 @@ impl Flows {
         let (length, buffer) = match (completion.result, completion.buffer) {
             (Ok(length), Some(buffer)) => (length, buffer),
             (Err(errno), _) if is_icmp(errno) => {
-                self.ledger.refused(&record.lane, &record.endpoint, &mut record.flow);
+                record.read_errors(&mut self.ledger);
                 self.returned.extend(record.returned());
                 return;
             }

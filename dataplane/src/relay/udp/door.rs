@@ -12,6 +12,7 @@ use guideway_model::plan::{Entry, OpaqueListener};
 use crate::core::flow::Terms;
 use crate::lane::Lane;
 use crate::metrics::datagrams::DatagramTally;
+use crate::relay::udp::send_queue::SendQueue;
 use crate::shared::Shared;
 use crate::udp::census::{Census, Limits};
 
@@ -22,6 +23,7 @@ pub(super) struct Door {
     /// Where it is bound.
     pub(super) address: SocketAddr,
     pub(super) socket: OwnedFd,
+    pub(super) send_queue: SendQueue,
     pub(super) lane: Rc<FlowLane>,
 }
 

@@ -8,13 +8,12 @@ use guideway_model::node::Protocol;
 use guideway_model::plan::ProxyVersion;
 
 use super::Flows;
-use super::ledger::drop_reason;
 use crate::core::proxy::{self, Addresses, Message, Transport, Version};
 use crate::core::session::Side;
 use crate::core::slab::Key;
 use crate::relay::heading::session_name;
 use crate::relay::rows::local_id;
-use crate::udp::dispatch::{Envelope, Report};
+use crate::udp::dispatch::Envelope;
 
 /// What goes before datagrams of a flow.
 #[derive(Debug)]
@@ -85,15 +84,10 @@ impl Flows {
         };
         self.post.clear();
         self.post.push(0, envelope, places.into_iter());
-        let ledger = &mut self.ledger;
+        let mut reports = Vec::new();
         self.dispatch
-            .send(&record.socket, &bytes, &self.post, |_, report| match report {
-                Report::Icmp => {
-                    ledger.refused(&record.lane, &record.endpoint, &mut record.flow);
-                }
-                Report::Singly => record.singly[Side::Endpoint.index()] = true,
-                Report::Failed(errno, count) => ledger.dropped(&record.lane, drop_reason(errno), count),
-            });
+            .send(&record.socket, &bytes, &self.post, |_, report| reports.push(report));
+        record.handle_reports(&reports, &mut self.ledger);
         self.returned.extend(record.returned());
         self.headed = bytes;
     }

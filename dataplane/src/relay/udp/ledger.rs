@@ -131,6 +131,10 @@ impl FlowLedger {
         self.tallies.of(&record.lane.lane.tally, Basis::Sessions);
         self.tallies.served(&record.lane.lane.tally, -1);
         self.tallies.port_freed(&record.endpoint);
+        // The only success that a one-way flow can show is that it ended without an error.
+        if record.flow.is_one_way() && record.flow.state() == (State::Answering { errors: 0 }) {
+            self.met(&record.endpoint, Event::Accepted);
+        }
         let [to_endpoint, to_client] = record.bytes;
         self.write(
             record,
@@ -169,17 +173,22 @@ impl FlowLedger {
         self.datagrams.dropped(&lane.datagrams, reason, datagrams as u64);
     }
 
-    /// The endpoint, or a router before it, refused a datagram of a flow (ICMP).
+    /// An ICMP error came back for a datagram to an endpoint.
+    pub(super) fn icmp_error(&mut self, endpoint: &Rc<EndpointTally>) {
+        self.tallies.icmp(endpoint);
+    }
+
+    /// The endpoint, or a router before it, refused a datagram of a flow.
     pub(super) fn refused(&mut self, lane: &FlowLane, endpoint: &Rc<EndpointTally>, flow: &mut Flow) {
-        let is_first = flow.is_unanswered() && flow.state() == (State::Answering { errors: 0 });
+        let is_first = flow.datagrams()[1] == 0 && flow.state() == (State::Answering { errors: 0 });
         flow.on(flow::Event::Error, self.now);
         if is_first {
             self.met(endpoint, Event::NotAccepted);
         }
-        self.tallies.icmp(endpoint);
-        if lane.datagrams.is_two_way() {
-            let tally = &lane.lane.tally;
-            self.tallies.saw(tally, Cause::DatagramsRefused, Some(endpoint.address));
+        let tally = &lane.lane.tally;
+        self.tallies.saw(tally, Cause::DatagramsRefused, Some(endpoint.address));
+        if flow.is_one_way() {
+            self.tallies.one_way_refused(tally);
         }
     }
 

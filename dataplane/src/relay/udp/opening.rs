@@ -269,7 +269,7 @@ impl Flows {
                 }
                 Err(errno) => errno,
             };
-            let failure = sockets::connect_failure(errno);
+            let failure = sockets::connect_failure(errno, endpoint.address);
             self.ledger.connect_failed(lane, &endpoint, failure);
             if let Some(suspect) = lane.lane.suspect(attempt, failure) {
                 self.shared.suspect(suspect);

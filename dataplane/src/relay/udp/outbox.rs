@@ -82,6 +82,11 @@ impl Outbox {
         self.replies.push(reply);
     }
 
+    /// Drops replies before any is put into a post.
+    pub(super) fn retain(&mut self, keep: impl FnMut(&Reply) -> bool) {
+        self.replies.retain(keep);
+    }
+
     /// A door with replies that were not put into a post yet.
     pub(super) fn next_door(&mut self) -> Option<Key> {
         while let Some(reply) = self.replies.get(self.next) {

@@ -15,6 +15,7 @@ use crate::plan_change::PlanChange;
 use crate::relay::service::listener;
 use crate::relay::token::Token;
 use crate::relay::udp::door::{Door, FlowLane};
+use crate::relay::udp::send_queue::SendQueue;
 use crate::sockets;
 
 /// Flows looked at in one round after a change of plan.
@@ -62,6 +63,7 @@ impl Flows {
             let door = self.doors.insert(Door {
                 listener: key,
                 address,
+                send_queue: SendQueue::of(&socket),
                 socket,
                 lane: Rc::clone(&lane),
             });

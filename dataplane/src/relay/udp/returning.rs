@@ -21,6 +21,11 @@ pub(super) struct Returned {
 }
 
 impl Record {
+    /// Whether a datagram that its endpoint refuses now is sent to another one.
+    pub(super) fn retries_refused(&self) -> bool {
+        self.flow.is_unanswered() && self.flow.datagrams()[0] <= KEPT
+    }
+
     /// What is to go elsewhere now, said once.
     pub(super) fn returned(&mut self) -> Option<Returned> {
         if self.flow.state() != State::Silent || !self.flow.is_unanswered() {

@@ -235,3 +235,20 @@ fn counts_that_begin_anew_are_no_news_and_subjects_that_go_take_their_findings_a
     scene.judge.look(scene.now + 1, BTreeMap::new(), 1);
     assert_eq!((scene.judge.count(), scene.judge.findings()), (0, BTreeMap::new()));
 }
+
+#[test]
+fn one_refused_datagram_of_a_one_way_flow_is_named_until_it_has_been_quiet() {
+    let refused = Cause::DatagramsRefused;
+    let mut scene = Scene::default();
+    let second = |scene: &mut Scene, lost| {
+        scene.counts.one_way_refused += lost;
+        scene.counts.of[Basis::Requests as usize] += 1000;
+        scene.second(refused, lost, 0)
+    };
+    assert_eq!(second(&mut scene, 0), []);
+    assert_eq!(second(&mut scene, 1), [refused]);
+    for _ in 1..QUIET_SECONDS {
+        assert_eq!(second(&mut scene, 0), [refused]);
+    }
+    assert_eq!(second(&mut scene, 0), []);
+}
