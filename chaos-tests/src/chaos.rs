@@ -2,7 +2,7 @@
 //!
 //! Three or five nodes on machines of their own (network namespaces) carry UDP flows and TCP sessions while writers change objects
 //! through every node. Each step of the schedule is a change of endpoints, a fault, or both, in either order and without a pause
-//! between them; then everything is asked, healed, and asked again. Oracles, one file each, say what was broken:
+//! between them; then everything is asked, healed, and asked again. Some steps end with a [`Detour`]. Oracles, one file each, say what was broken:
 //!
 //! | oracle | promise |
 //! |---|---|
@@ -18,6 +18,7 @@
 //! With a [`Control`] something is wrong on purpose, and the run must find a violation: an oracle that finds none proves nothing.
 
 mod blackout;
+mod detour;
 mod faults;
 mod losses;
 mod newcomers;
@@ -31,10 +32,11 @@ mod stage;
 mod writers;
 
 pub use blackout::blackouts;
+pub use detour::close_some;
 pub use oracle::writes::Writes;
 pub use report::{Report, Verdict};
 pub use run::run;
-pub use schedule::{Change, Drain, Fault, Order, Schedule, Step, Victim};
+pub use schedule::{Change, Detour, Drain, Fault, Order, Schedule, Step, Victim};
 pub use split::split;
 
 use std::time::Duration;

@@ -57,6 +57,7 @@ mod session_watch;
 mod sessions_stay;
 mod slow_start;
 mod sni;
+mod stale_flows;
 mod steady_state;
 mod sticky;
 mod systemd_unit;

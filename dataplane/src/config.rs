@@ -68,7 +68,7 @@ pub struct Config {
     pub max_buffer_bytes: usize,
     /// Lines about sessions.
     pub access_log: AccessLogConfig,
-    /// Node and start, for the names of sessions that PROXY headers carry.
+    /// Node and start, for the names of sessions that PROXY headers carry, and to tell this node's pins from those of others.
     pub identity: (NodeId, Incarnation),
 }
 

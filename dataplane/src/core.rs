@@ -20,6 +20,7 @@ pub mod reason;
 pub mod selection;
 pub mod session;
 pub mod slab;
+pub mod stale;
 pub mod stall;
 pub mod symptoms;
 pub mod time;

@@ -19,6 +19,7 @@ use crate::affinity::{self, Held};
 use crate::core::expiry::Timeouts;
 use crate::core::reason::CloseReason;
 use crate::core::selection::{self, Attempt, ConnectFailure, TryLimits};
+use crate::core::stale;
 use crate::core::time::Micros;
 use crate::gate::Gate;
 use crate::guard::place::EndpointLimit;
@@ -230,6 +231,27 @@ impl Lane {
         shared: &Arc<Shared>,
         now: Micros,
     ) -> (u64, Result<First, CloseReason>) {
+        self.choose_with_pin(client, shared, now, |key| shared.pinned(key))
+    }
+
+    /// Chooses for a UDP flow that has lost its endpoint.
+    pub(crate) fn rechoose(
+        &self,
+        client: SocketAddr,
+        shared: &Arc<Shared>,
+        now: Micros,
+    ) -> (u64, Result<First, CloseReason>) {
+        let pinned = |key: &PinKey| stale::pinned_by_others(&shared.pins.load(), key, shared.holder());
+        self.choose_with_pin(client, shared, now, pinned)
+    }
+
+    fn choose_with_pin(
+        &self,
+        client: SocketAddr,
+        shared: &Arc<Shared>,
+        now: Micros,
+        pinned: impl FnOnce(&PinKey) -> Option<SocketAddr>,
+    ) -> (u64, Result<First, CloseReason>) {
         let Some(pool) = self.pool.as_deref() else {
             return (0, Err(CloseReason::NoRoute));
         };
@@ -238,10 +260,7 @@ impl Lane {
         let kind = pool.key_kind(self.socket.protocol);
         let first: Result<First, CloseReason> = match kind {
             KeyKind::Relayed => selection::first(pool, kind, hash, None).map(First::free),
-            KeyKind::Flow => {
-                let pinned = shared.pinned(&pool.pin_key(key));
-                selection::first(pool, kind, hash, pinned).map(First::free)
-            }
+            KeyKind::Flow => selection::first(pool, kind, hash, pinned(&pool.pin_key(key))).map(First::free),
             KeyKind::Client => {
                 let taken = affinity::take(shared, pool, key, hash, now);
                 let first = taken.map(|(attempt, held)| First {

@@ -27,6 +27,7 @@ use crate::control::Control;
 use crate::control::watchdog::AbortOnPanic;
 use crate::core::expiry::Timeouts;
 use crate::core::selection::Sources;
+use crate::core::stale;
 use crate::descriptors::{Descriptors, OF_SESSION};
 use crate::driver::{self, Running};
 use crate::guard::Guards;
@@ -181,9 +182,16 @@ impl DataPlane {
         });
     }
 
-    /// Makes these the pins that new UDP flows and affinity entries are looked up in, from the next one on.
+    /// Makes these the pins that new UDP flows and affinity entries are looked up in, from the next one on. They also show
+    /// which flow entries are [stale](crate::core::stale).
     pub fn set_pins(&self, pins: Arc<Pins>) {
-        self.shared.pins.store(pins);
+        let shared = &self.shared;
+        let before = shared.pins.swap(Arc::clone(&pins));
+        shared.pin_serial.store(pins.last_serial(), Ordering::Release);
+        if stale::has_new_conflict(&pins, &before, shared.holder()) {
+            shared.pin_conflicts.fetch_add(1, Ordering::Release);
+            shared.seats.iter().for_each(Seat::rouse);
+        }
     }
 
     /// Makes these the endpoints that get no new session from this node while their pool has others: it does not reach them,
@@ -328,6 +336,8 @@ pub(crate) fn share(config: Config) -> Result<Shared, StartError> {
         generation: AtomicU64::new(0),
         walked: AtomicU64::new(0),
         pins: ArcSwap::from_pointee(Pins::default()),
+        pin_serial: AtomicU64::new(0),
+        pin_conflicts: AtomicU64::new(0),
         needs: Needs::default(),
         avoided: ArcSwap::default(),
         suspects: Mutex::default(),

@@ -11,7 +11,7 @@ use arc_swap::ArcSwap;
 use guideway_model::Plan;
 use guideway_model::health::Watched;
 use guideway_model::node::{BindResult, SocketKey};
-use guideway_model::pin::{PinKey, Pins};
+use guideway_model::pin::{Holder, PinKey, Pins};
 use guideway_model::plan::ListenerName;
 use rustix::event::EventfdFlags;
 
@@ -66,6 +66,10 @@ pub(crate) struct Shared {
     pub(crate) walked: AtomicU64,
     /// Where keys go that neither a session nor an entry of this node has.
     pub(crate) pins: ArcSwap<Pins>,
+    /// Their [`Pins::last_serial`], stored after them.
+    pub(crate) pin_serial: AtomicU64,
+    /// How often they have come with a new conflict between this node's pins and another's.
+    pub(crate) pin_conflicts: AtomicU64,
     pub(crate) needs: Needs,
     /// Endpoints that this node does not reach as it should: they get no new session from it while there are others.
     pub(crate) avoided: ArcSwap<Avoided>,
@@ -156,6 +160,12 @@ impl Shared {
         self.descriptors.release(OF_FLOW);
         self.udp.flows.fetch_sub(1, Ordering::AcqRel);
         self.sessions.fetch_sub(1, Ordering::AcqRel);
+    }
+
+    /// This start of this node, as pins name it.
+    pub(crate) fn holder(&self) -> Holder {
+        let (node, incarnation) = self.config.identity;
+        Holder { node, incarnation }
     }
 
     /// Where a key is pinned to.

@@ -6,4 +6,5 @@ mod inspection;
 mod pins;
 mod redispatch;
 mod scene;
+mod stale;
 mod walk;

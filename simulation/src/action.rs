@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use guideway_dataplane::core::flow::ERRORS_LIMIT;
 use guideway_health::core::random::Random;
 use serde::{Deserialize, Serialize};
 
@@ -27,6 +28,11 @@ pub enum Action {
     },
     /// Every client sends one, each to the node that had its last if that serves, else to the next that does.
     SendAll,
+    /// The network rehashes, as ECMP does: every client sends one through another node, though the last may live.
+    Reroute {
+        /// How many nodes further.
+        shift: usize,
+    },
     /// An endpoint comes into the set, or gets another weight.
     Add {
         /// Which.
@@ -45,6 +51,11 @@ pub enum Action {
         endpoint: usize,
         /// Whether it begins.
         begins: bool,
+    },
+    /// A drain of an endpoint begins that closes its flows after a second.
+    DrainAndClose {
+        /// Which.
+        endpoint: usize,
     },
     /// An endpoint dies, or answers again.
     Answer {
@@ -104,12 +115,16 @@ pub enum Action {
 type Draw = fn(&mut Dice) -> Action;
 
 /// How often each sort of action is drawn.
-const GRAMMAR: [(u64, Draw); 15] = [
+const GRAMMAR: [(u64, Draw); 17] = [
     (10, |dice| Action::Send {
         client: dice.below(CLIENTS),
         node: dice.below(NODES),
     }),
     (14, |_| Action::SendAll),
+    (10, |dice| Action::Reroute { shift: dice.of([1, 2]) }),
+    (3, |dice| Action::DrainAndClose {
+        endpoint: dice.below(ENDPOINTS),
+    }),
     (14, |dice| Action::Add {
         endpoint: dice.below(ENDPOINTS),
         weight: dice.of([1, 1, 3]),
@@ -161,13 +176,20 @@ const GRAMMAR: [(u64, Draw); 15] = [
     }),
 ];
 
-/// The actions of a seed: every client has a flow that has lasted, and then `length` things happen.
+/// The actions of a seed: every client has a flow that has lasted, and then `length` things happen. Half of the seeds also have a
+/// detour among them, which single draws would hardly ever put together.
 pub fn draw(seed: u64, length: usize) -> Vec<Action> {
     let mut dice = Dice(Random::new(seed));
-    let settled = [Action::SendAll, Action::Wait { millis: 7_000 }];
-    let drawn = std::iter::repeat_with(|| dice.action()).take(length);
-    settled.into_iter().chain(drawn).collect()
+    let mut drawn: Vec<Action> = std::iter::repeat_with(|| dice.action()).take(length).collect();
+    if dice.of([true, false]) {
+        let place = dice.below(length / 4 + 1);
+        drawn.splice(place..place, dice.detour());
+    }
+    [vec![Action::SendAll, SETTLE], drawn].concat()
 }
+
+/// Long enough for a flow to have the pin that it needs.
+const SETTLE: Action = Action::Wait { millis: 7_000 };
 
 struct Dice(Random);
 
@@ -182,6 +204,21 @@ impl Dice {
             left -= weight;
         }
         Action::SendAll
+    }
+
+    /// Flows go to other nodes, lose an endpoint there by a deadline or by errors, and come back after one more thing has happened.
+    fn detour(&mut self) -> Vec<Action> {
+        let (shift, endpoint) = (self.of([1, 2]), self.below(AT_FIRST));
+        let answers = |answers| Action::Answer { endpoint, answers };
+        let loss = if self.of([true, false]) {
+            vec![Action::DrainAndClose { endpoint }, SETTLE, Action::SendAll]
+        } else {
+            let errors = vec![Action::SendAll; usize::from(ERRORS_LIMIT) + 1];
+            let again = vec![answers(true), Action::Wait { millis: 2_000 }, Action::SendAll];
+            [vec![answers(false)], errors, again].concat()
+        };
+        let back = Action::Reroute { shift: NODES - shift };
+        [vec![Action::Reroute { shift }], loss, vec![SETTLE, self.action(), back]].concat()
     }
 
     fn number(&mut self, end: u64) -> u64 {

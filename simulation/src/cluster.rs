@@ -192,6 +192,9 @@ impl<'a> Cluster<'a> {
         if let Some(answer) = seat.answer.take() {
             process.answer(if seat.connected { answer } else { Answer::Failed }, now);
         }
+        if let Some(client) = process.flows.close_drained(now.micros()) {
+            oracles.closed(client, node);
+        }
         let said = process.turn(now, &seat.facts, &silent, self.parts);
         for command in said.others {
             let commands = match &command {
@@ -220,17 +223,11 @@ impl<'a> Cluster<'a> {
         self.elect();
         match action {
             Action::Send { client, node } => self.send(client, node, oracles)?,
-            Action::SendAll => {
-                for client in 0..CLIENTS {
-                    let home = self.homes[client];
-                    let next = (home..home + NODES)
-                        .map(|node| node % NODES)
-                        .find(|node| self.serves(*node));
-                    self.send(client, next.unwrap_or(home), oracles)?;
-                }
-            }
+            Action::SendAll => self.send_all(0, oracles)?,
+            Action::Reroute { shift } => self.send_all(shift, oracles)?,
             // Nobody takes a change without a leader.
-            Action::Add { .. } | Action::Remove { .. } | Action::Drain { .. } if self.leader.is_none() => {}
+            Action::Add { .. } | Action::Remove { .. } | Action::Drain { .. } | Action::DrainAndClose { .. }
+                if self.leader.is_none() => {}
             Action::Add { endpoint, weight } => {
                 self.weights.insert(endpoint, weight);
                 self.configure(oracles)?;
@@ -241,7 +238,12 @@ impl<'a> Cluster<'a> {
                     self.configure(oracles)?;
                 }
             }
-            Action::Drain { endpoint, begins } => self.drain(endpoint, begins, oracles)?,
+            Action::Drain { endpoint, begins } => {
+                self.drain(endpoint, begins.then(|| manifests::drain(endpoint)), oracles)?
+            }
+            Action::DrainAndClose { endpoint } => {
+                self.drain(endpoint, Some(manifests::drain_and_close(endpoint)), oracles)?
+            }
             Action::Answer { endpoint, answers } => put(&mut self.dead, endpoint, !answers),
             Action::Reach {
                 node,
@@ -294,6 +296,18 @@ impl<'a> Cluster<'a> {
         self.seats[node].process.as_ref().is_some_and(Process::serves)
     }
 
+    /// Every client sends through the node that is `shift` after its last, or through the next that serves.
+    fn send_all(&mut self, shift: usize, oracles: &mut Oracles) -> Result<(), Broken> {
+        for client in 0..CLIENTS {
+            let first = self.homes[client] + shift;
+            let mut nodes = (first..first + NODES).map(|node| node % NODES);
+            if let Some(node) = nodes.find(|node| self.serves(*node)) {
+                self.send(client, node, oracles)?;
+            }
+        }
+        Ok(())
+    }
+
     fn send(&mut self, client: usize, node: usize, oracles: &mut Oracles) -> Result<(), Broken> {
         if !self.serves(node) {
             return Ok(());
@@ -315,15 +329,13 @@ impl<'a> Cluster<'a> {
         Ok(())
     }
 
-    fn drain(&mut self, endpoint: usize, begins: bool, oracles: &mut Oracles) -> Result<(), Broken> {
+    /// Creates this Drain of an endpoint, or deletes the one that it has.
+    fn drain(&mut self, endpoint: usize, create: Option<Command>, oracles: &mut Oracles) -> Result<(), Broken> {
+        let begins = create.is_some();
         if self.drained.contains(&endpoint) == begins {
             return Ok(());
         }
-        let command = if begins {
-            manifests::drain(endpoint)
-        } else {
-            manifests::end_drain(endpoint)
-        };
+        let command = create.unwrap_or_else(|| manifests::end_drain(endpoint));
         let (_, is_done) = self.commit(command, oracles)?;
         if is_done {
             put(&mut self.drained, endpoint, begins);
@@ -352,7 +364,7 @@ impl<'a> Cluster<'a> {
             node: seat.id,
             incarnation: Incarnation(seat.starts),
         };
-        seat.process = Some(Process::start(holder, applied, agreed.index));
+        seat.process = Some(Process::start(holder, applied, agreed.index, self.parts));
     }
 }
 

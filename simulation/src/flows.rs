@@ -9,10 +9,11 @@ use std::time::Duration;
 use guideway_dataplane::core::flow::{Choice, Event, Expiry, Flow, State, Step, Terms};
 use guideway_dataplane::core::needs::{Move, Needs, is_proven};
 use guideway_dataplane::core::selection::{self, Attempt, ConnectFailure, Sources, TryLimits};
+use guideway_dataplane::core::stale::{self, FlowEntry, QUIET};
 use guideway_dataplane::core::time::Micros;
 use guideway_model::Plan;
-use guideway_model::pin::{PinKey, Pins};
-use guideway_model::plan::{KeyKind, Pool, UdpSettings, Why};
+use guideway_model::pin::{Holder, PinKey, Pins};
+use guideway_model::plan::{KeyKind, Pool, Standing, UdpSettings, Why};
 
 use crate::manifests::{self, LISTENER};
 
@@ -22,9 +23,13 @@ pub(crate) const IDLE: Duration = Duration::from_secs(60);
 /// Flows looked at in one turn after a change of plan.
 const SWEEP: usize = 5;
 
+/// The pace at which a node closes flows past a drain's deadline: slow, so that nodes get to the same flow at different times.
+const CLOSING_INTERVAL: Duration = Duration::from_secs(4);
+
 /// One node's flows by client.
-#[derive(Default)]
 pub(crate) struct Flows {
+    holder: Holder,
+    detects_stale: bool,
     plan: Option<Arc<Plan>>,
     pool: Option<Arc<Pool>>,
     pins: Pins,
@@ -34,6 +39,11 @@ pub(crate) struct Flows {
     plans: u64,
     /// Which client is looked at next after a change of plan.
     sweep: Option<usize>,
+    /// Pins have a new conflict, and when pinned entries are next checked for an earlier one.
+    has_conflict: bool,
+    stale_sweep: Option<Micros>,
+    /// When it may next close a flow for a drain.
+    next_closing: Micros,
 }
 
 struct Record {
@@ -42,7 +52,9 @@ struct Record {
     endpoint: SocketAddr,
     opened: Micros,
     pin: Pin,
-    /// The plan that it was last looked at with.
+    pin_serial: u64,
+    /// The pool and the plan that it was last looked at with.
+    pool: Arc<Pool>,
     seen: u64,
 }
 
@@ -64,8 +76,26 @@ pub(crate) trait Endpoints {
 }
 
 impl Flows {
+    pub(crate) fn new(holder: Holder, detects_stale: bool) -> Flows {
+        Flows {
+            holder,
+            detects_stale,
+            plan: None,
+            pool: None,
+            pins: Pins::default(),
+            records: BTreeMap::new(),
+            needs: Needs::default(),
+            plans: 0,
+            sweep: None,
+            has_conflict: false,
+            stale_sweep: None,
+            next_closing: Micros(0),
+        }
+    }
+
     /// From here on these are the pins.
     pub(crate) fn set_pins(&mut self, pins: Pins) {
+        self.has_conflict |= stale::has_new_conflict(&pins, &self.pins, self.holder);
         self.pins = pins;
     }
 
@@ -93,6 +123,7 @@ impl Flows {
             }
             self.sweep = next.last().filter(|_| next.len() == SWEEP).map(|last| last + 1);
         }
+        self.sweep_stale(now);
         let due = self.records.iter().filter(|(_, record)| record.is_due(now));
         let due: Vec<usize> = due.map(|(client, _)| *client).collect();
         for client in due {
@@ -106,6 +137,24 @@ impl Flows {
                 self.pin_again(client, false);
             }
         }
+    }
+
+    /// Closes a flow whose endpoint is past its drain's deadline, if the pace allows; returns its client.
+    pub(crate) fn close_drained(&mut self, now: Micros) -> Option<usize> {
+        let pool = self.pool.as_deref().filter(|_| now >= self.next_closing)?;
+        let standing = |record: &Record| pool.standing(pool.entry(record.endpoint)?);
+        let mut closing = self
+            .records
+            .iter()
+            .filter(|(_, record)| standing(record) == Some(Standing::Closing));
+        let (&client, _) = if self.holder.node.0.is_multiple_of(2) {
+            closing.next()
+        } else {
+            closing.next_back()
+        }?;
+        self.next_closing = now.after(CLOSING_INTERVAL);
+        self.close(client);
+        Some(client)
     }
 
     /// The generation that every flow has been looked at for.
@@ -141,6 +190,7 @@ impl Flows {
     pub(crate) fn receive(&mut self, client: usize, endpoints: &dyn Endpoints, now: Micros) -> Option<SocketAddr> {
         self.meet(client, endpoints, now)?;
         let record = self.records.get_mut(&client)?;
+        record.pin_serial = self.pins.last_serial();
         let reply = if endpoints.answers(record.endpoint) {
             Event::Replies(1)
         } else {
@@ -156,10 +206,11 @@ impl Flows {
 
     fn meet(&mut self, client: usize, endpoints: &dyn Endpoints, now: Micros) -> Option<()> {
         if !self.records.contains_key(&client) {
-            let first = self.first(client, endpoints)?;
+            let first = self.first(client, self.pins.get(&self.key(client)?), endpoints)?;
             return self.open(client, first, now);
         }
         self.refresh(client, now);
+        self.retire_if_stale(client, now);
         let step = self.records.get_mut(&client)?.flow.on(Event::Datagrams(1), now);
         let Step::Choose(choice) = step else { return Some(()) };
         let pool = self.pool.clone()?;
@@ -173,7 +224,8 @@ impl Flows {
                 next.map(|next| avoiding(&pool, hash, next, endpoints))
             }
         };
-        let chosen = next.or_else(|| self.first(client, endpoints));
+        let pinned = stale::pinned_by_others(&self.pins, &self.key(client)?, self.holder);
+        let chosen = next.or_else(|| self.first(client, pinned, endpoints));
         let address = chosen.and_then(|attempt| selection::address(&pool, attempt.entry));
         if address == Some(record.endpoint) {
             let record = self.records.get_mut(&client)?;
@@ -187,10 +239,9 @@ impl Flows {
         self.open(client, chosen?, now)
     }
 
-    fn first(&self, client: usize, endpoints: &dyn Endpoints) -> Option<Attempt> {
+    fn first(&self, client: usize, pinned: Option<SocketAddr>, endpoints: &dyn Endpoints) -> Option<Attempt> {
         let pool = self.pool.as_deref()?;
         let hash = self.hash(client)?;
-        let pinned = self.pins.get(&self.key(client)?);
         let first = selection::first(pool, KeyKind::Flow, hash, pinned).ok()?;
         Some(avoiding(pool, hash, first, endpoints))
     }
@@ -206,6 +257,8 @@ impl Flows {
             endpoint: selection::address(&pool, attempt.entry)?,
             opened: now,
             pin: Pin::None,
+            pin_serial: self.pins.last_serial(),
+            pool: Arc::clone(&pool),
             seen: self.plans,
         };
         self.records.insert(client, record);
@@ -233,10 +286,17 @@ impl Flows {
         let (Some(pool), plans) = (self.pool.clone(), self.plans) else {
             return;
         };
-        let Some(record) = self.records.get_mut(&client).filter(|record| record.seen != plans) else {
+        if self.records.get(&client).is_none_or(|record| record.seen == plans) {
+            return;
+        }
+        self.retire_if_stale(client, now);
+        if let Some(record) = self.records.get_mut(&client) {
+            (record.pool, record.seen) = (Arc::clone(&pool), plans);
+        }
+        self.retire_if_stale(client, now);
+        let Some(record) = self.records.get_mut(&client) else {
             return;
         };
-        record.seen = plans;
         match pool.entry(record.endpoint).filter(|entry| pool.serves(*entry)) {
             Some(entry) => {
                 record.attempt.first = if record.attempt.number == 1 { entry } else { u16::MAX };
@@ -248,6 +308,36 @@ impl Flows {
         }
         let had = record.pin == Pin::Needed;
         self.pin_again(client, had);
+    }
+
+    fn sweep_stale(&mut self, now: Micros) {
+        if self.stale_sweep.take_if(|due| *due <= now).is_some() {
+            let pinned = self.records.iter().filter(|(_, record)| record.pin == Pin::Needed);
+            for client in pinned.map(|(client, _)| *client).collect::<Vec<usize>>() {
+                self.retire_if_stale(client, now);
+            }
+        }
+        if self.stale_sweep.is_none() && std::mem::take(&mut self.has_conflict) {
+            self.stale_sweep = Some(now.after(QUIET));
+        }
+    }
+
+    fn retire_if_stale(&mut self, client: usize, now: Micros) {
+        let (Some(key), Some(record)) = (self.key(client), self.records.get_mut(&client)) else {
+            return;
+        };
+        let entry = FlowEntry {
+            key,
+            kind: KeyKind::Flow,
+            endpoint: record.endpoint,
+            quiet: record.flow.quiet(now),
+            pin_serial: record.pin_serial,
+        };
+        if self.detects_stale && stale::is_stale(&entry, &record.pool, &self.pins, self.holder) {
+            record.flow.on(Event::Removed, now);
+            let had = record.pin == Pin::Needed;
+            self.pin_again(client, had);
+        }
     }
 
     /// Finds out whether a flow needs a pin; `had` says whether it has needed one so far.

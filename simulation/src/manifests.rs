@@ -99,14 +99,20 @@ pub(crate) fn backend(weights: &BTreeMap<usize, u32>) -> Value {
     })
 }
 
-/// A Drain of an endpoint, which never has a deadline.
+/// A Drain of an endpoint, without a deadline.
 pub(crate) fn drain(number: usize) -> Command {
+    drain_with(number, json!({}))
+}
+
+/// A Drain of an endpoint that closes sessions after a second.
+pub(crate) fn drain_and_close(number: usize) -> Command {
+    drain_with(number, json!({"deadline": "1s", "atDeadline": "Close"}))
+}
+
+fn drain_with(number: usize, mut spec: Value) -> Command {
     let address = endpoint(number);
-    create(json!({
-        "kind": "Drain",
-        "metadata": {"name": drain_name(number)},
-        "spec": {"target": {"endpoint": {"ip": address.ip(), "port": address.port()}}},
-    }))
+    spec["target"] = json!({"endpoint": {"ip": address.ip(), "port": address.port()}});
+    create(json!({"kind": "Drain", "metadata": {"name": drain_name(number)}, "spec": spec}))
 }
 
 /// Cancels the Drain of an endpoint.

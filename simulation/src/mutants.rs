@@ -22,7 +22,7 @@ pub struct Mutant {
 }
 
 /// Every mutant.
-pub static MUTANTS: [Mutant; 9] = [
+pub static MUTANTS: [Mutant; 10] = [
     Mutant {
         name: "pins-off",
         parts: &PinsOff,
@@ -31,6 +31,11 @@ pub static MUTANTS: [Mutant; 9] = [
     Mutant {
         name: "grace-off",
         parts: &GraceOff,
+        found_by: &["activation"],
+    },
+    Mutant {
+        name: "stale-flows",
+        parts: &StaleFlows,
         found_by: &["flows"],
     },
     Mutant {
@@ -95,6 +100,15 @@ struct GraceOff;
 impl Parts for GraceOff {
     fn serve(&self, _node: NodeId, plan: Plan) -> Plan {
         plan.without_past()
+    }
+}
+
+/// A flow entry is used again although its flow has changed its endpoint on another node.
+struct StaleFlows;
+
+impl Parts for StaleFlows {
+    fn detects_stale_flows(&self) -> bool {
+        false
     }
 }
 

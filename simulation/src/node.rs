@@ -78,11 +78,11 @@ pub(crate) struct Said {
 
 impl Process {
     /// Starts with a state that it had, or was sent.
-    pub(crate) fn start(holder: Holder, applied: Applied, serves_from: u64) -> Process {
+    pub(crate) fn start(holder: Holder, applied: Applied, serves_from: u64, parts: &dyn Parts) -> Process {
         Process {
             holder,
             applied,
-            flows: Flows::default(),
+            flows: Flows::new(holder, parts.detects_stale_flows()),
             serves_from,
             stalled_until: 0,
             plan: None,
@@ -190,7 +190,7 @@ impl Process {
         }
         self.planned = Some(self.applied.index);
         let state = &self.applied.state;
-        if state.pins().differing(&self.pins).next().is_some() {
+        if state.pins().differ_from(&self.pins) {
             self.flows.set_pins(state.pins().clone());
         }
         let compiled = compile_with(state, self.compiled.as_ref(), TableSize::SMALLEST);

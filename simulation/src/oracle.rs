@@ -68,6 +68,11 @@ impl Oracles {
         holds(cluster, "flows", found)
     }
 
+    /// A node has closed a client's flow for a drain.
+    pub(crate) fn closed(&mut self, client: usize, node: usize) {
+        self.flows.closed(client, node);
+    }
+
     /// A command was committed; `before` was the state until then.
     pub(crate) fn committed(&mut self, cluster: &Cluster<'_>, before: &State) -> Result<(), Broken> {
         self.flows.committed(cluster);

@@ -19,6 +19,11 @@ pub trait Parts: Sync {
         changes
     }
 
+    /// Whether the data plane looks for stale flow entries.
+    fn detects_stale_flows(&self) -> bool {
+        true
+    }
+
     /// What a start of a node has to say of its pins, on its way to the log.
     fn pins(&self, _start: (NodeId, Incarnation), _view: &View, said: Option<Command>) -> Option<Command> {
         said

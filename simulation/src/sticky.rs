@@ -170,6 +170,12 @@ impl<'a> World<'a> {
                     self.visit(client, client)?;
                 }
             }
+            Action::Reroute { shift } => {
+                for client in 0..CLIENTS {
+                    self.visit(client, client + shift)?;
+                }
+            }
+            Action::DrainAndClose { endpoint } => self.drain(endpoint, true),
             Action::Add { endpoint, weight } => {
                 self.weights.insert(endpoint, weight);
                 self.configure();

@@ -79,11 +79,23 @@ pub enum Order {
     FaultFirst,
 }
 
+/// Flows that go through other living nodes and come back, as under ECMP. Meanwhile an endpoint is drained past its deadline, and
+/// the drain is cancelled before the nodes have closed all of its flows.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Detour {
+    /// How many nodes further each flow goes.
+    pub shift: usize,
+    /// The endpoint that is drained.
+    pub endpoint: usize,
+}
+
 /// One step.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Step {
     /// What is drained before anything else.
     pub drain: Option<Drain>,
+    /// Where flows go when everything else is over.
+    pub detour: Option<Detour>,
     /// What is changed.
     pub change: Option<Change>,
     /// What is broken.
@@ -98,6 +110,9 @@ pub struct Schedule {
     random: Random,
     /// Draws drains: what else is drawn does not depend on them.
     drains: Random,
+    /// The same for detours.
+    detours: Random,
+    steps: u64,
     drained: Option<usize>,
     faults: &'static [Fault],
     set: Vec<(usize, u32)>,
@@ -172,6 +187,8 @@ impl Schedule {
         Schedule {
             random: Random::new(seed),
             drains: Random::new(!seed),
+            detours: Random::new(seed.rotate_left(32)),
+            steps: 0,
             drained: None,
             faults,
             set: (0..usize::from(ENDPOINTS) / 2).map(|number| (number, 1)).collect(),
@@ -222,6 +239,20 @@ impl Schedule {
         self.drained.map(Drain::Begin)
     }
 
+    /// Every fifth step has one, never with the endpoint that is drained already.
+    fn detour(&mut self) -> Option<Detour> {
+        self.steps += 1;
+        if !self.steps.is_multiple_of(5) {
+            return None;
+        }
+        let numbers = self.set.iter().map(|(number, _)| *number);
+        let others: Vec<usize> = numbers.filter(|number| Some(*number) != self.drained).collect();
+        Some(Detour {
+            shift: self.detours.of(&[1, 2]),
+            endpoint: self.detours.of(&others),
+        })
+    }
+
     fn weight(&self, number: usize) -> Option<u32> {
         let found = self.set.iter().find(|(other, _)| *other == number);
         found.map(|(_, weight)| *weight)
@@ -266,6 +297,7 @@ impl Iterator for Schedule {
         }
         Some(Step {
             drain,
+            detour: self.detour(),
             change,
             fault,
             order,

@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 
 use serde_json::json;
 
+use super::detour;
 use super::faults::{self, Blow};
 use super::losses::Losses;
 use super::newcomers::Newcomers;
@@ -16,7 +17,7 @@ use super::oracle::reasons::Reasons;
 use super::oracle::sessions::Relayed;
 use super::oracle::{owners, state};
 use super::run::note;
-use super::schedule::{Drain, ENDPOINTS, Fault, Order, Schedule, Step, Victim};
+use super::schedule::{Detour, Drain, ENDPOINTS, Fault, Order, Schedule, Step, Victim};
 use super::service::Service;
 use super::writers::Desk;
 use super::{Control, Wanted};
@@ -30,6 +31,9 @@ const CLIENT: u8 = 20;
 
 /// So long after a loss its grace of a minute goes on for another round of questions.
 const WELL_WITHIN_GRACE: Duration = Duration::from_secs(40);
+
+/// Up to so many flows, each node has the file descriptors to keep an entry for every one of them.
+const FLOWS_OF_ONE_NODE: usize = 8000;
 
 /// What is wrong on purpose stays wrong.
 const SOON: Duration = Duration::from_secs(5);
@@ -159,7 +163,7 @@ impl<'a> Stage<'a> {
         if let Some(blow) = blow {
             self.end_sessions(blow.heal(cluster));
         }
-        if let Some(victim) = silent {
+        if let Some(victim) = silent.filter(|_| !self.keeps_stale_entries()) {
             self.see_off(cluster, victim, ask);
         }
         let nodes: Vec<usize> = all(cluster).collect();
@@ -179,6 +183,7 @@ impl<'a> Stage<'a> {
         self.ask(cluster, (None, ask), &when);
         let problems = fill(&mut self.relayed);
         self.ask_flows(cluster, (None, ask), &when);
+        self.detour(cluster, step.detour, &when);
         self.check_owners(cluster, &when);
         let judged = desk.at_rest(|| [state::same_everywhere(cluster), desk.judge_objects(&cluster.api(ask))]);
         let broken = judged.into_iter().filter_map(Result::err).chain(problems);
@@ -298,6 +303,32 @@ impl<'a> Stage<'a> {
         wait_pinned(cluster, &nodes);
     }
 
+    /// Whether flows leave their entries behind when they change nodes. A run under load has no room for them.
+    fn keeps_stale_entries(&self) -> bool {
+        self.wanted.spared.is_none() && self.mesh.flows() <= FLOWS_OF_ONE_NODE
+    }
+
+    fn detour(&mut self, cluster: &Cluster, wanted: Option<Detour>, when: &str) {
+        let Some(Detour { shift, endpoint }) = wanted.filter(|_| self.keeps_stale_entries()) else {
+            return;
+        };
+        let ways: Vec<usize> = all(cluster).map(|node| (node + shift) % cluster.size()).collect();
+        self.found.reasons.causes.drained.insert(self.mesh.address(endpoint));
+        let (drain, mut round) = detour::close_some(cluster, &mut self.mesh, &ways, endpoint);
+        round.add(detour::cancel(cluster, &mut self.mesh, &ways, &drain));
+        let mut set = self.labels();
+        set.remove(self.mesh.endpoints[endpoint].label());
+        self.found.flows.judge(&round, &set, &format!("on the detour {when}"));
+        self.ask_flows(cluster, (None, 0), &format!("back from the detour {when}"));
+    }
+
+    /// Of the endpoints in the set.
+    fn labels(&self) -> BTreeSet<String> {
+        let set = self.schedule.set().iter();
+        set.map(|(number, _)| self.mesh.endpoints[*number].label().to_owned())
+            .collect()
+    }
+
     fn change(&mut self, cluster: &Cluster, step: &Step, ask: usize) {
         if step.change.is_some() {
             let api = cluster.api(ask);
@@ -326,11 +357,7 @@ impl<'a> Stage<'a> {
             Ok(round) => round,
             Err(problem) => return self.found.broken.push(format!("{problem}, {when}")),
         };
-        let set = self.schedule.set().iter();
-        let set: BTreeSet<String> = set
-            .map(|(number, _)| self.mesh.endpoints[*number].label().to_owned())
-            .collect();
-        self.found.flows.judge(&round, &set, when);
+        self.found.flows.judge(&round, &self.labels(), when);
     }
 
     fn ask_sessions(&mut self, cluster: &Cluster, silent: Option<usize>, when: &str) {
@@ -346,9 +373,8 @@ impl<'a> Stage<'a> {
         self.bounds.look(cluster, silent);
     }
 
-    /// Closes what the clients of one node had opened through another. Should they come there again, hours of their life at home
-    /// would meet a session that knows nothing of them; a client that is in two places at once is none of this run's. A flow that has
-    /// met its endpoint there alone was held by what is closed, and is chosen anew.
+    /// Closes what the clients of one node had opened through another, to free its file descriptors. A flow that has met its endpoint
+    /// there alone was held by what is closed, and is chosen anew.
     fn see_off(&mut self, cluster: &Cluster, guest: usize, host: usize) {
         let client = self.mesh.client(guest);
         self.found.reasons.causes.closed.insert((host, client));

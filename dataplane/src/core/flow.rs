@@ -62,8 +62,8 @@ pub enum State {
     },
     /// Its endpoint refused too often, or at once: the next datagram goes elsewhere.
     Silent,
-    /// Its endpoint has left the pool, be it for a moment: the next datagram asks where it goes, since the client may have
-    /// come through another node meanwhile. Late replies are delivered.
+    /// Its endpoint has left the pool, be it for a moment, or the entry is stale: the next datagram asks where it goes, since the
+    /// client may have come through another node meanwhile. Late replies are delivered.
     Removed,
 }
 
@@ -76,7 +76,7 @@ pub enum Event {
     Replies(u32),
     /// The endpoint, or a router before it, refused a datagram (ICMP).
     Error,
-    /// The pool has the endpoint no more.
+    /// The pool has the endpoint no more, or the entry is [stale](crate::core::stale).
     Removed,
     /// There is no other endpoint to go to, or it is this one again.
     Kept,
@@ -125,8 +125,13 @@ pub enum Expiry {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Flow {
     state: State,
-    terms: Terms,
+    // The fields of `Terms`, which take 16 bytes less here.
+    one_way: bool,
+    expected_replies: u32,
+    idle: Micros,
     touched: Micros,
+    /// When the client last sent.
+    heard: Micros,
     datagrams: [u64; 2],
 }
 
@@ -135,8 +140,11 @@ impl Flow {
     pub fn open(terms: Terms, now: Micros) -> Flow {
         Flow {
             state: State::Answering { errors: 0 },
-            terms,
+            one_way: terms.one_way,
+            expected_replies: terms.replies,
+            idle: Micros(0).after(terms.idle),
             touched: now,
+            heard: now,
             datagrams: [0; 2],
         }
     }
@@ -153,12 +161,12 @@ impl Flow {
 
     /// Whether its endpoint has not answered yet, though it should.
     pub fn is_unanswered(&self) -> bool {
-        !self.terms.one_way && self.datagrams[1] == 0
+        !self.one_way && self.datagrams[1] == 0
     }
 
     /// Whether no reply is expected.
     pub fn is_one_way(&self) -> bool {
-        self.terms.one_way
+        self.one_way
     }
 
     /// When a datagram last came, either way.
@@ -166,11 +174,17 @@ impl Flow {
         self.touched
     }
 
+    /// Time since the client last sent. An endpoint may go on sending to an entry that its client has left.
+    pub fn quiet(&self, now: Micros) -> Duration {
+        now.since(self.heard)
+    }
+
     /// The terms of a newer plan. Gives whether the flow may now end earlier than its timer was armed for.
     pub fn set_terms(&mut self, terms: Terms) -> bool {
-        let earlier = terms.idle < self.terms.idle;
-        self.terms = terms;
-        earlier
+        let before = std::mem::replace(&mut self.idle, Micros(0).after(terms.idle));
+        self.one_way = terms.one_way;
+        self.expected_replies = terms.replies;
+        self.idle < before
     }
 
     /// Takes an event and answers with what to do.
@@ -178,6 +192,7 @@ impl Flow {
         match (event, self.state) {
             (Event::Datagrams(count), State::Answering { .. }) => {
                 self.touched = now;
+                self.heard = now;
                 self.datagrams[0] += u64::from(count);
                 Step::Forward
             }
@@ -226,14 +241,14 @@ impl Flow {
 
     /// When the flow is idle if nothing comes.
     pub fn deadline(&self) -> Micros {
-        self.touched.after(self.terms.idle)
+        Micros(self.touched.0.saturating_add(self.idle.0))
     }
 
     /// Replies are counted against the datagrams of the client: resolvers ask for A and AAAA from one port.
     fn replied(&mut self, count: u32, now: Micros) -> Step {
         self.touched = now;
         self.datagrams[1] += u64::from(count);
-        let expected = self.datagrams[0].saturating_mul(u64::from(self.terms.replies));
+        let expected = self.datagrams[0].saturating_mul(u64::from(self.expected_replies));
         if expected > 0 && self.datagrams[1] >= expected {
             Step::DeliverLast
         } else {

@@ -21,6 +21,7 @@ mod record;
 mod returning;
 mod rows;
 mod send_queue;
+mod stale;
 
 use std::net::SocketAddr;
 use std::ops::Range;
@@ -49,6 +50,7 @@ use crate::relay::udp::ledger::{FlowLedger, drop_reason};
 use crate::relay::udp::outbox::{Outbox, Reply};
 use crate::relay::udp::record::Record;
 use crate::relay::udp::returning::Returned;
+use crate::relay::udp::stale::StaleSweep;
 use crate::ring::Ring;
 use crate::shared::Shared;
 use crate::sockets;
@@ -94,6 +96,7 @@ pub(super) struct Flows {
     round: u32,
     /// The next slot to be looked at after a change of plan.
     sweep: Option<u32>,
+    stale_sweep: StaleSweep,
 }
 
 /// What was received at once for one flow.
@@ -154,6 +157,7 @@ impl Flows {
             returned: Vec::new(),
             round: 0,
             sweep: None,
+            stale_sweep: StaleSweep::default(),
         }
     }
 
@@ -317,6 +321,7 @@ impl Flows {
         self.send_replies();
         self.expire();
         self.sweep();
+        self.sweep_stale();
         self.settle_rest();
         if self
             .ledger
@@ -329,7 +334,11 @@ impl Flows {
 
     /// When [`Flows::end_round`] has something to do.
     pub(super) fn next_deadline(&self) -> Option<Micros> {
-        let deadlines = [self.wheel.next_deadline(), self.ledger.flush_deadline()];
+        let deadlines = [
+            self.wheel.next_deadline(),
+            self.ledger.flush_deadline(),
+            self.stale_sweep.deadline(),
+        ];
         deadlines.into_iter().flatten().min()
     }
 

@@ -203,7 +203,8 @@ impl Pins {
         self.sequences.iter().map(|(node, sequence)| (*node, *sequence))
     }
 
-    pub(crate) fn last_serial(&self) -> u64 {
+    /// The serial of the newest hold that was ever made. Every later hold has a greater one.
+    pub fn last_serial(&self) -> u64 {
         self.serial
     }
 

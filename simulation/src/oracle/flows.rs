@@ -1,4 +1,5 @@
-//! A flow key reaches one living endpoint, through whichever node it comes, unless that endpoint died or left the set.
+//! A flow key reaches one living endpoint, through whichever node it comes, unless that endpoint died, left the set, or was
+//! drained past a deadline.
 //!
 //! Source: DESIGN, the promise, and section 5. What its honest limits name is an exception, which is counted by its name:
 //!
@@ -9,18 +10,20 @@
 //! | `cut off` | its node had not been heard for that long |
 //! | `behind` | the node that it came to had no word from the others, or had just come back |
 //! | `unreached` | the node that it came to does not reach the endpoint, or the one that it was at did not ("Local trouble is local", section 4) |
-//! | `divided` | another node, through which the client came before, has a flow of it, or had one and left a pin, to another endpoint |
+//! | `divided` | it has moved under one of these exceptions within the idle timeout, and the node that it came from may still have an entry or a pin; or a node that was behind had an entry to another endpoint |
 //! | `overlapping` | more losses overlapped than are kept |
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 
 use guideway_model::Incarnation;
+use guideway_model::resource::DrainPhase;
 
 use super::{Broken, holds};
 use crate::action::ENDPOINTS;
 use crate::cluster::Cluster;
 use crate::manifests;
+use crate::node::Process;
 
 /// A flow is settled after so long at its node, in milliseconds: a redispatched one is pinned only when it has lived for five
 /// seconds.
@@ -107,7 +110,8 @@ impl Flows {
             proven: (!process.flows.is_unproven(client)).then_some(0),
             unreached,
             told: now,
-            divided: if is_divided(cluster, client, endpoint) {
+            divided: if differing(cluster, client, endpoint).any(|other| other.planned() != Some(cluster.agreed.index))
+            {
                 now + FORGOTTEN_MS
             } else {
                 self.stays.get(&client).map_or(0, |before| before.divided)
@@ -137,6 +141,13 @@ impl Flows {
         }
         let found = format!("client {client} came to {endpoint} through node {node}; it was {before:?}");
         holds(cluster, "flows", Some(found))
+    }
+
+    /// A flow that a drain has closed is chosen anew. An entry that its client has left is not that flow.
+    pub(super) fn closed(&mut self, client: usize, node: usize) {
+        if self.stays.get(&client).is_some_and(|stay| stay.node == node) {
+            self.stays.remove(&client);
+        }
     }
 
     /// What flows to an endpoint need is another thing from now on.
@@ -183,6 +194,11 @@ impl Flows {
         for endpoint in (0..ENDPOINTS).filter(|endpoint| !cluster.has(*endpoint)) {
             self.away.insert(manifests::endpoint(endpoint), cluster.now.millis);
         }
+        for (endpoint, drain) in cluster.agreed.state.drained_endpoints() {
+            if drain.status.phase == DrainPhase::Closing {
+                self.away.insert(endpoint, cluster.now.millis);
+            }
+        }
     }
 
     pub(super) fn turn(&mut self, cluster: &Cluster<'_>) {
@@ -190,7 +206,7 @@ impl Flows {
         let now = cluster.now.millis;
         self.drained.clone_from(&cluster.drained);
         for (client, stay) in &mut self.stays {
-            if is_divided(cluster, *client, stay.endpoint) {
+            if now < stay.divided && differing(cluster, *client, stay.endpoint).next().is_some() {
                 stay.divided = now + FORGOTTEN_MS;
             }
             let seat = &cluster.seats[stay.node];
@@ -211,11 +227,10 @@ impl Flows {
     }
 }
 
-/// Whether a node has a flow of a client to another endpoint.
-fn is_divided(cluster: &Cluster<'_>, client: usize, endpoint: SocketAddr) -> bool {
+/// The nodes that have a flow of a client to another endpoint.
+fn differing<'a>(cluster: &'a Cluster<'_>, client: usize, endpoint: SocketAddr) -> impl Iterator<Item = &'a Process> {
     let processes = cluster.seats.iter().filter_map(|seat| seat.process.as_ref());
-    let mut endpoints = processes.filter_map(|process| process.flows.endpoint_of(client));
-    endpoints.any(|other| other != endpoint)
+    processes.filter(move |process| process.flows.endpoint_of(client).is_some_and(|other| other != endpoint))
 }
 
 /// The limit of one node that allows flows to move that come to it.

@@ -19,6 +19,8 @@ use crate::{Cluster, wait};
 pub struct Causes {
     /// Endpoints that are not in the set, or were not for a while.
     pub removed: BTreeSet<SocketAddr>,
+    /// Endpoints that were drained past a deadline.
+    pub drained: BTreeSet<SocketAddr>,
     /// Clients whose sessions were closed by hand, each with the node.
     pub closed: BTreeSet<(usize, IpAddr)>,
     /// Nodes that were told to end.
@@ -54,10 +56,13 @@ struct Line {
 impl Causes {
     /// Says whether a session may have ended so.
     fn explain(&self, node: usize, line: &Line) -> bool {
+        let is_in =
+            |endpoints: &BTreeSet<SocketAddr>| line.endpoint.is_some_and(|endpoint| endpoints.contains(&endpoint));
         match (line.reason.as_str(), line.protocol.as_str()) {
             // Clients end theirs in order, or let them fall.
             ("client_fin" | "client_rst", "tcp") => true,
-            ("endpoint_gone", "udp") => line.endpoint.is_some_and(|endpoint| self.removed.contains(&endpoint)),
+            ("endpoint_gone", "udp") => is_in(&self.removed) || is_in(&self.drained),
+            ("drained", "udp") => is_in(&self.drained),
             ("killed", _) => self.closed.contains(&(node, line.client.ip())),
             ("node_shutdown", _) => self.stopped.contains(&node),
             ("listener_closed", "udp") => self.is_over,
@@ -146,6 +151,7 @@ mod tests {
         let client = "192.0.2.9".parse().expect("an address");
         let endpoint = "192.0.2.7:53".parse().expect("an address");
         let causes = Causes {
+            drained: BTreeSet::new(),
             removed: [endpoint].into(),
             closed: [(0, client)].into(),
             stopped: [0].into(),

@@ -3,6 +3,7 @@
 use std::net::SocketAddr;
 use std::os::fd::OwnedFd;
 use std::rc::Rc;
+use std::sync::atomic::Ordering;
 
 use rustix::event::epoll::{self, EventData, EventFlags};
 
@@ -13,6 +14,7 @@ use crate::core::reason::CloseReason;
 use crate::core::selection::{self, Attempt, ConnectFailure, TryLimits};
 use crate::core::session::Side;
 use crate::core::slab::Key;
+use crate::core::stale::QUIET;
 use crate::core::unanswered::Last;
 use crate::core::wheel::Link;
 use crate::guard::flow::FlowGuard;
@@ -55,6 +57,9 @@ impl Flows {
             return self.meet_new(arrival, hash, None);
         }
         let now = self.ledger.now;
+        if self.records.get(key)?.flow.quiet(now) >= QUIET {
+            self.retire_if_stale(key);
+        }
         let record = self.records.get_mut(key)?;
         // What was refused has been let through before.
         if !arrival.returned && !record.holds(arrival, &mut self.ledger) {
@@ -71,6 +76,7 @@ impl Flows {
     /// Counts datagrams that were let through into their flow.
     fn take(&mut self, arrival: &Arrival, key: Key) -> Option<Key> {
         let record = self.records.get_mut(key)?;
+        record.pin_serial = self.shared.pin_serial.load(Ordering::Acquire);
         record.bytes[Side::Client.index()] += arrival.place.len() as u64;
         self.ledger.asked(&record.lane, !record.flow.is_unanswered(), arrival);
         if record.pin == Pin::Later {
@@ -220,6 +226,7 @@ impl Flows {
             round: self.round.wrapping_sub(2),
             armed: false,
             pin: Pin::None,
+            pin_serial: self.shared.pin_serial.load(Ordering::Acquire),
             held,
             kept: Last::default(),
             heading: None,
@@ -292,7 +299,7 @@ impl Flows {
     fn choose_anew(&mut self, arrival: &mut Arrival, key: Key, choice: Choice) -> Option<Key> {
         let record = self.records.get(key)?;
         let (lane, hash) = (&record.lane.lane, record.hash);
-        let (choice_hash, first) = lane.choose_again(arrival.id.client(), &self.shared, self.ledger.now);
+        let (choice_hash, first) = lane.rechoose(arrival.id.client(), &self.shared, self.ledger.now);
         let is_refused = matches!(choice, Choice::Next);
         let next = match choice {
             Choice::Anew => None,

@@ -133,10 +133,13 @@ impl Flows {
             return false;
         };
         let pinned = record.pinned();
+        // Under both plans: either may be the one in which a drain's deadline has passed.
+        record.retire_if_stale(&self.shared, now);
         if !record.take_lane(lane, &self.shared, now) {
             self.close(key, CloseReason::AclDenied);
             return false;
         }
+        record.retire_if_stale(&self.shared, now);
         match lane.serving(record.endpoint.address) {
             Some(entry) => {
                 // Where the first try went has no place of its own under the new plan.

@@ -53,6 +53,8 @@ pub(super) struct Record {
     /// An io_uring receives from its socket.
     pub(super) armed: bool,
     pub(super) pin: Pin,
+    /// The serial of the newest hold in the cluster at its client's last datagram.
+    pub(super) pin_serial: u64,
     /// Its part in the affinity entry of its client, in pools that have those.
     pub(super) held: Option<Box<Held>>,
     /// What was sent to its endpoint and not answered.
