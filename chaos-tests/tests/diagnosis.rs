@@ -5,6 +5,7 @@
 
 mod addresses;
 mod clients;
+mod loops;
 mod policies;
 mod proxy;
 mod scene;
@@ -235,6 +236,7 @@ fn every_cause_on_the_page_has_a_scene() {
     let tests = [
         "diagnosis",
         "diagnosis/addresses",
+        "diagnosis/loops",
         "diagnosis/policies",
         "diagnosis/proxy",
         "diagnosis/tls",

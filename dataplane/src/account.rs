@@ -167,7 +167,7 @@ impl Ledger {
         Ledger {
             now: shared.clock.now(),
             generation: 0,
-            tallies: Tallies::new(&shared.symptoms),
+            tallies: Tallies::new(shared),
             log: shared
                 .log
                 .as_ref()

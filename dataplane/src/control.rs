@@ -128,6 +128,7 @@ impl Control {
         self.walk = None;
         self.shared.renew_credentials(&plan);
         self.bar_ports(&plan);
+        self.shared.guards.fair_share.adopt(&plan);
         let change = Arc::new(PlanChange::between(self.current.as_deref(), Arc::clone(&plan)));
         self.shared.order_all(|| Order::Plan(Arc::clone(&change)));
         self.plans_sent += 1;

@@ -10,6 +10,7 @@
 //! of the [`table`], each with a lock. Both are touched when a session begins and when it ends, never for a byte or datagram;
 //! the [`meter`] of a client's datagrams is an atomic number too.
 
+pub(crate) mod fair_share;
 pub(crate) mod flow;
 pub(crate) mod meter;
 pub(crate) mod place;
@@ -27,6 +28,7 @@ use crate::core::bucket::{Bucket, Full, lesser, together};
 use crate::core::reason::CloseReason;
 use crate::core::slab::Key;
 use crate::core::time::Micros;
+use crate::guard::fair_share::FairShare;
 use crate::guard::meter::Meter;
 use crate::guard::place::Endpoints;
 use crate::guard::scope::{Scope, ScopeKey, Scopes};
@@ -39,6 +41,7 @@ pub(crate) struct Guards {
     pub(crate) table: SourceTable,
     pub(crate) scopes: Scopes,
     pub(crate) endpoints: Endpoints,
+    pub(crate) fair_share: Arc<FairShare>,
 }
 
 /// What a listener says of each client.
@@ -107,6 +110,7 @@ impl Guards {
             table: SourceTable::new(sources),
             scopes: Scopes::default(),
             endpoints: Endpoints::default(),
+            fair_share: Arc::default(),
         }
     }
 }

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use guideway_maglev::Seed;
 use guideway_model::health::Watched;
-use guideway_model::node::SocketKey;
+use guideway_model::node::{Protocol, SocketKey};
 use guideway_model::pin::PinKey;
 use guideway_model::plan::{
     BackendSettings, BackendTls, ClientSettings, Entry, KeyKind, ListenerName, OpaqueListener, Pool, PoolId, Refusal,
@@ -24,7 +24,7 @@ use crate::core::time::Micros;
 use crate::gate::Gate;
 use crate::guard::place::EndpointLimit;
 use crate::guard::scope::{Scope, ScopeKey};
-use crate::guard::{LaneGuard, Pass};
+use crate::guard::{LaneGuard, Pass, fair_share};
 use crate::metrics::tally::{EndpointTally, ListenerTally, Names};
 use crate::shared::Shared;
 use crate::sockets::tuning::Tuning;
@@ -175,6 +175,12 @@ impl Lane {
         shared: &Arc<Shared>,
         now: Micros,
     ) -> Result<Option<Box<Pass>>, CloseReason> {
+        if !fair_share::admits(&self.tally, shared) {
+            return Err(match self.socket.protocol {
+                Protocol::Tcp => CloseReason::ConnectionLimit,
+                Protocol::Udp => CloseReason::FlowLimit,
+            });
+        }
         match self.guard(shared) {
             Some(guard) => guard.enter(client.ip(), earlier, shared, now),
             None => Ok(None),

@@ -216,6 +216,14 @@ metric!(
     "Times a listening socket was left alone for a moment; cause is shortage (descriptors or memory) or sessions (max_sessions reached)."
 );
 metric!(
+    FAIR_SHARE_REFUSALS,
+    "fair_share_refusals_total",
+    Counter,
+    Count,
+    &[],
+    "Connections and new UDP flows refused because their listener had its fair share of the node's sessions."
+);
+metric!(
     SESSIONS_CAPACITY,
     "sessions_capacity",
     Gauge,
@@ -513,6 +521,7 @@ pub const ALL: &[Metric] = &[
     TLS_HANDSHAKE_DURATION,
     ACCEPT_ERRORS,
     ACCEPT_PAUSES,
+    FAIR_SHARE_REFUSALS,
     SESSIONS_CAPACITY,
     PLAN_GENERATION,
     DRIVER,

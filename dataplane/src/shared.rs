@@ -149,6 +149,16 @@ impl Shared {
         admission
     }
 
+    /// How many more descriptors sessions may have, under the descriptor limit and under `max_sessions`.
+    pub(crate) fn free_descriptors(&self) -> u64 {
+        let spare = self.descriptors.spare();
+        self.config.max_sessions.map_or(spare, |most| {
+            let sessions = self.sessions.load(Ordering::Relaxed);
+            let used = (2 * sessions).saturating_sub(self.udp.flows.load(Ordering::Relaxed));
+            spare.min((most as u64).saturating_mul(2).saturating_sub(used))
+        })
+    }
+
     /// The session is over, or none came.
     pub(crate) fn session_over(&self) {
         self.descriptors.release(OF_SESSION);

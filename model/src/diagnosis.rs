@@ -9,13 +9,14 @@ use std::net::SocketAddr;
 use serde::{Deserialize, Serialize};
 
 use crate::plan::ListenerName;
+use crate::state::State;
 
 mod words;
 
 pub use words::{advice, explain};
 
 /// A likely cause of trouble that is seen in traffic. One closed list; the order is that of importance: what stands first
-/// is the reason of the condition where several are seen.
+/// is the reason of the condition where several are seen. [`Cause::ForwardingLoop`] is the exception, and goes before all.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum Cause {
     /// Sessions were refused for want of an endpoint: none is ready, or the chosen backendRef leads nowhere.
@@ -88,6 +89,9 @@ pub enum Cause {
     NoLocalPort,
     /// Clients of a TLS listener speak TLS 1.1 or older.
     TlsTooOld,
+    /// An endpoint is a listener of this cluster that leads back to the route. It is found in the plan and not in traffic, so it is not
+    /// in [`Cause::ALL`] and has no place in [`Counts`].
+    ForwardingLoop,
 }
 
 /// What a number of [`Cause`]s is out of.
@@ -106,10 +110,10 @@ pub enum Basis {
 }
 
 impl Cause {
-    /// How many there are.
+    /// How many are counted in traffic.
     pub const COUNT: usize = Cause::ALL.len();
 
-    /// Every cause, in its order.
+    /// Every cause that is counted in traffic, in its order.
     pub const ALL: [Cause; 35] = [
         Cause::NoEndpoints,
         Cause::NoRoute,
@@ -153,6 +157,14 @@ impl Cause {
         self as usize
     }
 
+    /// The cluster level that introduced it.
+    pub const fn level(self) -> u32 {
+        match self {
+            Cause::ForwardingLoop => State::FORWARDING_LOOPS,
+            _ => State::DIAGNOSED,
+        }
+    }
+
     /// The reason of the condition.
     pub const fn reason(self) -> &'static str {
         match self {
@@ -191,6 +203,7 @@ impl Cause {
             Cause::RepliesWithheld => "RepliesWithheld",
             Cause::NoLocalPort => "NoLocalPort",
             Cause::TlsTooOld => "TLSTooOld",
+            Cause::ForwardingLoop => "ForwardingLoop",
         }
     }
 
@@ -237,7 +250,8 @@ impl Cause {
             | Cause::EndpointHangsUp
             | Cause::EndpointClosesIdle
             | Cause::IdleTimeoutTooShort
-            | Cause::TlsTooOld => Basis::Sessions,
+            | Cause::TlsTooOld
+            | Cause::ForwardingLoop => Basis::Sessions,
         }
     }
 
@@ -251,6 +265,7 @@ impl Cause {
             Cause::RepliesFromElsewhere | Cause::RepliesWithheld => 50,
             // Hosts limit how many ICMP errors they send.
             Cause::DatagramsRefused => 1,
+            Cause::ForwardingLoop => 0,
             Cause::NoReplies
             | Cause::ClientsDenied
             | Cause::SessionLimit
@@ -337,7 +352,7 @@ impl Basis {
 pub struct Finding {
     /// What.
     pub cause: Cause,
-    /// How often.
+    /// How often; of a forwarding loop, how many endpoints are in it.
     pub seen: u64,
     /// Out of how many: see [`Cause::basis`].
     pub of: u64,
@@ -355,9 +370,10 @@ mod tests {
     use super::*;
 
     /// Reasons that follow from the objects and from binds, without traffic.
-    const WITHOUT_TRAFFIC: [&str; 6] = [
+    const WITHOUT_TRAFFIC: [&str; 7] = [
         "AddressNotUsable",
         "BackendTLSNotValid",
+        "ForwardingLoop",
         "ListenerNotValid",
         "NotAttached",
         "PortNotBound",

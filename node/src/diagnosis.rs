@@ -1,4 +1,4 @@
-//! Names likely causes of trouble from what the data plane counts, and tells the cluster which it sees.
+//! Names likely causes of trouble from what the data plane counts and from the loops in the plan, and tells the cluster which it sees.
 //!
 //! One task lives here. Once a second it looks at the sums, judges them, and compares what it has found with what is recorded
 //! under this node; it proposes the difference, at most once a second and [`State::FINDINGS_AT_ONCE`] subjects at a time, until there
@@ -18,6 +18,7 @@ use tokio::sync::watch;
 use tokio::time::MissedTickBehavior;
 
 use crate::metrics::NodeMetrics;
+use crate::planner::Loops;
 use judgement::Judge;
 
 /// Pause between two looks.
@@ -28,6 +29,7 @@ pub(crate) struct Diagnosis {
     pub(crate) consensus: Consensus,
     pub(crate) incarnation: Incarnation,
     pub(crate) data_plane: Arc<DataPlane>,
+    pub(crate) loops: watch::Receiver<Arc<Loops>>,
     pub(crate) metrics: NodeMetrics,
 }
 
@@ -54,9 +56,13 @@ impl Diagnosis {
                 self.data_plane.symptoms(),
                 kernel::datagrams_without_socket(),
             );
-            self.metrics.findings(judge.count());
+            let loops = self.loops.borrow().findings();
+            self.metrics.findings(judge.count() + loops.len());
             let state = applied.borrow().state.clone();
-            let found = judge.findings();
+            let mut found = judge.findings();
+            for (subject, finding) in loops {
+                found.entry(subject).or_default().push(finding);
+            }
             let own = self.consensus.node_id();
             let mut difference = state.findings_report(own, self.incarnation, &found);
             difference.truncate(State::FINDINGS_AT_ONCE);

@@ -4,29 +4,38 @@
 //! milliseconds that other tasks of the runtime need. States that arrive while it works are coalesced by
 //! the watch: only the newest is compiled. It ends when the stop signal fires; a plan that is then being
 //! compiled is still handed over.
+//!
+//! Whether a plan has [forwarding loops](loops) also depends on which addresses and ports the nodes have, so while it could have one, it is
+//! checked again every [`LOOP_CHECK_INTERVAL`].
 
 mod courtesy;
+mod loops;
 
 use std::num::NonZeroUsize;
 use std::sync::Arc;
 use std::thread::available_parallelism;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use guideway_consensus::Sealing;
 use guideway_dataplane::DataPlane;
-use guideway_model::Plan;
+use guideway_model::diagnosis::{advice, explain};
 use guideway_model::plan::{self, Means};
 use guideway_model::sealing::{Sealer, SealerFault};
 use guideway_model::state::Applied;
+use guideway_model::{NodeId, Plan};
 use tokio::sync::watch;
 use tokio::task::JoinError;
+use tokio::time::MissedTickBehavior;
 
 use self::courtesy::Courtesy;
+pub(crate) use self::loops::Loops;
 use crate::metrics::NodeMetrics;
 use crate::node::Slot;
 use crate::own_sockets::{OwnSockets, Refused};
 use crate::parts::Parts;
 use crate::pins::PinOutlet;
+
+const LOOP_CHECK_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Follows the applied state.
 pub(crate) struct Planner {
@@ -40,6 +49,11 @@ pub(crate) struct Planner {
     own: OwnSockets,
     /// Endpoints that are one of them, of the plan that was handed over last.
     refused: Refused,
+    node: NodeId,
+    /// Those that are broken in the plan that was handed over last.
+    loops: watch::Sender<Arc<Loops>>,
+    /// They have changed although the plan may not have.
+    are_loops_outdated: bool,
     previous: Option<Arc<Plan>>,
     /// No endpoint of `previous` has the port of one of them.
     is_clear: bool,
@@ -49,7 +63,7 @@ pub(crate) struct Planner {
 
 impl Planner {
     pub(crate) fn new(
-        applied: watch::Receiver<Applied>,
+        (node, applied): (NodeId, watch::Receiver<Applied>),
         data_plane: Arc<DataPlane>,
         pins: PinOutlet,
         slot: Slot,
@@ -66,10 +80,18 @@ impl Planner {
             sealing,
             own,
             refused: Refused::new(),
+            node,
+            loops: watch::Sender::default(),
+            are_loops_outdated: false,
             previous: None,
             is_clear: false,
             threads: available_parallelism().unwrap_or(NonZeroUsize::MIN),
         }
+    }
+
+    /// The forwarding loops that are broken in the plan that this node serves.
+    pub(crate) fn loops(&self) -> watch::Receiver<Arc<Loops>> {
+        self.loops.subscribe()
     }
 
     /// Compiles the newest state and hands the plan over. An error is a panic of the compiler.
@@ -83,6 +105,7 @@ impl Planner {
         let parts = self.parts.clone();
         let sealing = ReportedSealing(self.sealing.clone());
         let (own, was_clear, threads) = (self.own.clone(), self.is_clear, self.threads);
+        let (node, are_loops_outdated) = (self.node, std::mem::take(&mut self.are_loops_outdated));
         let work = move || {
             let started = Instant::now();
             let courtesy = Courtesy::default();
@@ -100,7 +123,7 @@ impl Planner {
             metrics.listeners_refused(applied.state.listeners_beyond());
             // Most changes of the state, those of pins among them, change no plan; a data plane that is given one looks at
             // all of its sessions.
-            if previous.as_ref() == Some(&plan) {
+            if previous.as_ref() == Some(&plan) && !are_loops_outdated {
                 return (plan, None);
             }
             let built = plan.tables_built(previous.as_deref());
@@ -122,13 +145,15 @@ impl Planner {
             } else {
                 own.refuse(plan.clone())
             };
-            data_plane.apply(parts.serve(served));
-            (plan, Some((refused, is_clear)))
+            let loops = Loops::find(&plan, &applied.state, node);
+            data_plane.apply(parts.serve(loops.break_in(served)));
+            (plan, Some((refused, is_clear, loops)))
         };
         let (plan, handed_over) = tokio::task::spawn_blocking(work).await?;
-        if let Some((refused, is_clear)) = handed_over {
+        if let Some((refused, is_clear, loops)) = handed_over {
             self.is_clear = is_clear;
             self.tell_refused(refused);
+            self.publish_loops(loops);
         }
         self.slot.set_plan(plan.clone(), index);
         self.previous = Some(plan);
@@ -150,12 +175,46 @@ impl Planner {
         self.refused = refused;
     }
 
+    /// Logs the loops that are new.
+    fn publish_loops(&self, loops: Loops) {
+        let findings = loops.findings();
+        let known = self.loops.send_replace(Arc::new(loops)).findings();
+        for (subject, finding) in findings.iter().filter(|(subject, _)| !known.contains_key(subject)) {
+            let (route, listener) = (&subject.route, &subject.listener.listener);
+            tracing::warn!(
+                route,
+                listener,
+                "forwarding loop: {}: {}",
+                explain(finding),
+                advice(finding.cause)
+            );
+        }
+    }
+
+    /// Whether the last plan has other loops now than those that are broken in it.
+    async fn have_loops_changed(&self) -> bool {
+        let known = Arc::clone(&self.loops.borrow());
+        let (plan, state, node) = (self.previous.clone(), self.applied.borrow().state.clone(), self.node);
+        let compare = move || plan.is_some_and(|plan| Loops::find(&plan, &state, node) != *known);
+        tokio::task::spawn_blocking(compare).await.unwrap_or(false)
+    }
+
     /// Activates the newest state after each change, until `stop`.
     pub(crate) async fn run(mut self, mut stop: watch::Receiver<bool>) {
+        let mut checks = tokio::time::interval(LOOP_CHECK_INTERVAL);
+        checks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
-            tokio::select! {
-                changed = self.applied.changed() => if changed.is_err() { return },
+            let can_loop = self.loops.borrow().is_possible();
+            let is_check = tokio::select! {
+                changed = self.applied.changed() => if changed.is_err() { return } else { false },
+                _ = checks.tick(), if can_loop => true,
                 _ = stop.wait_for(|stop| *stop) => return,
+            };
+            if is_check {
+                self.are_loops_outdated = self.have_loops_changed().await;
+                if !self.are_loops_outdated {
+                    continue;
+                }
             }
             if let Err(error) = self.activate().await {
                 tracing::error!(%error, "compiling a plan failed; the data plane goes on with the one before");

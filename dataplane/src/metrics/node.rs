@@ -10,6 +10,7 @@ use crate::shared::Shared;
 pub(crate) struct NodeMetrics {
     pub(crate) pauses_shortage: Counter,
     pub(crate) pauses_sessions: Counter,
+    pub(crate) fair_share_refusals: Counter,
     pub(crate) capacity: Gauge,
     pub(crate) generation: Gauge,
     pub(crate) binds_failed: Gauge,
@@ -45,6 +46,7 @@ impl NodeMetrics {
         NodeMetrics {
             pauses_shortage: metrics::counter!(list::ACCEPT_PAUSES.name, "cause" => "shortage"),
             pauses_sessions: metrics::counter!(list::ACCEPT_PAUSES.name, "cause" => "sessions"),
+            fair_share_refusals: metrics::counter!(list::FAIR_SHARE_REFUSALS.name),
             capacity: metrics::gauge!(list::SESSIONS_CAPACITY.name),
             generation: metrics::gauge!(list::PLAN_GENERATION.name),
             binds_failed: metrics::gauge!(list::BINDS_FAILED.name),

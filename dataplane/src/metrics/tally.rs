@@ -7,6 +7,7 @@ use std::cell::{Cell, OnceCell, RefCell};
 use std::net::SocketAddr;
 use std::rc::Rc;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::Duration;
 
 use guideway_model::diagnosis::{Basis, Cause};
@@ -18,9 +19,11 @@ use crate::core::reason::CloseReason;
 use crate::core::selection::ConnectFailure;
 use crate::core::session::Side;
 use crate::ejections::Conduct;
+use crate::guard::fair_share::FairShare;
 use crate::metrics as list;
 use crate::metrics::handshakes::Handshakes;
 use crate::metrics::proxy::{HeaderKind, Headers};
+use crate::shared::Shared;
 use crate::symptoms::{Board, Symptoms};
 use crate::tls::outcome::Outcome;
 
@@ -47,6 +50,8 @@ pub(crate) struct ListenerTally {
     pub(crate) names: Arc<Names>,
     accepted: Cell<u64>,
     active: Cell<i64>,
+    /// The same over all threads, and without delay.
+    active_on_node: OnceCell<Arc<AtomicI64>>,
     redispatches: Cell<u64>,
     idle_alive: Cell<u64>,
     closed: [Cell<u64>; REASONS],
@@ -82,15 +87,17 @@ pub(crate) struct Tallies {
     listeners: Vec<Rc<ListenerTally>>,
     endpoints: Vec<Rc<EndpointTally>>,
     board: Arc<Board>,
+    fair_share: Arc<FairShare>,
 }
 
 impl Tallies {
-    /// Nothing has changed yet; what went wrong is summed up on `board`.
-    pub(crate) fn new(board: &Arc<Board>) -> Tallies {
+    /// Nothing has changed yet.
+    pub(crate) fn new(shared: &Shared) -> Tallies {
         Tallies {
             listeners: Vec::new(),
             endpoints: Vec::new(),
-            board: Arc::clone(board),
+            board: Arc::clone(&shared.symptoms),
+            fair_share: Arc::clone(&shared.guards.fair_share),
         }
     }
 
@@ -126,19 +133,19 @@ impl Tallies {
 
     pub(crate) fn accepted(&mut self, listener: &Rc<ListenerTally>) {
         add(&listener.accepted, 1);
-        listener.active.set(listener.active.get() + 1);
+        self.shift_active(listener, 1);
         self.mark(listener);
     }
 
     /// A session lives of which it is not known yet who accepts it.
     pub(crate) fn awaited(&mut self, listener: &Rc<ListenerTally>) {
-        listener.active.set(listener.active.get() + 1);
+        self.shift_active(listener, 1);
         self.mark(listener);
     }
 
     /// Such a session is known to be accepted by `to`.
     pub(crate) fn routed(&mut self, from: &Rc<ListenerTally>, to: &Rc<ListenerTally>) {
-        from.active.set(from.active.get() - 1);
+        self.shift_active(from, -1);
         if !to.names.route.is_empty() {
             // Those that the port refused are out of these, too.
             from.symptoms.of(Basis::Sessions, 1);
@@ -170,7 +177,7 @@ impl Tallies {
 
     pub(crate) fn closed(&mut self, listener: &Rc<ListenerTally>, reason: CloseReason, lasted: Duration) {
         add(&listener.closed[reason.index()], 1);
-        listener.active.set(listener.active.get() - 1);
+        self.shift_active(listener, -1);
         listener.durations.push(lasted);
         self.mark(listener);
     }
@@ -235,6 +242,13 @@ impl Tallies {
         }
     }
 
+    fn shift_active(&self, listener: &ListenerTally, change: i64) {
+        listener.active.set(listener.active.get() + change);
+        listener
+            .active_on_node(&self.fair_share)
+            .fetch_add(change, Ordering::Relaxed);
+    }
+
     fn mark(&mut self, tally: &Rc<ListenerTally>) {
         if !tally.dirty.replace(true) {
             self.listeners.push(Rc::clone(tally));
@@ -256,6 +270,7 @@ impl ListenerTally {
             names: Arc::new(names),
             accepted: Cell::default(),
             active: Cell::default(),
+            active_on_node: OnceCell::new(),
             redispatches: Cell::default(),
             idle_alive: Cell::default(),
             closed: std::array::from_fn(|_| Cell::default()),
@@ -268,6 +283,11 @@ impl ListenerTally {
             dirty: Cell::default(),
             handles: OnceCell::new(),
         }
+    }
+
+    /// Sessions that the listener has on this node.
+    pub(crate) fn active_on_node(&self, shares: &FairShare) -> &AtomicI64 {
+        self.active_on_node.get_or_init(|| shares.counter(&self.names))
     }
 
     fn handles(&self) -> &ListenerHandles {

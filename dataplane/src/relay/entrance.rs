@@ -17,6 +17,7 @@ use crate::core::reason::CloseReason;
 use crate::core::session::{Event, Session, Side};
 use crate::core::slab::Key;
 use crate::gate::{Gate, Pass};
+use crate::guard::fair_share;
 use crate::metrics::proxy::HeaderKind;
 use crate::relay::greeting::refused;
 use crate::relay::record::Record;
@@ -78,13 +79,18 @@ impl Sessions {
     /// Takes in a connection that a client made; the caller has counted it into the shared number of sessions, and has
     /// been promised its descriptors.
     pub(super) fn take_in(&mut self, service: &Service, socket: OwnedFd, client: SocketAddr) {
+        // These are held until they have spoken, before their listener's limits are applied.
+        let is_held = service.gate().is_some() || service.hears_first();
+        if is_held && !fair_share::admits(service.tally(), &self.shared) {
+            return self.refuse_unread(service, socket, client, CloseReason::ConnectionLimit);
+        }
         let Some(gate) = service.gate() else {
             return self.enter(service, socket, client);
         };
         match gate.pass(client.ip()) {
             Pass::Plain => self.enter(service, socket, client),
             Pass::Header => self.await_header(service, gate, socket, client),
-            Pass::Refused => self.refuse_stranger(service, socket, client),
+            Pass::Refused => self.refuse_unread(service, socket, client, CloseReason::ProxyUntrusted),
         }
     }
 
@@ -117,7 +123,7 @@ impl Sessions {
         self.begin(record, ops);
     }
 
-    fn refuse_stranger(&mut self, service: &Service, socket: OwnedFd, client: SocketAddr) {
+    fn refuse_unread(&mut self, service: &Service, socket: OwnedFd, client: SocketAddr, reason: CloseReason) {
         let account = match service {
             Service::Opaque(lane) => self.ledger.open(&lane.tally, client),
             Service::Tls(door) => {
@@ -126,7 +132,7 @@ impl Sessions {
                 account
             }
         };
-        self.turn_away(&account, socket, CloseReason::ProxyUntrusted, Refusal::Reset);
+        self.turn_away(&account, socket, reason, Refusal::Reset);
     }
 
     /// Goes on with the header.

@@ -8,6 +8,7 @@ use guideway_model::plan::{ListenerService, OpaqueListener};
 
 use crate::gate::Gate;
 use crate::lane::Lane;
+use crate::metrics::tally::ListenerTally;
 use crate::plan_change::service;
 use crate::shared::Shared;
 use crate::sockets::tuning::Tuning;
@@ -47,6 +48,14 @@ impl Service {
                 Service::Tls(Door::of(key, port, plan.seed, &credentials, defaults, previous))
             }
         })
+    }
+
+    /// What its connections count for until their listener is known.
+    pub(super) fn tally(&self) -> &ListenerTally {
+        match self {
+            Service::Opaque(lane) => &lane.tally,
+            Service::Tls(door) => &door.tally,
+        }
     }
 
     /// What stands before it.

@@ -5,6 +5,11 @@ use super::{Basis, Cause, Finding};
 /// The numbers of a finding, as the end of a sentence about a node.
 pub fn explain(finding: &Finding) -> String {
     let Finding { seen, of, seconds, .. } = finding;
+    if finding.cause == Cause::ForwardingLoop {
+        let example = finding.endpoint.map(|endpoint| format!(", such as {endpoint},"));
+        let what = what_happened(finding.cause);
+        return format!("{seen} of {of} endpoints{} {what}", example.unwrap_or_default());
+    }
     let things = match finding.cause.basis() {
         Basis::Sessions => "sessions",
         Basis::Attempts => "attempts to connect",
@@ -82,6 +87,7 @@ fn what_happened(cause: Cause) -> &'static str {
         }
         Cause::NoLocalPort => "failed: the node has no local port left toward the endpoint, or not the source address",
         Cause::TlsTooOld => "began with a ClientHello of TLS 1.1 or older",
+        Cause::ForwardingLoop => "are listeners of this cluster that lead back to this route, and get no sessions",
     }
 }
 
@@ -216,6 +222,10 @@ pub fn advice(cause: Cause) -> &'static str {
         Cause::NoLocalPort => {
             "too many connections go from one address to one endpoint: add addresses to data.source_addresses, or endpoints, or \
              widen net.ipv4.ip_local_port_range; or data.source_addresses has an address that `ip address` does not show there"
+        }
+        Cause::ForwardingLoop => {
+            "point the Backend or EndpointSlice at the servers, not at the address and port of a Gateway; if an endpoint is a \
+             hostname, check what it resolves to"
         }
         Cause::TlsTooOld => {
             "have the clients speak TLS 1.2 or newer; for those that cannot, make a listener of protocol TCP on a port of its own"

@@ -15,6 +15,9 @@ use crate::plan::ListenerName;
 use crate::state::host::HostKey;
 
 impl State {
+    /// The cluster level from which on nodes report [`Cause::ForwardingLoop`].
+    pub const FORWARDING_LOOPS: u32 = 7;
+
     /// Subjects of which the findings of one node are kept at most; a report about one more is dropped, and the node makes
     /// it again when another has ended.
     pub const FINDINGS_KEPT: usize = 1024;
@@ -38,7 +41,10 @@ impl State {
         if !self.enforces_settings() {
             found.values_mut().flatten().for_each(|finding| finding.detail = None);
         }
-        let found = &found;
+        found.retain(|_, findings| {
+            findings.retain(|finding| finding.cause.level() <= self.level);
+            !findings.is_empty()
+        });
         let gone = record.findings.keys().filter(|subject| !found.contains_key(*subject));
         let gone: Vec<_> = gone.map(|subject| (subject.clone(), Vec::new())).collect();
         let mut room = (State::FINDINGS_KEPT + gone.len()).saturating_sub(record.findings.len());

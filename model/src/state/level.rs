@@ -156,6 +156,12 @@ impl Command {
         match self {
             Command::Finalize { level } => *level,
             Command::ReportNonlocal { .. } => State::NONLOCAL_ADDRESSES,
+            Command::ReportFindings { findings, .. } => {
+                let findings = findings.iter().flat_map(|(_, findings)| findings);
+                findings
+                    .map(|finding| finding.cause.level())
+                    .fold(State::OLDEST_LEVEL, u32::max)
+            }
             Command::ReportAddresses { .. } => State::FLOATING_ADDRESSES,
             Command::Create { object, .. } | Command::Replace { object, .. } => object.level(),
             Command::Delete { key, .. } => key.kind.level(),
@@ -171,7 +177,6 @@ impl Command {
             | Command::NodeDown { .. }
             | Command::RemoveNode { .. }
             | Command::ReportBinds { .. }
-            | Command::ReportFindings { .. }
             | Command::Prepared { .. }
             | Command::PassOver { .. }
             | Command::Lead { .. }

@@ -235,7 +235,12 @@ fn told(state: &State, owner: &Owner<'_>, concerns: impl Fn(&Subject) -> bool, n
             }
         }
     }
-    let Some(worst) = found.keys().next().copied() else {
+    // A loop that is broken also shows as a lack of endpoints.
+    let is_loop = found.contains_key(&Cause::ForwardingLoop);
+    let Some(worst) = is_loop
+        .then_some(Cause::ForwardingLoop)
+        .or(found.keys().next().copied())
+    else {
         return Derived::holds(HEALTHY, "Healthy", nothing);
     };
     let messages: Vec<String> = found

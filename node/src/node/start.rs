@@ -87,7 +87,7 @@ impl Node {
             parts: parts.clone(),
         }));
         let mut planner = Planner::new(
-            consensus.watch(),
+            (consensus.node_id(), consensus.watch()),
             data_plane.clone(),
             pins.clone(),
             slot.clone(),
@@ -99,6 +99,7 @@ impl Node {
             ),
         );
         planner.activate().await.map_err(StartError::Plan)?;
+        let loops = planner.loops();
         readiness.data_plane_runs();
         workers.running.spawn(planner.run(workers.stop.subscribe()));
         let reporter = BindReporter {
@@ -110,6 +111,7 @@ impl Node {
         };
         workers.running.spawn(reporter.run(workers.stop.subscribe()));
         let diagnosis = Diagnosis {
+            loops,
             consensus: consensus.clone(),
             incarnation,
             data_plane: data_plane.clone(),

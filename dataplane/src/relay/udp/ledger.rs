@@ -52,7 +52,7 @@ impl FlowLedger {
         FlowLedger {
             now: shared.clock.now(),
             generation: 0,
-            tallies: Tallies::new(&shared.symptoms),
+            tallies: Tallies::new(shared),
             datagrams: DatagramTallies::new(&shared.symptoms),
             log: shared
                 .log

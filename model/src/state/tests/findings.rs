@@ -306,3 +306,27 @@ fn a_snapshot_keeps_what_was_found() {
     report(&mut world, 2, subject("pg", "default/r"), &[]);
     assert_eq!(reason(&world, "r"), "Healthy");
 }
+
+#[test]
+fn a_forwarding_loop_goes_before_other_causes_and_stays_out_of_the_log_of_level_6() {
+    let mut world = world();
+    let causes = [Cause::NoEndpoints, Cause::ForwardingLoop];
+    report(&mut world, 1, subject("pg", "default/r"), &causes);
+    assert_eq!(reason(&world, "r"), "ForwardingLoop");
+
+    let mut old = self::world().state.clone();
+    old.level = State::OLDEST_LEVEL;
+    let found = BTreeMap::from([(subject("pg", "default/r"), causes.map(finding).to_vec())]);
+    let (node, incarnation) = (NodeId(1), Incarnation(1));
+    let findings = old.findings_report(node, incarnation, &found);
+    assert_eq!(findings, [(subject("pg", "default/r"), vec![finding(causes[0])])]);
+    let check = |findings| {
+        old.check_level(&Command::ReportFindings {
+            node,
+            incarnation,
+            findings,
+        })
+    };
+    assert_eq!(check(findings), Ok(()));
+    assert!(matches!(check(Vec::from_iter(found)), Err(Refusal::LevelTooLow { .. })));
+}

@@ -1,0 +1,81 @@
+//! One listener does not take all of a node's sessions. The data plane is given loops here, which a node breaks before they get so far
+//! unless they pass through something that it cannot see.
+
+use std::io::{Read, Write};
+use std::net::TcpStream;
+
+use guideway_dataplane::{Config, Driver};
+use guideway_model::diagnosis::Cause;
+use guideway_model::plan::Listener;
+
+use crate::bed::datagrams::{Gate, client};
+use crate::bed::endpoint::Endpoint;
+use crate::bed::{Bed, DRIVERS, End, Port, config, dial, eventually, plans, read_exactly, read_to_end};
+
+const SESSIONS: u16 = 85;
+
+/// A data plane with `greedy` and another listener, whose port is returned.
+fn start(driver: Driver, greedy: Listener, echo: &Endpoint) -> (Bed, Port) {
+    let bed = Bed::start(Config {
+        max_sessions: Some(SESSIONS.into()),
+        ..config(driver)
+    });
+    let port = Port::reserve();
+    let other = plans::listener(port.loopback_key(), Some(&[echo.share()]));
+    bed.activate(plans::plan(1, &[greedy, other]));
+    bed.wait_bound();
+    (bed, port)
+}
+
+fn is_served(mut stream: &TcpStream) -> bool {
+    stream.write_all(b"x").is_ok() && stream.read(&mut [0]).is_ok_and(|length| length == 1)
+}
+
+#[test]
+fn a_listener_that_is_flooded_leaves_room_for_another_and_gets_its_share_back() {
+    for driver in DRIVERS {
+        let (echo, port) = (Endpoint::echo(), Port::reserve());
+        let greedy = plans::listener(port.loopback_key(), Some(&[echo.share()]));
+        let (bed, other) = start(driver, greedy, &echo);
+        for _ in 0..2 {
+            let held: Vec<TcpStream> = (0..SESSIONS)
+                .map(|_| dial(port.address()))
+                .take_while(is_served)
+                .collect();
+            // 16/17 of them; other threads may be looking for a connection at that moment, which takes a session each.
+            assert!((78..=80).contains(&held.len()), "{}", held.len());
+            assert!(is_served(&dial(other.address())));
+            drop(held);
+            bed.wait_sessions(0);
+        }
+    }
+}
+
+#[test]
+fn a_tcp_loop_is_reset_and_frees_its_sessions() {
+    for driver in DRIVERS {
+        let (echo, port) = (Endpoint::echo(), Port::reserve());
+        let looping = plans::listener(port.loopback_key(), Some(&[plans::endpoint(port.address())]));
+        let (bed, _other) = start(driver, looping, &echo);
+        assert_eq!(read_to_end(&dial(port.address())).1, End::Reset);
+        bed.wait_sessions(0);
+    }
+}
+
+#[test]
+fn a_udp_loop_leaves_room_for_another_listener() {
+    for driver in DRIVERS {
+        let (echo, gate) = (Endpoint::echo(), Gate::reserve());
+        let looping = plans::listener(gate.key(), Some(&[plans::endpoint(gate.address())]));
+        let (bed, other) = start(driver, looping, &echo);
+        client().send_to(b"around", gate.address()).expect("send");
+        eventually("the loop to reach its limit", || {
+            let mut counts = bed.plane.symptoms().into_values();
+            let is_refused = counts.any(|counts| counts.seen[Cause::SessionLimit.index()] > 0);
+            is_refused.then_some(()).ok_or(bed.plane.figures().flows)
+        });
+        let mut stream = dial(other.address());
+        stream.write_all(b"x").expect("write");
+        assert_eq!(read_exactly(&stream, 1), b"x");
+    }
+}
