@@ -47,7 +47,9 @@ pub(crate) fn refused(refusal: Refusal) -> Status {
 pub(crate) fn not_committed(failure: &ProposeFailure) -> Status {
     let text = failure.to_string();
     match failure {
-        ProposeFailure::NoQuorum { .. } | ProposeFailure::Stopped { .. } => Status::unavailable(text),
+        ProposeFailure::NoQuorum { .. } | ProposeFailure::NoLeader { .. } | ProposeFailure::Stopped { .. } => {
+            Status::unavailable(text)
+        }
         ProposeFailure::Timeout {
             may_have_happened: true,
         } => Status::timeout(format!(
@@ -68,7 +70,9 @@ pub(crate) fn not_committed(failure: &ProposeFailure) -> Status {
 pub(crate) fn not_read(failure: &ReadFailure) -> Status {
     let text = format!("{failure}; resourceVersion=0 reads what this node has");
     match failure {
-        ReadFailure::NoQuorum { .. } | ReadFailure::Stopped { .. } => Status::unavailable(text),
+        ReadFailure::NoQuorum { .. } | ReadFailure::NoLeader { .. } | ReadFailure::Stopped { .. } => {
+            Status::unavailable(text)
+        }
         ReadFailure::Timeout => Status::timeout(text),
     }
 }

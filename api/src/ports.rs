@@ -67,6 +67,18 @@ pub enum ProposeFailure {
         /// Voters there are.
         voters: u64,
     },
+    /// A majority is reachable, and no leader took the command; nothing was written.
+    #[error(
+        "the cluster has no working leader although {reachable} of {voters} voters are reachable: {cause}; nothing was written"
+    )]
+    NoLeader {
+        /// Voters that this node reaches, itself included.
+        reachable: u64,
+        /// Voters there are.
+        voters: u64,
+        /// The most likely reason.
+        cause: String,
+    },
     /// The deadline passed.
     #[error("the cluster did not confirm the write in time")]
     Timeout {
@@ -119,6 +131,16 @@ pub enum ReadFailure {
         reachable: u64,
         /// Voters there are.
         voters: u64,
+    },
+    /// A majority is reachable, and no leader confirmed the read.
+    #[error("the cluster has no working leader although {reachable} of {voters} voters are reachable: {cause}")]
+    NoLeader {
+        /// Voters that this node reaches, itself included.
+        reachable: u64,
+        /// Voters there are.
+        voters: u64,
+        /// The most likely reason.
+        cause: String,
     },
     /// The deadline passed.
     #[error("the cluster did not confirm the read in time")]

@@ -55,6 +55,7 @@ mod sealed_secrets;
 mod servers;
 mod session_watch;
 mod sessions_stay;
+mod slow_hardware;
 mod slow_start;
 mod sni;
 mod stale_flows;

@@ -22,9 +22,8 @@ const RETRY_PAUSE: Duration = Duration::from_millis(250);
 
 /// Says that this start of the node is up: once it has caught up, and again whenever the state says otherwise.
 pub(crate) async fn announce(engine: Arc<Engine>) {
-    let patience = engine.config.tuning.request_deadline;
     let mut met = false;
-    while engine.linearizable(patience).await.is_err() {
+    while engine.linearizable(engine.request_timeout()).await.is_err() {
         met = met || introduce(&engine).await;
         if engine.pause(RETRY_PAUSE).await {
             return;

@@ -20,6 +20,7 @@ use crate::credentials::Names;
 use crate::engine::{Engine, Running, blocking};
 use crate::errands::Visitor;
 use crate::identity::Identity;
+use crate::latency::DiskLatency;
 use crate::metrics;
 use crate::raft_types::Types;
 use crate::space::SpaceReport;
@@ -28,7 +29,7 @@ use crate::transport::{Answer, Call, Levels, Service, append};
 use crate::trust::{Caller, Roster};
 
 /// How long members may take to agree on a place for a new one.
-pub(crate) const JOIN_TIMEOUT: Duration = Duration::from_secs(10);
+pub(crate) const JOIN_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// What a node says that is alive.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -39,6 +40,12 @@ pub(crate) struct Pong {
     pub(crate) space: SpaceReport,
     /// Whether it is about to stop, so that leadership must not be handed to it.
     pub(crate) resigned: bool,
+    /// The latency of its log. Guideway 0.1.0 does not send it.
+    #[serde(default)]
+    pub(crate) disk: DiskLatency,
+    /// Why its Raft does not run, if it does not.
+    #[serde(default)]
+    pub(crate) problem: Option<String>,
 }
 
 /// What a node says that was asked for a place in the cluster.
@@ -102,6 +109,8 @@ impl Service for Engine {
                 incarnation: self.config.incarnation,
                 space: self.space.report(),
                 resigned: self.resigned.load(Ordering::Relaxed),
+                disk: self.disk_latency(),
+                problem: self.problem(),
             }),
             Call::Figures => Answer::json(&self.own_figures()),
             Call::Ask => self.answer_question(body).await,

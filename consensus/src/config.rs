@@ -61,7 +61,8 @@ impl fmt::Debug for Config {
     }
 }
 
-/// Times and sizes of consensus; the defaults suit a LAN and a disk that syncs in tens of milliseconds.
+/// Times and sizes of consensus. The default timeouts suit a LAN and a disk that syncs in tens of milliseconds, and stretch on slower
+/// hardware.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Tuning {
     /// How often the leader shows itself to followers that it has nothing to send.
@@ -78,6 +79,8 @@ pub struct Tuning {
     /// and no voter votes against it. What the shortest has beyond the lease is the time a vote may take, the voter's
     /// sync included; it must be longer than a heartbeat.
     pub election_timeout_max: Duration,
+    /// The largest factor by which the Raft timeouts are stretched to fit measured disk and network latency; 1 keeps them fixed.
+    pub max_timeout_scale: u32,
     /// Silence of a member's transport after which the leader proposes that it is down.
     pub liveness_timeout: Duration,
     /// How long [`crate::Consensus::propose`] and [`crate::Consensus::linearizable`] look for a leader and wait for
@@ -105,6 +108,7 @@ impl Default for Tuning {
             heartbeat_interval: Duration::from_millis(100),
             election_timeout_min: Duration::from_millis(625),
             election_timeout_max: Duration::from_millis(850),
+            max_timeout_scale: 32,
             liveness_timeout: Duration::from_secs(1),
             request_deadline: Duration::from_secs(5),
             snapshot_log_bytes: 64 << 20,
@@ -117,6 +121,11 @@ impl Default for Tuning {
 }
 
 impl Tuning {
+    /// How long a candidate waits for a vote.
+    pub(crate) fn vote_timeout(&self) -> Duration {
+        self.election_timeout_min.saturating_sub(self.election_timeout_max / 2)
+    }
+
     /// openraft's configuration; the error names the field and the rule.
     pub(crate) fn raft(&self) -> Result<openraft::Config, String> {
         let millis = |duration: Duration| u64::try_from(duration.as_millis()).unwrap_or(u64::MAX);

@@ -24,13 +24,14 @@ use crate::identity::{self, Identity};
 use crate::membership::group::Handover;
 use crate::membership::{MembershipError, TransferError};
 use crate::propose::{Committed, ProposeError};
+use crate::quorum::Quorum;
 use crate::read::ReadError;
 use crate::renewal::RotateError;
 use crate::status::Status;
 use crate::tasks::Tasks;
 use crate::transport::{self, Doorway, Listener};
 use crate::trust::Roster;
-use crate::{announce, doubt, finalize, leader, metrics, recover, renewal, supervisor};
+use crate::{announce, doubt, finalize, leader, metrics, recover, renewal, supervisor, timeouts};
 
 /// Why a node did not start.
 #[derive(Debug, thiserror::Error)]
@@ -162,6 +163,8 @@ impl Consensus {
             transport::serve(listener, doorway, engine.clone(), engine.stopping.subscribe()),
         );
         tasks.spawn("liveness", leader::watch_members(engine.clone()));
+        tasks.spawn("timeouts", timeouts::adapt(engine.clone()));
+        tasks.spawn("heartbeats", timeouts::send_heartbeats(engine.clone()));
         tasks.spawn("membership", leader::follow_members(engine.clone()));
         tasks.spawn("strangers", doubt::keep_members(engine.clone()));
         tasks.spawn("renewal", renewal::renew(engine.clone()));
@@ -219,7 +222,7 @@ impl Consensus {
     /// A state that has every write acknowledged, by any node, before the call.
     pub async fn linearizable(&self) -> Result<Applied, ReadError> {
         let engine = &self.node.engine;
-        engine.linearizable(engine.config.tuning.request_deadline).await
+        engine.linearizable(engine.request_timeout()).await
     }
 
     /// What this node knows about the Raft group.
@@ -227,7 +230,17 @@ impl Consensus {
         self.node.engine.status()
     }
 
-    /// Every member with its own figures, asked for in parallel and for at most 500 ms.
+    /// The voters that this node reaches, and what keeps them from having a leader.
+    pub fn quorum(&self) -> Quorum {
+        self.node.engine.quorum()
+    }
+
+    /// A timeout for something that waits for the log: `base`, and more while disks or links are slow.
+    pub fn timeout(&self, base: Duration) -> Duration {
+        self.node.engine.timeouts.for_log(base)
+    }
+
+    /// Every member with its own figures, asked for in parallel and for at most 500 ms and two round trips.
     pub async fn nodes(&self) -> Vec<NodeView> {
         self.node.engine.nodes().await
     }

@@ -21,6 +21,7 @@ use crate::members::Members;
 use crate::raft_types::{Raft, RaftMetrics};
 use crate::space::Space;
 use crate::store::{LogStore, OpenError, Snapshots, Store};
+use crate::timeouts::Timeouts;
 use crate::transport::network::Network;
 use crate::transport::{Dialer, Levels, Peers};
 use crate::trust::{Roster, Trust};
@@ -41,6 +42,7 @@ pub(crate) struct Engine {
     pub(crate) members: Members,
     pub(crate) applied: Arc<watch::Sender<Applied>>,
     pub(crate) space: Space,
+    pub(crate) timeouts: Arc<Timeouts>,
     clock: ClusterClock,
     /// Taken while a question is answered.
     pub(crate) questions: Semaphore,
@@ -96,6 +98,7 @@ impl Engine {
             applied: Arc::new(applied),
             questions: Semaphore::new(ask::AT_ONCE),
             space: Space::new(&config.data_dir, tuning.free_space_mark, tuning.ballast_bytes),
+            timeouts: Arc::default(),
             clock: ClusterClock::default(),
             stopping: watch::Sender::new(false),
             resigned: AtomicBool::new(false),
@@ -175,7 +178,7 @@ impl Engine {
         let mut applied = self.applied.subscribe();
         let there = applied.wait_for(|applied| applied.index >= index);
         // Whoever needs it sees by itself when it is not there.
-        drop(tokio::time::timeout(APPLY_TIMEOUT, there).await);
+        drop(tokio::time::timeout(self.timeouts.for_log(APPLY_TIMEOUT), there).await);
     }
 
     /// Opens the store and starts Raft on it.
@@ -192,6 +195,7 @@ impl Engine {
         let network = Network {
             peers: self.peers.clone(),
             members: self.members.clone(),
+            timeouts: self.timeouts.clone(),
         };
         match Raft::new(self.id(), raft_config.into(), network, store.log.clone(), machine).await {
             Ok(raft) => {

@@ -57,7 +57,7 @@ pub enum FinalizeError {
 impl Engine {
     /// Raises the cluster level to this binary's. Also returns the log index of the change, if there was one.
     pub(crate) async fn finalize(&self, dry_run: bool) -> Result<(Finalized, Option<u64>), FinalizeError> {
-        let state = self.linearizable(self.config.tuning.request_deadline).await?.state;
+        let state = self.linearizable(self.request_timeout()).await?.state;
         let from = state.level();
         let level = self.config.facts.level.min(State::LEVEL).max(from);
         let finalized = Finalized { from, to: level };

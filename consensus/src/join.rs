@@ -260,6 +260,7 @@ async fn first_entries(store: &Store, commands: Vec<Command>, peer_address: &str
     let network = Network {
         peers: Arc::new(Peers::new(String::new(), None)),
         members: Members::new(applied_here.clone()),
+        timeouts: Arc::default(),
     };
     let config = Tuning::default().raft()?;
     let raft = Raft::new(FIRST.0, config.into(), network, store.log.clone(), machine);

@@ -116,7 +116,8 @@ async fn listen(engine: &Engine, state: &State, watchdog: &mut Watchdog, patienc
     let heard: Vec<NodeId> = others
         .iter()
         .zip(&answers)
-        .filter(|(_, heard)| **heard)
+        // A link that has just become slow fails these pings before their timeout has adapted.
+        .filter(|(node, heard)| **heard || engine.timeouts.has_answered_since(**node, watchdog.looked()))
         .map(|(node, _)| *node)
         .collect();
     let silent = watchdog.look(&others, &heard, Instant::now());
@@ -130,7 +131,7 @@ async fn say_down(engine: &Engine, state: &State, node: NodeId, patience: Durati
     };
     let down = Command::NodeDown { node, incarnation };
     // Without a majority it cannot be agreed; the others must be listened to meanwhile.
-    match tokio::time::timeout(patience, engine.propose(&down)).await {
+    match tokio::time::timeout(engine.timeouts.for_log(patience), engine.propose(&down)).await {
         Ok(Ok(_)) => {}
         Ok(Err(error)) => tracing::debug!(%node, %error, "the cluster could not agree that a member is down"),
         Err(_) => tracing::debug!(%node, "the cluster has not agreed yet that a member is down"),
@@ -149,7 +150,8 @@ impl Engine {
     /// What a member says of itself, if it answers in time.
     pub(crate) async fn ping(&self, node: NodeId, patience: Duration) -> Option<Pong> {
         let target = self.members.target(node.0)?;
-        self.peers.call(&target, Call::Ping, &(), patience).await.ok()
+        let timeout = self.timeouts.for_call(node, patience);
+        self.peers.call(&target, Call::Ping, &(), timeout).await.ok()
     }
 }
 

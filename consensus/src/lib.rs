@@ -3,7 +3,7 @@
 //!
 //! The state that the log drives is [`guideway_model::State`]; this crate moves commands and
 //! snapshots and never looks at what a command means, save for node membership. [`Consensus`] is
-//! one running node. The clock is read in one place, where the leader stamps a proposal.
+//! one running node. The wall clock is read in one place, where the leader stamps a proposal.
 #![forbid(unsafe_code)]
 
 mod announce;
@@ -22,6 +22,7 @@ mod finalize;
 mod identity;
 mod invitation;
 mod join;
+mod latency;
 mod leader;
 mod liveness;
 mod machine;
@@ -29,6 +30,8 @@ mod members;
 mod membership;
 mod metrics;
 mod propose;
+mod quorum;
+mod raft_clock;
 mod raft_types;
 mod read;
 pub mod readers;
@@ -44,6 +47,7 @@ mod stopped;
 mod store;
 mod supervisor;
 mod tasks;
+mod timeouts;
 mod transport;
 mod trust;
 
@@ -60,6 +64,7 @@ pub use join::{Founding, InitError, JoinError, Joining, authority, init, join};
 pub use membership::{MembershipError, TransferError};
 pub use metrics::describe as describe_metrics;
 pub use propose::{Committed, ProposeError};
+pub use quorum::Quorum;
 pub use read::ReadError;
 pub use recover::{Loss, LostMember, RecoverError};
 pub use renewal::RotateError;

@@ -26,6 +26,11 @@ impl Watchdog {
         }
     }
 
+    /// When it last looked.
+    pub(crate) fn looked(&self) -> Instant {
+        self.looked
+    }
+
     /// Takes the members that answered since the last look; returns those that have been silent for too long.
     pub(crate) fn look(&mut self, members: &[NodeId], heard: &[NodeId], now: Instant) -> Vec<NodeId> {
         let passed = now.saturating_duration_since(self.looked).min(self.timeout / 2);

@@ -242,7 +242,7 @@ impl Engine {
                 }
             }
         };
-        match tokio::time::timeout(CHANGE_TIMEOUT, changed).await {
+        match tokio::time::timeout(self.timeouts.for_log(CHANGE_TIMEOUT), changed).await {
             Ok(Ok(())) => Ok(()),
             Ok(Err(error)) => {
                 tracing::info!(?step, %error, "a change of membership was not made");
@@ -257,7 +257,7 @@ impl Engine {
 
     /// Waits until Raft's metrics satisfy `condition`; `false` if they do not in time.
     async fn wait_for(&self, patience: Duration, condition: impl Fn(&RaftMetrics) -> bool) -> bool {
-        let deadline = Instant::now() + patience;
+        let deadline = Instant::now() + self.timeouts.for_log(patience);
         while Instant::now() < deadline {
             if self.metrics().is_some_and(|metrics| condition(&metrics)) {
                 return true;

@@ -17,6 +17,9 @@ const STORE_HEALTHY: &str = "guideway_consensus_store_healthy";
 const STORE_FAILURES: &str = "guideway_consensus_store_failures_total";
 const FSYNC_SECONDS: &str = "guideway_consensus_fsync_seconds";
 const COMMIT_SECONDS: &str = "guideway_consensus_commit_seconds";
+const TIMEOUT_SCALE: &str = "guideway_consensus_timeout_scale";
+const TIMEOUT_USAGE: &str = "guideway_consensus_timeout_usage_ratio";
+const ROUND_TRIP_SECONDS: &str = "guideway_consensus_peer_round_trip_seconds";
 const PROPOSALS: &str = "guideway_consensus_proposals_total";
 const READS: &str = "guideway_consensus_linearizable_reads_total";
 const SNAPSHOT_SECONDS: &str = "guideway_consensus_snapshot_seconds";
@@ -59,6 +62,7 @@ pub fn describe() {
         Unit::Seconds,
         "From a proposal on this node, as leader, to its application"
     );
+    describe_timeouts();
     describe_counter!(PROPOSALS, Unit::Count, "Proposals made on this node, by outcome");
     describe_counter!(READS, Unit::Count, "Linearizable reads on this node, by outcome");
     describe_histogram!(SNAPSHOT_SECONDS, Unit::Seconds, "Making one snapshot");
@@ -98,6 +102,29 @@ pub fn describe() {
         Unit::Count,
         "Certificates that this node has signed for itself since it started, by outcome"
     );
+}
+
+fn describe_timeouts() {
+    describe_gauge!(
+        TIMEOUT_SCALE,
+        "Factor by which this node stretches its Raft timeouts; 1 on fast disks and links"
+    );
+    describe_gauge!(
+        TIMEOUT_USAGE,
+        "Share of the configured Raft timeouts that the slowest disk and link need; above 1 they are stretched"
+    );
+    describe_gauge!(
+        ROUND_TRIP_SECONDS,
+        Unit::Seconds,
+        "Median round-trip time to the slowest reachable member"
+    );
+}
+
+/// How latency compares with the Raft timeouts.
+pub(crate) fn timeouts(scale: u32, usage: f64, round_trip: Duration) {
+    gauge!(TIMEOUT_SCALE).set(f64::from(scale));
+    gauge!(TIMEOUT_USAGE).set(usage);
+    gauge!(ROUND_TRIP_SECONDS).set(round_trip.as_secs_f64());
 }
 
 /// What Raft is at this moment.

@@ -36,7 +36,7 @@ pub struct Committed {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error, Serialize, Deserialize)]
 pub enum ProposeError {
     /// No leader took the proposal in time; it has not happened.
-    #[error("no leader took the proposal within {waited:?}: fewer than a majority of the voters can reach each other")]
+    #[error("no leader took the proposal within {waited:?}: the cluster has no quorum, or is electing a leader")]
     NoLeader {
         /// How long one was looked for.
         waited: Duration,
@@ -109,7 +109,7 @@ impl Engine {
     /// Has `command` committed through whichever node leads.
     pub(crate) async fn propose(&self, command: &Command) -> Result<Committed, ProposeError> {
         let outcome = self
-            .propose_until(command, Instant::now() + self.config.tuning.request_deadline)
+            .propose_until(command, Instant::now() + self.request_timeout())
             .await;
         metrics::proposal(match &outcome {
             Ok(_) => "committed",
@@ -150,7 +150,7 @@ impl Engine {
                 Handed::Failed(error) => return Err(error),
                 Handed::NotLeader if Instant::now() + RETRY_PAUSE >= deadline => {
                     return Err(ProposeError::NoLeader {
-                        waited: self.config.tuning.request_deadline,
+                        waited: self.request_timeout(),
                     });
                 }
                 Handed::NotLeader => running.another_leader(leader).await,
@@ -161,7 +161,7 @@ impl Engine {
     /// Has a proposal that another node handed over committed, if this node leads.
     pub(crate) async fn propose_for_another(&self, bytes: &[u8]) -> Result<Handed, wire::WireError> {
         let command = wire::decode_proposal(bytes)?.command;
-        let deadline = Instant::now() + self.config.tuning.request_deadline;
+        let deadline = Instant::now() + self.request_timeout();
         Ok(match self.refuse_by_level(&command, deadline).await {
             Ok(None) => self.propose_here(&command, deadline).await,
             Ok(Some(refused)) => Handed::Committed(refused),
@@ -231,7 +231,7 @@ impl Engine {
     /// Has `command` committed by a certain member, if it leads and is reached; says whether it was done.
     pub(crate) async fn propose_through(&self, node: NodeId, command: &Command) -> bool {
         let bytes: Bytes = encode(State::OLDEST_LEVEL, UnixMillis::default(), command).into();
-        let deadline = Instant::now() + self.config.tuning.request_deadline;
+        let deadline = Instant::now() + self.request_timeout();
         let answer = self.hand_over(node.0, bytes, deadline).await;
         matches!(answer, Handed::Committed(committed) if !matches!(committed.outcome, Outcome::Refused(_)))
     }

@@ -16,6 +16,7 @@ openraft::declare_raft_types!(
         R = Outcome,
         NodeId = u64,
         Node = BasicNode,
+        AsyncRuntime = crate::raft_clock::ScaledRuntime,
 );
 
 pub(crate) type Raft = openraft::Raft<Types, Machine>;

@@ -15,7 +15,7 @@ use crate::transport::Call;
 pub enum ReadError {
     /// No leader could confirm its leadership to this node in time.
     #[error(
-        "no leader could confirm its leadership within {waited:?}: fewer than a majority of the voters can reach each other"
+        "no leader could confirm its leadership within {waited:?}: the cluster has no quorum, or is electing a leader"
     )]
     NoLeader {
         /// How long one was looked for.
@@ -108,7 +108,7 @@ impl Engine {
             return ReadIndex::NotLeader;
         };
         let confirm = running.raft.get_read_linearizer(ReadPolicy::ReadIndex);
-        match tokio::time::timeout(CONFIRM_TIMEOUT, confirm).await {
+        match tokio::time::timeout(self.timeouts.for_log(CONFIRM_TIMEOUT), confirm).await {
             Ok(Ok(linearizer)) => ReadIndex::Index(linearizer.read_log_id().index()),
             Ok(Err(_)) | Err(_) => ReadIndex::NotLeader,
         }
@@ -120,7 +120,12 @@ impl Engine {
         };
         let answer = self
             .peers
-            .call(&target, Call::ReadIndex, &(), 2 * CONFIRM_TIMEOUT)
+            .call(
+                &target,
+                Call::ReadIndex,
+                &(),
+                self.timeouts.for_log(2 * CONFIRM_TIMEOUT),
+            )
             .await;
         answer.unwrap_or_else(|error| {
             tracing::debug!(leader, %error, "the leader did not name the index to read at");

@@ -121,7 +121,8 @@ impl Engine {
             return Some(self.own_figures());
         }
         let target = self.members.target(id.0)?;
-        self.peers.call(&target, Call::Figures, &(), FIGURES_TIMEOUT).await.ok()
+        let timeout = self.timeouts.for_call(id, FIGURES_TIMEOUT);
+        self.peers.call(&target, Call::Figures, &(), timeout).await.ok()
     }
 
     fn store_health(&self) -> StoreHealth {

@@ -28,6 +28,7 @@ pub(crate) mod record;
 mod snapshot;
 #[cfg(test)]
 mod suite;
+mod sync_timer;
 mod writer;
 
 /// The database's folder in the data folder.

@@ -10,7 +10,7 @@ use guideway_api::ports::{
     AuditLogs, AuditQuery, BackupPieces, Cluster, Committed, Deeds, FoundAuditLines, FoundDeeds, FoundProbes, Probes,
     ProposeFailure, ReadFailure, ReadinessCheck,
 };
-use guideway_consensus::{Consensus, ProposeError, ReadError};
+use guideway_consensus::{Consensus, ProposeError, Quorum, ReadError};
 use guideway_model::deed::{About, Act};
 use guideway_model::health::Watched;
 use guideway_model::node::NodeView;
@@ -56,8 +56,19 @@ impl ConsensusCluster {
     fn propose_failure(&self, error: ProposeError) -> ProposeFailure {
         match error {
             ProposeError::NoLeader { .. } => {
-                let (reachable, voters) = self.quorum();
-                ProposeFailure::NoQuorum { reachable, voters }
+                let Quorum {
+                    reachable,
+                    voters,
+                    cause,
+                } = self.consensus.quorum();
+                match cause {
+                    Some(cause) => ProposeFailure::NoLeader {
+                        reachable,
+                        voters,
+                        cause,
+                    },
+                    None => ProposeFailure::NoQuorum { reachable, voters },
+                }
             }
             ProposeError::Unconfirmed { .. } => ProposeFailure::Timeout {
                 may_have_happened: true,
@@ -86,27 +97,25 @@ impl ConsensusCluster {
     fn read_failure(&self, error: ReadError) -> ReadFailure {
         match error {
             ReadError::NoLeader { .. } => {
-                let (reachable, voters) = self.quorum();
-                ReadFailure::NoQuorum { reachable, voters }
+                let Quorum {
+                    reachable,
+                    voters,
+                    cause,
+                } = self.consensus.quorum();
+                match cause {
+                    Some(cause) => ReadFailure::NoLeader {
+                        reachable,
+                        voters,
+                        cause,
+                    },
+                    None => ReadFailure::NoQuorum { reachable, voters },
+                }
             }
             ReadError::Behind { .. } => ReadFailure::Timeout,
             ReadError::StoreFailed { .. } | ReadError::ShuttingDown => ReadFailure::Stopped {
                 reason: error.to_string(),
             },
         }
-    }
-
-    /// Voters that the cluster last agreed are alive, and all voters. Without a leader nobody updates that
-    /// agreement, so this node, which answers, is counted in any case.
-    fn quorum(&self) -> (u64, u64) {
-        let status = self.consensus.status();
-        let applied = self.consensus.watch();
-        let applied = applied.borrow();
-        let own = self.consensus.node_id();
-        let live =
-            |id: &&NodeId| **id == own || applied.state.nodes().any(|(node, record)| node == **id && record.live);
-        let reachable = status.voters.iter().filter(live).count();
-        (reachable as u64, status.voters.len() as u64)
     }
 
     fn name_of(&self, id: NodeId) -> String {

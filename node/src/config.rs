@@ -6,6 +6,7 @@
 mod effective;
 mod fault;
 pub(crate) mod keys;
+mod raft;
 mod reader;
 mod value;
 
@@ -19,6 +20,7 @@ use tracing_subscriber::filter::Targets;
 
 pub use effective::{Effective, explain};
 pub use fault::{Fault, Faults};
+pub use raft::Raft;
 use reader::Reader;
 
 /// A valid configuration of one node.
@@ -32,6 +34,8 @@ pub struct Config {
     pub peer_listen: SocketAddr,
     /// How long certificates that this node signs are good for.
     pub certificate_life: Duration,
+    /// Timeouts of the replicated log.
+    pub raft: Raft,
     /// Where the REST API listens.
     pub api_listen: SocketAddr,
     /// Whether it is served without TLS, too; only on a loopback address.
@@ -240,6 +244,7 @@ fn read(reader: &mut Reader<'_>) -> Option<Config> {
     let data_dir = reader.read(&keys::DATA_DIR, value::absolute_path);
     let peer_listen = reader.read(&keys::PEER_LISTEN, value::reachable);
     let certificate_life = reader.read(&keys::PEER_CERTIFICATE_LIFE, value::certificate_life);
+    let raft = Raft::read(reader);
     let api_listen = reader.read(&keys::API_LISTEN, value::listen);
     let api_plain_http = reader.read(&keys::API_PLAIN_HTTP, value::boolean);
     let metrics_listen = reader.read(&keys::METRICS_LISTEN, value::loopback);
@@ -262,6 +267,7 @@ fn read(reader: &mut Reader<'_>) -> Option<Config> {
         data_dir: data_dir?,
         peer_listen: peer_listen?,
         certificate_life: certificate_life?,
+        raft: raft?,
         api_listen: api_listen?,
         api_plain_http: api_plain_http?,
         audit: audit?,

@@ -139,7 +139,7 @@ impl LeaderTask {
             tracing::warn!(%node, generation, "a node does not prepare; the cluster goes on without it");
         }
         let is_pass_over = matches!(command, Command::PassOver { .. });
-        match timeout(PROPOSE_TIMEOUT, self.consensus.propose(command)).await {
+        match timeout(self.consensus.timeout(PROPOSE_TIMEOUT), self.consensus.propose(command)).await {
             Ok(Ok(committed)) => {
                 match committed.outcome {
                     Outcome::Refused(refusal) => {

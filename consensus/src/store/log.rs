@@ -19,7 +19,9 @@ use super::check::Found;
 use super::database::Database;
 use super::mark::MarkFile;
 use super::record;
+use super::sync_timer::SyncTimer;
 use super::writer::{self, Command};
+use crate::latency::DiskLatency;
 use crate::raft_types::{Entry, LogId, Types, Vote};
 
 /// How much of the tail is kept in memory once it is on the disk.
@@ -44,6 +46,7 @@ pub(super) struct Shared {
     tail: Mutex<Tail>,
     /// Bytes of entries in the database.
     pub(super) bytes: AtomicU64,
+    pub(super) syncs: SyncTimer,
 }
 
 struct Tail {
@@ -68,6 +71,7 @@ pub(super) fn open(database: Arc<Database>, mark: MarkFile, found: Found) -> (Lo
             bytes: 0,
         }),
         bytes: AtomicU64::new(found.bytes),
+        syncs: SyncTimer::default(),
     });
     let (commands, queue) = mpsc::channel(WRITER_QUEUE);
     let writer = writer::start(
@@ -86,6 +90,15 @@ impl LogStore {
     /// Bytes of the entries that are kept.
     pub(crate) fn bytes(&self) -> u64 {
         self.shared.bytes.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn latency(&self) -> DiskLatency {
+        self.shared.syncs.latency()
+    }
+
+    /// Has the writer time one small write, unless its queue is full: then it has syncs to time anyway.
+    pub(crate) fn probe(&self) {
+        drop(self.commands.try_send(Command::Probe));
     }
 
     async fn send(&self, command: Command) -> io::Result<()> {

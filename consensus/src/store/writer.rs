@@ -51,6 +51,8 @@ pub(super) enum Command {
     Purge {
         upto: LogId,
     },
+    /// Rewrites the mark unchanged, to measure the disk. A sync without a write would return at once.
+    Probe,
     Stop,
 }
 
@@ -136,7 +138,7 @@ impl Writer {
             let mut next = Some(first);
             while let Some(command) = next {
                 stop |= matches!(command, Command::Stop);
-                needs_sync |= !matches!(command, Command::Committed { .. });
+                needs_sync |= !matches!(command, Command::Committed { .. } | Command::Probe);
                 self.write(command, &mut group);
                 next = if stop || group.len() >= GROUP {
                     None
@@ -189,6 +191,10 @@ impl Writer {
                 self.unless_failed(|writer| writer.truncate(after))
             }
             Command::Purge { upto } => self.unless_failed(|writer| writer.begin_purge(upto)),
+            Command::Probe => self.unless_failed(|writer| {
+                let promise = writer.mark.promise();
+                writer.shared.syncs.time(|| writer.mark.set(promise))
+            }),
             Command::Stop => Ok(()),
         };
         self.note(outcome);
@@ -267,7 +273,7 @@ impl Writer {
     fn settle(&mut self, stopping: bool) {
         let outcome = self.unless_failed(|writer| {
             let began = Instant::now();
-            writer.shared.database.sync()?;
+            writer.shared.syncs.time(|| writer.shared.database.sync())?;
             metrics::fsync(began.elapsed());
             let promise = Promise {
                 last: writer.last,

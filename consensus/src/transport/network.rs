@@ -22,8 +22,10 @@ use super::peers::Target;
 use super::snapshot::{self, Preamble};
 use super::{Call, CallError, Peers, append};
 use crate::members::Members;
+use crate::raft_clock;
 use crate::raft_types::{Types, Vote};
 use crate::store::StoredSnapshot;
+use crate::timeouts::Timeouts;
 
 /// How long a follower may take to store entries.
 const APPEND_TIMEOUT: Duration = Duration::from_secs(2);
@@ -41,6 +43,7 @@ type Snapshot = openraft::type_config::alias::SnapshotOf<Types, StoredSnapshot>;
 pub(crate) struct Network {
     pub(crate) peers: Arc<Peers>,
     pub(crate) members: Members,
+    pub(crate) timeouts: Arc<Timeouts>,
 }
 
 /// Calls one member.
@@ -84,7 +87,7 @@ impl Client {
         let answer = self
             .network
             .peers
-            .call(&self.target(), call, question, option.hard_ttl())
+            .call(&self.target(), call, question, option.hard_ttl() * raft_clock::scale())
             .await;
         answer.map_err(rpc_error)
     }
@@ -102,7 +105,12 @@ impl RaftNetworkV2<Types> for Client {
         let answer = self
             .network
             .peers
-            .call_bytes(&self.target(), Call::Append, body, APPEND_TIMEOUT)
+            .call_bytes(
+                &self.target(),
+                Call::Append,
+                body,
+                self.network.timeouts.for_log(APPEND_TIMEOUT),
+            )
             .await;
         answer.map_err(rpc_error)
     }

@@ -197,7 +197,11 @@ impl Member {
             answers: Arc::new(|question| Box::pin(async move { question })),
             ledger: guideway_consensus::no_ledger(),
             entries: guideway_consensus::as_written(),
-            tuning: Tuning::default(),
+            // Each simulated host has a clock of its own, and the Raft clock that would be slowed belongs to the process.
+            tuning: Tuning {
+                max_timeout_scale: 1,
+                ..Tuning::default()
+            },
         };
         Ok(Consensus::start(config).await?)
     }

@@ -46,6 +46,41 @@ pub(crate) const PEER_CERTIFICATE_LIFE: Key = Key {
     meaning: "How long a certificate that this node signs for itself, or for a node that joins through it, is good for. It is renewed when two thirds of it are over.",
 };
 
+pub(crate) const RAFT_HEARTBEAT_INTERVAL: Key = Key {
+    name: "raft.heartbeat_interval",
+    default: Some("\"100ms\""),
+    rule: "a duration such as \"100ms\", from 10ms to 10s",
+    meaning: "Time between the Raft leader's heartbeats. The same on every node.",
+};
+
+pub(crate) const RAFT_ELECTION_TIMEOUT: Key = Key {
+    name: "raft.election_timeout",
+    default: Some("\"850ms\""),
+    rule: "a duration such as \"850ms\", from 100ms to 1m, and at least five times raft.heartbeat_interval",
+    meaning: "Longest time without a heartbeat before a node starts an election; each node picks a random time from about three quarters of it. The same on every node.",
+};
+
+pub(crate) const RAFT_MAX_TIMEOUT_SCALE: Key = Key {
+    name: "raft.max_timeout_scale",
+    default: Some("32"),
+    rule: "a number from 1 to 255",
+    meaning: "Largest factor by which the node stretches its Raft timeouts to fit the measured latency of disks and links. 1 keeps them fixed.",
+};
+
+pub(crate) const RAFT_LIVENESS_TIMEOUT: Key = Key {
+    name: "raft.liveness_timeout",
+    default: Some("\"1s\""),
+    rule: "a duration such as \"1s\", from 100ms to 1m",
+    meaning: "How long a member may leave the leader's pings unanswered before it is marked down.",
+};
+
+pub(crate) const RAFT_REQUEST_TIMEOUT: Key = Key {
+    name: "raft.request_timeout",
+    default: Some("\"5s\""),
+    rule: "a duration such as \"5s\", from 1s to 20s",
+    meaning: "How long a write or a linearizable read waits for a leader and its response. Up to 15s are added while the Raft timeouts are stretched.",
+};
+
 pub(crate) const API_LISTEN: Key = Key {
     name: "api.listen",
     default: Some("\"127.0.0.1:7443\""),
@@ -204,7 +239,7 @@ pub(crate) const DNS_SERVERS: Key = Key {
     name: "dns.servers",
     default: Some("[]"),
     rule: "a list of at most 8 entries ADDRESS:PORT, none of them twice",
-    meaning: "Name servers that are asked what the DNS names of endpoints stand for. Empty takes those of /etc/resolv.conf.",
+    meaning: "Name servers that are asked what the DNS names of endpoints stand for, in this order: the next one only if the one before fails or does not answer within 5s. Empty takes those of /etc/resolv.conf.",
 };
 
 pub(crate) const DNS_KEEP: Key = Key {
@@ -276,6 +311,11 @@ pub(crate) const ALL: &[&Key] = &[
     &DATA_DIR,
     &PEER_LISTEN,
     &PEER_CERTIFICATE_LIFE,
+    &RAFT_HEARTBEAT_INTERVAL,
+    &RAFT_ELECTION_TIMEOUT,
+    &RAFT_MAX_TIMEOUT_SCALE,
+    &RAFT_LIVENESS_TIMEOUT,
+    &RAFT_REQUEST_TIMEOUT,
     &API_LISTEN,
     &API_PLAIN_HTTP,
     &METRICS_LISTEN,

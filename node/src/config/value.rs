@@ -162,6 +162,22 @@ pub(super) fn heartbeat_interval(value: &DeValue<'_>) -> Option<Duration> {
     duration(value, Duration::from_millis(20), Duration::from_millis(300))
 }
 
+pub(super) fn raft_heartbeat_interval(value: &DeValue<'_>) -> Option<Duration> {
+    duration(value, Duration::from_millis(10), Duration::from_secs(10))
+}
+
+pub(super) fn raft_failure_timeout(value: &DeValue<'_>) -> Option<Duration> {
+    duration(value, Duration::from_millis(100), MINUTE)
+}
+
+pub(super) fn raft_request_timeout(value: &DeValue<'_>) -> Option<Duration> {
+    duration(value, Duration::from_secs(1), Duration::from_secs(20))
+}
+
+pub(super) fn timeout_scale(value: &DeValue<'_>) -> Option<u32> {
+    number(value, 1, 255)
+}
+
 pub(super) fn tries(value: &DeValue<'_>) -> Option<u8> {
     u8::try_from(number(value, 1, u8::MAX.into())?).ok()
 }

@@ -234,7 +234,7 @@ fn consensus_config(
             snapshot_log_bytes: config.store.snapshot_log_bytes,
             free_space_mark: config.store.free_space_mark,
             certificate_life: config.certificate_life,
-            ..Tuning::default()
+            ..config.raft.tuning()
         },
     }
 }
