@@ -35,6 +35,7 @@ mod locked_doors;
 mod lost_quorum;
 mod many_listeners;
 mod metrics;
+mod name_server_order;
 mod names;
 mod no_redispatch;
 mod node_loss;

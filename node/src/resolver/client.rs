@@ -5,23 +5,28 @@ use std::net::{IpAddr, SocketAddr};
 use std::str::FromStr;
 use std::time::{Duration, Instant};
 
-use futures_util::future::{join, select_ok};
+use futures_util::future::select;
 use guideway_model::resource::can_be_endpoint;
-use hickory_resolver::config::{ConnectionConfig, LookupIpStrategy, NameServerConfig, ResolveHosts, ResolverConfig};
+use hickory_resolver::config::{ConnectionConfig, NameServerConfig, ResolveHosts, ResolverConfig, ResolverOpts};
 use hickory_resolver::lookup::Lookup;
 use hickory_resolver::lookup_ip::LookupIp;
 use hickory_resolver::net::runtime::TokioRuntimeProvider;
 use hickory_resolver::net::{DnsError, NetError};
 use hickory_resolver::proto::op::Query;
 use hickory_resolver::proto::rr::{Name, RecordType};
+use hickory_resolver::system_conf::read_system_conf;
 use hickory_resolver::{Hosts, TokioResolver};
 
 use super::answers::Resolved;
 
-/// How long one lookup may take; a slower one has failed.
-const DEADLINE: Duration = Duration::from_secs(5);
+/// How long a server of `dns.servers` may take: the default of resolv.conf(5).
+const TIMEOUT: Duration = Duration::from_secs(5);
 
-/// How long IPv4 and IPv6 are waited for together; after that the one that is answered for counts alone.
+/// The caps that resolv.conf(5) puts on its options `timeout` and `attempts`.
+const MOST_TIMEOUT: Duration = Duration::from_secs(30);
+const MOST_ATTEMPTS: usize = 5;
+
+/// How long the second address family is waited for once the first has addresses; after that the first counts alone.
 const PATIENCE: Duration = Duration::from_millis(2500);
 
 /// How long what `/etc/hosts` says is used until it is read again.
@@ -30,6 +35,7 @@ const HOSTS_TTL: Duration = Duration::from_secs(10);
 /// Asks name servers.
 pub(super) struct Client {
     servers: Vec<SocketAddr>,
+    timeout: Duration,
     patience: Duration,
 }
 
@@ -38,6 +44,7 @@ impl Client {
     pub(super) fn new(servers: Vec<SocketAddr>) -> Client {
         Client {
             servers,
+            timeout: TIMEOUT,
             patience: PATIENCE,
         }
     }
@@ -45,10 +52,7 @@ impl Client {
     /// What a name stands for, or why that is not known. Without any address it is not: no one takes his endpoints away by
     /// emptying a zone.
     pub(super) async fn look_up(&self, name: String) -> (String, Result<Resolved, String>) {
-        let answer = match tokio::time::timeout(DEADLINE, self.resolve(&name)).await {
-            Ok(answer) => answer.map_err(|error| explain(&error)),
-            Err(_) => Err(format!("no answer within {} s", DEADLINE.as_secs())),
-        };
+        let answer = self.resolve(&name).await.map_err(|error| explain(&error));
         let answer = answer.and_then(|resolved| match resolved.addresses.is_empty() {
             false => Ok(resolved),
             true => Err("it has no address".to_owned()),
@@ -60,41 +64,76 @@ impl Client {
         if let Some(found) = in_hosts(&Hosts::from_system().unwrap_or_default(), name) {
             return Ok(found);
         }
-        let resolver = self.resolver()?;
+        let (config, options) = self.configuration()?;
         // One with a dot is whole. With the search list each family could find another name, and a failure of one would be an answer
         // for a stranger.
         let whole = format!("{}.", name.trim_end_matches('.'));
         let name = if name.contains('.') { &whole } else { name };
-        let [v4, v6] = [RecordType::A, RecordType::AAAA].map(|family| resolver.lookup(name, family));
-        if let Ok((v4, v6)) = tokio::time::timeout(self.patience, join(v4, v6)).await {
-            return together(v4, v6);
+        // As in resolv.conf(5): the next server is asked only after a timeout or a failure. That a name has no address is final.
+        let mut failure = NetError::NoConnections;
+        for _ in 0..options.attempts.clamp(1, MOST_ATTEMPTS) {
+            for server in config.name_servers() {
+                match self.ask(&resolver(server, &config, &options)?, name).await {
+                    Err(error) if !error.is_no_records_found() => failure = error,
+                    answer => return answer,
+                }
+            }
         }
-        // Some name servers never answer for a family that a name has no address of.
-        let families = [RecordType::A, RecordType::AAAA];
-        let (one, _) = select_ok(families.map(|family| Box::pin(resolver.lookup(name, family)))).await?;
-        Ok(resolved(&one.into(), false))
+        Err(failure)
     }
 
-    /// Made for each lookup, so that a change of `/etc/resolv.conf` counts, and nothing is cached.
-    fn resolver(&self) -> Result<TokioResolver, NetError> {
-        let mut builder = if self.servers.is_empty() {
-            TokioResolver::builder_tokio()?
-        } else {
-            let servers = self.servers.iter().map(|server| {
-                let connections = [ConnectionConfig::udp(), ConnectionConfig::tcp()];
-                let connections = connections.map(|mut connection| {
-                    connection.port = server.port();
-                    connection
-                });
-                NameServerConfig::new(server.ip(), true, connections.into())
-            });
-            let config = ResolverConfig::from_name_servers(servers.collect());
-            TokioResolver::builder_with_config(config, TokioRuntimeProvider::default())
+    /// Asks one server for both families, so that a split-horizon name never gets addresses from two views.
+    async fn ask(&self, resolver: &TokioResolver, name: &str) -> Result<Resolved, NetError> {
+        let [v4, v6] = [RecordType::A, RecordType::AAAA]
+            .map(|family| Box::pin(within(resolver.options().timeout, resolver.lookup(name, family))));
+        let (first, other) = select(v4, v6).await.into_inner();
+        let second = match first {
+            // Some name servers never answer for a family that a name has no address of.
+            Ok(_) => within(self.patience, other).await,
+            Err(_) => other.await,
         };
-        builder.options_mut().ip_strategy = LookupIpStrategy::Ipv4AndIpv6;
-        builder.options_mut().use_hosts_file = ResolveHosts::Never;
-        builder.build()
+        together(first, second)
     }
+
+    /// Read for each lookup, so that a change of `/etc/resolv.conf` counts.
+    fn configuration(&self) -> Result<(ResolverConfig, ResolverOpts), NetError> {
+        if self.servers.is_empty() {
+            return read_system_conf();
+        }
+        let servers = self.servers.iter().map(|server| {
+            let connections = [ConnectionConfig::udp(), ConnectionConfig::tcp()];
+            let connections = connections.map(|mut connection| {
+                connection.port = server.port();
+                connection
+            });
+            NameServerConfig::new(server.ip(), true, connections.into())
+        });
+        let mut options = ResolverOpts::default();
+        (options.timeout, options.attempts) = (self.timeout, 1);
+        Ok((ResolverConfig::from_name_servers(servers.collect()), options))
+    }
+}
+
+/// A resolver for one server. Given several, hickory races them and shares one timeout among them.
+fn resolver(
+    server: &NameServerConfig,
+    config: &ResolverConfig,
+    options: &ResolverOpts,
+) -> Result<TokioResolver, NetError> {
+    let config = ResolverConfig::from_parts(config.domain().cloned(), config.search().to_vec(), vec![server.clone()]);
+    let mut options = options.clone();
+    options.timeout = options.timeout.clamp(Duration::from_millis(1), MOST_TIMEOUT);
+    options.attempts = 0;
+    options.use_hosts_file = ResolveHosts::Never;
+    TokioResolver::builder_with_config(config, TokioRuntimeProvider::default())
+        .with_options(options)
+        .build()
+}
+
+async fn within(timeout: Duration, lookup: impl Future<Output = Result<Lookup, NetError>>) -> Result<Lookup, NetError> {
+    tokio::time::timeout(timeout, lookup)
+        .await
+        .unwrap_or(Err(NetError::Timeout))
 }
 
 /// What `/etc/hosts` says of a name. As for other programs of the machine that counts alone: nobody is asked then.
@@ -112,22 +151,22 @@ fn in_hosts(hosts: &Hosts, name: &str) -> Option<Resolved> {
 }
 
 /// What is known of both families, if anything is. That there is no address is an answer; a refusal or a failure is none.
-fn together(v4: Result<Lookup, NetError>, v6: Result<Lookup, NetError>) -> Result<Resolved, NetError> {
+fn together(first: Result<Lookup, NetError>, second: Result<Lookup, NetError>) -> Result<Resolved, NetError> {
     let is_answered = |found: &Result<Lookup, NetError>| match found {
         Ok(_) => true,
         Err(error) => error.is_no_records_found(),
     };
-    let is_whole = is_answered(&v4) && is_answered(&v6);
-    match (v4, v6) {
-        (Ok(v4), Ok(v6)) => {
-            let [mut found, more] = [v4, v6].map(|family| resolved(&family.into(), is_whole));
+    let is_whole = is_answered(&first) && is_answered(&second);
+    match (first, second) {
+        (Ok(first), Ok(second)) => {
+            let [mut found, more] = [first, second].map(|family| resolved(&family.into(), is_whole));
             found.addresses.extend(more.addresses);
             found.ttl = found.ttl.min(more.ttl);
             Ok(found)
         }
         (Ok(one), Err(_)) | (Err(_), Ok(one)) => Ok(resolved(&one.into(), is_whole)),
         // A failure tells more than that there is nothing.
-        (Err(v4), Err(v6)) => Err(if v4.is_no_records_found() { v6 } else { v4 }),
+        (Err(first), Err(second)) => Err(if first.is_no_records_found() { second } else { first }),
     }
 }
 
@@ -234,6 +273,50 @@ mod tests {
             let found = found.expect("half an answer");
             assert_eq!(found.addresses, BTreeSet::from([IpAddr::from([10, 0, 0, 7])]));
             assert_eq!(found.is_whole, is_whole, "response code {code}");
+        }
+    }
+
+    /// A name server that gives every query this response code and no record, after a delay.
+    async fn server_without_records(code: u8, delay: Duration) -> SocketAddr {
+        let socket = UdpSocket::bind("127.0.0.1:0").await.expect("a port");
+        let address = socket.local_addr().expect("its address");
+        tokio::spawn(async move {
+            let mut asked = [0; 512];
+            while let Ok((length, client)) = socket.recv_from(&mut asked).await {
+                let name = asked[12..length].iter().position(|byte| *byte == 0).expect("a name");
+                asked[2..12].copy_from_slice(&[0x81, 0x80 | code, 0, 1, 0, 0, 0, 0, 0, 0]);
+                tokio::time::sleep(delay).await;
+                socket
+                    .send_to(&asked[..12 + name + 5], client)
+                    .await
+                    .expect("it is sent");
+            }
+        });
+        address
+    }
+
+    #[tokio::test]
+    async fn the_next_server_is_asked_only_after_a_failure_or_a_timeout() {
+        let second = half_a_server(Otherwise::Code(0)).await;
+        let (slow, never) = (Duration::from_millis(20), Duration::from_secs(3600));
+        // NOERROR and NXDOMAIN are final, however late; SERVFAIL, REFUSED and silence are not.
+        for (code, delay, is_found) in [
+            (0, slow, false),
+            (3, slow, false),
+            (2, slow, true),
+            (5, slow, true),
+            (0, never, true),
+        ] {
+            let client = Client {
+                timeout: if delay == never {
+                    Duration::from_secs(1)
+                } else {
+                    TIMEOUT
+                },
+                ..Client::new(vec![server_without_records(code, delay).await, second])
+            };
+            let (_, found) = client.look_up("db.example.com".to_owned()).await;
+            assert_eq!(found.is_ok(), is_found, "code {code} after {delay:?}: {found:?}");
         }
     }
 
