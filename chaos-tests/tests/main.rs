@@ -48,6 +48,7 @@ mod released_data;
 mod released_interfaces;
 mod renewals;
 mod replacing;
+mod reserved_ports;
 mod rolling_restart;
 mod rollout;
 mod route_review;

@@ -8,16 +8,15 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::net::IpAddr;
-use std::sync::Arc;
 use std::time::Duration;
 
 use guideway_consensus::Consensus;
-use guideway_dataplane::DataPlane;
 use guideway_model::node::{BindAddress, BindResult, SocketKey};
 use guideway_model::{Command, Incarnation, State};
 use tokio::sync::watch;
 
 use crate::metrics::NodeMetrics;
+use crate::reserved::Binds;
 use crate::routing::RoutingTable;
 
 /// How often the routing table is asked again; the kernel's addresses change without the node's doing.
@@ -27,7 +26,7 @@ const LOCALITY_INTERVAL: Duration = Duration::from_secs(1);
 pub(crate) struct BindReporter {
     pub(crate) consensus: Consensus,
     pub(crate) incarnation: Incarnation,
-    pub(crate) data_plane: Arc<DataPlane>,
+    pub(crate) binds: Binds,
     pub(crate) changed: watch::Receiver<u64>,
     pub(crate) metrics: NodeMetrics,
 }
@@ -49,6 +48,7 @@ impl BindReporter {
         ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         loop {
             self.changed.mark_unchanged();
+            self.binds.refused.mark_unchanged();
             let state = applied.borrow_and_update().state.clone();
             if let Some(command) = self.difference(&state, &mut locality) {
                 reporter.report(command).await;
@@ -57,6 +57,7 @@ impl BindReporter {
             reporter.settled();
             tokio::select! {
                 changed = self.changed.changed() => if changed.is_err() { return },
+                Ok(()) = self.binds.refused.changed() => {}
                 changed = applied.changed() => if changed.is_err() { return },
                 _ = ticks.tick(), if !locality.known.is_empty() => locality.known.clear(),
             }
@@ -69,7 +70,7 @@ impl BindReporter {
         let record = state
             .node(node)
             .filter(|record| record.incarnation == Some(incarnation))?;
-        let actual = self.data_plane.binds();
+        let actual = self.binds.all();
         // Before the binds, so that a Gateway whose address nobody has is not Programmed for a moment.
         if state.level() >= State::NONLOCAL_ADDRESSES {
             let addresses = locality.nonlocal(actual.keys().filter(|socket| match socket.address {

@@ -48,6 +48,7 @@ mod readiness;
 mod recover;
 mod reference;
 mod reporter;
+mod reserved;
 mod resolver;
 mod routing;
 mod run;

@@ -1,7 +1,7 @@
 //! One running node: what is started, in which order, and how it ends.
 //!
 //! Start: metrics, consensus, then a wait until the node has applied what was committed before it
-//! started, then the data plane, then the API. Nothing listens for clients before the wait is over.
+//! started, then the API's port, the data plane, and the API. Nothing listens for clients before the wait is over.
 //!
 //! Tasks, all of which run until the stop signal fires: the metrics server and its upkeep
 //! (`exporter`), the plan task (`planner`), the bind reporter (`binds`), the diagnosis (`diagnosis`), the pin task (`pins`), the

@@ -6,7 +6,6 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use guideway_consensus::Consensus;
-use guideway_dataplane::DataPlane;
 use guideway_model::floating::{Assignment, MoveReason};
 use guideway_model::node::{BindAddress, BindResult};
 use guideway_model::state::Applied;
@@ -17,6 +16,7 @@ use tokio::sync::watch;
 use crate::node::Slot;
 use crate::parts::Parts;
 use crate::readiness::Readiness;
+use crate::reserved::Binds;
 
 /// How often what sends no notification is read again: voters, readiness and bind results.
 const REFRESH: Duration = Duration::from_millis(500);
@@ -30,7 +30,7 @@ const NO_LEADER: Duration = Duration::from_secs(2);
 /// Where the settings come from.
 pub(crate) struct Sources {
     pub(crate) consensus: Consensus,
-    pub(crate) data_plane: Arc<DataPlane>,
+    pub(crate) binds: Binds,
     pub(crate) slot: Slot,
     pub(crate) parts: Arc<dyn Parts>,
     pub(crate) readiness: Readiness,
@@ -108,7 +108,7 @@ impl Sources {
             return Vec::new();
         }
         let planned = self.slot.planned();
-        let (plan, binds) = (self.slot.plan(), self.data_plane.binds());
+        let (plan, binds) = (self.slot.plan(), self.binds.all());
         let mut results: BTreeMap<IpAddr, Vec<Option<bool>>> = BTreeMap::new();
         for socket in plan
             .iter()

@@ -15,13 +15,21 @@ use crate::config::Config;
 use crate::facts::VERSION;
 use crate::floating::api::ApiAddresses;
 
-/// Returns the floating addresses on which it is served too.
-pub(super) async fn serve(
+/// Takes the API's port, before any listener can.
+pub(super) async fn bind(config: &Config) -> Result<TcpListener, StartError> {
+    let address = config.api_listen;
+    let bound = TcpListener::bind(address).await;
+    bound.map_err(|source| StartError::ApiBind { address, source })
+}
+
+/// Serves the API on `listener`, and on the floating addresses that it publishes to `served`.
+pub(super) fn serve(
     config: &Config,
     consensus: &Consensus,
+    (listener, served): (TcpListener, watch::Sender<BTreeSet<IpAddr>>),
     (cluster, metrics, audit): (ConsensusCluster, Arc<dyn Fn() -> String + Send + Sync>, AuditLog),
     servers: &mut Tasks,
-) -> Result<watch::Receiver<BTreeSet<IpAddr>>, StartError> {
+) -> Result<(), StartError> {
     let tls = tls(consensus, servers)?;
     let transport = if config.api_plain_http {
         tracing::warn!(address = %config.api_listen, "the API is served without TLS, too, as api.plain_http asks");
@@ -29,10 +37,6 @@ pub(super) async fn serve(
     } else {
         Transport::Tls(tls.clone())
     };
-    let address = config.api_listen;
-    let listener = TcpListener::bind(address)
-        .await
-        .map_err(|source| StartError::ApiBind { address, source })?;
     let limits = Limits::default();
     let options = Options {
         version: VERSION.to_owned(),
@@ -43,10 +47,9 @@ pub(super) async fn serve(
     };
     let router = guideway_api::router(Arc::new(cluster), options);
     let parts = ((router.clone(), Transport::Tls(tls), audit.clone()), limits.clone());
-    let (served, floating) = watch::channel(BTreeSet::new());
     let addresses = ApiAddresses {
         consensus: consensus.clone(),
-        listen: address,
+        listen: config.api_listen,
         serve: Box::new(move |listener, mut alive| {
             let (parts, limits) = parts.clone();
             let stopped = async move { while alive.changed().await.is_ok() {} };
@@ -65,7 +68,7 @@ pub(super) async fn serve(
         };
         guideway_api::serve(listener, (router, transport, audit), limits, stopped).await;
     });
-    Ok(floating)
+    Ok(())
 }
 
 /// TLS with the certificate that members know this node by, and with each that follows it.

@@ -33,6 +33,7 @@ use crate::pins::{PinOutlet, PinTask, Pinned};
 use crate::planner::Planner;
 use crate::questions::{Answerer, Asker};
 use crate::readiness::Readiness;
+use crate::reserved::ListenerFilter;
 use crate::resolver::ResolverTask;
 
 /// How long one try to learn the commit index may take after a stale start; then it is tried again.
@@ -76,6 +77,7 @@ impl Node {
         catch_up(config, &consensus, &readiness, &mut workers).await;
 
         let metrics_of_api = metrics.clone();
+        let api_listener = api::bind(config).await?;
         let (observer, wakes) = WakeUps::new();
         let data_plane = Arc::new(DataPlane::start(
             data_plane_config(config, (consensus.node_id(), incarnation)),
@@ -86,26 +88,40 @@ impl Node {
             data_plane: data_plane.clone(),
             parts: parts.clone(),
         }));
-        let mut planner = Planner::new(
+        let filter = ListenerFilter::new(config, consensus.watch(), data_plane.clone(), parts.clone());
+        let binds = filter.binds();
+        let api_addresses = watch::Sender::default();
+        let sources = Sources {
+            parts: parts.clone(),
+            api: api_addresses.subscribe(),
+            consensus: consensus.clone(),
+            binds: binds.clone(),
+            slot: slot.clone(),
+            readiness: readiness.clone(),
+        };
+        let own = (config.failover, incarnation);
+        let floating = Floating::start(own, sources, &mut workers.running, &workers.stop);
+        let floating = floating.map_err(StartError::Floating)?;
+
+        // Nothing that stored configuration can take away is acquired after this point.
+        let planner = Planner::new(
             (consensus.node_id(), consensus.watch()),
             data_plane.clone(),
             pins.clone(),
             slot.clone(),
             metrics.clone(),
             (
-                parts.clone(),
+                Arc::new(filter),
                 consensus.credentials().sealing().clone(),
                 OwnSockets::of(config),
             ),
         );
-        planner.activate().await.map_err(StartError::Plan)?;
         let loops = planner.loops();
-        readiness.data_plane_runs();
-        workers.running.spawn(planner.run(workers.stop.subscribe()));
+        start_planner(planner, &consensus, &readiness, &mut workers).await;
         let reporter = BindReporter {
             consensus: consensus.clone(),
             incarnation,
-            data_plane: data_plane.clone(),
+            binds,
             changed: wakes.binds,
             metrics: metrics.clone(),
         };
@@ -167,22 +183,19 @@ impl Node {
             let metrics = metrics_of_api;
             Arc::new(move || exporter::render(&recorder, &metrics))
         };
-        let cluster = ConsensusCluster::new(consensus.clone(), readiness.clone(), slot.clone(), deeds, parts.clone());
-        let sources = Sources {
-            parts,
-            api: api::serve(config, &consensus, (cluster, text, audit), &mut servers).await?,
-            consensus: consensus.clone(),
-            data_plane: data_plane.clone(),
-            slot: slot.clone(),
-            readiness: readiness.clone(),
-        };
-        let own = (config.failover, incarnation);
-        let floating = Floating::start(own, sources, &mut workers.running, &workers.stop);
+        let cluster = ConsensusCluster::new(consensus.clone(), readiness.clone(), slot.clone(), deeds, parts);
+        api::serve(
+            config,
+            &consensus,
+            (api_listener, api_addresses),
+            (cluster, text, audit),
+            &mut servers,
+        )?;
         Ok(Node {
             id: consensus.node_id(),
             consensus,
             data_plane,
-            floating: floating.map_err(StartError::Floating)?,
+            floating,
             slot,
             readiness,
             workers,
@@ -199,6 +212,32 @@ impl Tasks {
             stop: watch::channel(false).0,
         }
     }
+}
+
+/// Activates the first plan and follows the state. If the stored configuration cannot be compiled, the node starts unready, so that the
+/// configuration can be corrected through its API.
+async fn start_planner(mut planner: Planner, consensus: &Consensus, readiness: &Readiness, workers: &mut Tasks) {
+    let (mut applied, mut stop) = (consensus.watch(), workers.stop.subscribe());
+    let mut result = planner.activate().await;
+    if result.is_ok() {
+        readiness.data_plane_runs();
+    }
+    let readiness = readiness.clone();
+    workers.running.spawn(async move {
+        while let Err(error) = result {
+            tracing::error!(
+                "{}; this node serves no traffic until the configuration changes",
+                StartError::Plan(error)
+            );
+            tokio::select! {
+                changed = applied.changed() => if changed.is_err() { return },
+                _ = stop.wait_for(|stop| *stop) => return,
+            }
+            result = planner.activate().await;
+        }
+        readiness.data_plane_runs();
+        planner.run(stop).await;
+    });
 }
 
 /// Random, so that no two starts of a node are taken for one.

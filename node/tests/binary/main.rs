@@ -3,6 +3,7 @@
 
 mod addresses;
 mod apply;
+mod bad_plan;
 mod commands;
 mod demo;
 mod drains;

@@ -1,0 +1,43 @@
+//! A node whose stored configuration cannot be made into a plan starts all the same, so that it can be corrected.
+
+use std::path::Path;
+use std::sync::Arc;
+
+use guideway_model::Plan;
+use guideway_node::config::Config;
+use guideway_node::node::Node;
+use guideway_node::parts::Parts;
+
+use crate::addresses::Block;
+use crate::node::{TestNode, by_address, echo};
+use crate::process::expect;
+use crate::wait::until;
+
+/// Stands for a bug that some configuration triggers: here, that of a new cluster.
+struct PanicsWithoutListeners;
+
+impl Parts for PanicsWithoutListeners {
+    fn serve(&self, plan: Arc<Plan>) -> Arc<Plan> {
+        assert!(!plan.listeners.is_empty(), "this panic is part of the test");
+        plan
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_api_is_served_without_a_plan_and_a_change_brings_one() {
+    let block = Block::claim();
+    let solo = TestNode::new("solo", block.host(1), "");
+    expect(0, ["init", "--config", &solo.config()]).await;
+    let (config, _) = Config::load(Path::new(&solo.config())).expect("it is valid");
+    let node = Node::start(&config, Arc::new(PanicsWithoutListeners))
+        .await
+        .expect("it starts");
+    assert!(!node.is_ready());
+    solo.apply_route(by_address(echo().await)).await;
+    until("ready", async || {
+        node.is_ready().then_some(()).ok_or("no plan".to_owned())
+    })
+    .await;
+    drop(solo.session().await);
+    node.stop().await;
+}
