@@ -1,11 +1,13 @@
 //! Who sent a request, and from where.
 
 use std::net::SocketAddr;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use guideway_identity::UserIdentity;
 use guideway_model::authority::User;
 
+use crate::serve::Connection;
 use crate::sign_in::Credential;
 
 /// The other end of a connection, as far as the connection tells.
@@ -17,6 +19,8 @@ pub(crate) struct Peer {
     pub(crate) tls: bool,
     /// What its certificate says; the TLS handshake has verified that the cluster's authority issued it.
     pub(crate) certificate: Option<UserIdentity>,
+    /// Its entry in the connection table.
+    pub(crate) connection: Arc<Connection>,
 }
 
 /// Who sent a request.
@@ -30,6 +34,8 @@ pub(crate) struct Caller {
     pub(crate) source: Option<SocketAddr>,
     /// By what; `None` for nobody who is known.
     pub(crate) credential: Option<Credential>,
+    /// The connection that the request came on.
+    pub(crate) connection: Option<Arc<Connection>>,
     audited: AtomicBool,
 }
 
@@ -45,6 +51,7 @@ impl Caller {
             impersonator,
             source: peer.map(|peer| peer.address),
             credential: Some(credential),
+            connection: peer.map(|peer| Arc::clone(&peer.connection)),
             audited: AtomicBool::new(false),
         }
     }
@@ -56,8 +63,14 @@ impl Caller {
             impersonator: None,
             source,
             credential: None,
+            connection: None,
             audited: AtomicBool::new(false),
         }
+    }
+
+    /// The user whose share of the limits a request uses. Impersonating others gives no further shares.
+    pub(crate) fn account(&self) -> &str {
+        self.impersonator.as_ref().unwrap_or(&self.user.name)
     }
 
     /// Id of the token that was used.

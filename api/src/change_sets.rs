@@ -320,7 +320,10 @@ async fn submit(
         set_audited();
         let mut rehearsal = Rehearsal::begin(server.state(Freshness::Linearizable).await?);
         let objects = objects_of(rehearsal.outcome(Command::Together(commands)), items)?;
-        let warnings = rehearsal.warnings(server).await?;
+        let warnings = match caller {
+            Some(caller) => rehearsal.warnings(server, caller).await?,
+            None => Vec::new(),
+        };
         return Ok(Written { objects, warnings });
     }
     let mut slot = server.audit.admit().await?;

@@ -87,7 +87,7 @@ pub(crate) async fn handle(
             _ => watch::watch(server, target, source, parameters, shutdown).await,
         };
     }
-    let _permit = server.admit_request()?;
+    let _permit = server.admit_request(&target.caller)?;
     let (head, body) = request.into_parts();
     let payload = Payload::read(&head.headers, body, server.limits.body_bytes).await?;
     match (source, verb) {

@@ -57,7 +57,7 @@ pub(crate) async fn sign_in(State(server): State<Arc<Server>>, request: Request)
 }
 
 async fn begin(server: &Server, caller: Caller, secure: bool) -> Result<Response<Body>, Status> {
-    let _permit = server.admit_request()?;
+    let _permit = server.admit_request(&caller)?;
     let slot = server.audit.admit().await?;
     let state = server.cluster.watch().borrow().state.clone();
     let record = caller.token().and_then(|id| sign_in::record(&state, id));
@@ -146,7 +146,7 @@ async fn end(server: &Server, caller: &Arc<Caller>) -> Result<(), Status> {
             "a certificate or a token says who this is, and the cookie beside it was not looked at: leave them out",
         ));
     };
-    let _permit = server.admit_request()?;
+    let _permit = server.admit_request(caller)?;
     let mut slot = server.audit.admit().await?;
     let state = server.cluster.watch().borrow().state.clone();
     let Some(token) = sign_in::record(&state, &cookie.token) else {

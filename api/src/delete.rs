@@ -131,7 +131,7 @@ pub(crate) async fn delete_collection(
         let gone = commands
             .map(|command| Ok(server.opened_last(rehearsal.apply(command)?)))
             .collect::<Result<_, Status>>()?;
-        warnings = rehearsal.warnings(server).await?;
+        warnings = rehearsal.warnings(server, &target.caller).await?;
         gone
     } else {
         stream::iter(selected.into_iter().map(|(key, uid)| async move {

@@ -1,15 +1,22 @@
 //! Bounds of what one API server takes, each with what happens beyond it.
 
+mod fair_queue;
+mod fair_share;
+
 use std::time::Duration;
 
-/// Bounds of one API server.
+pub(crate) use fair_queue::{FairQueue, Turn};
+pub(crate) use fair_share::{Exhausted, FairShare, Permit};
+
+/// Bounds of one API server. Requests, watches, watches of sessions and looks are shared between users: one user gets at most half
+/// of what the others leave, and an eighth is reserved for administrators.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Limits {
     /// Bytes of a request body; beyond it 413.
     pub body_bytes: usize,
     /// Bytes of a request's head; beyond it 431 and the connection is closed.
     pub head_bytes: usize,
-    /// Open connections; beyond it new ones wait in the listen queue.
+    /// Open connections; beyond it an idle one is closed, and without one new ones wait.
     pub connections: usize,
     /// Requests at work at once, watches not counted; beyond it 429 with `Retry-After`.
     pub requests: usize,

@@ -11,9 +11,9 @@ use bytes::Bytes;
 use futures_util::stream;
 use guideway_model::{Kind, Object, State};
 use serde_json::{Map, Value};
-use tokio::sync::OwnedSemaphorePermit;
 
 use crate::answer;
+use crate::limits::Permit;
 use crate::query::{Freshness, ListParameters};
 use crate::sealing::opened;
 use crate::server::Server;
@@ -39,7 +39,7 @@ pub(crate) async fn list(
     target: &Target,
     kind: Kind,
     parameters: &ListParameters,
-    permit: OwnedSemaphorePermit,
+    permit: Permit,
 ) -> Result<Response<Body>, Status> {
     let token = parameters
         .continue_token
@@ -137,12 +137,7 @@ pub(crate) fn list_metadata(version: impl ToString, continue_token: Option<&str>
 
 /// Encodes a page chunk by chunk, as fast as the client takes it. The permit is held to the end. A Secret that does not
 /// open is the answer if it is in the first chunk; later it cuts the answer off, so that nobody takes it for the whole.
-fn stream_page(
-    server: &Server,
-    target: &Target,
-    page: Page,
-    permit: OwnedSemaphorePermit,
-) -> Result<Response<Body>, Status> {
+fn stream_page(server: &Server, target: &Target, page: Page, permit: Permit) -> Result<Response<Body>, Status> {
     let metadata = list_metadata(page.version, page.continue_token.as_deref());
     let mut head = target.view.list(target, metadata, Vec::new()).to_string();
     let (cluster, target) = (Arc::clone(&server.cluster), target.clone());

@@ -20,6 +20,8 @@ const CONNECTIONS: &str = "guideway_api_connections_active";
 /// A bound that a request ran into.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Bound {
+    /// Open connections: an idle one was closed.
+    Connections,
     /// Requests at work.
     Requests,
     /// Open watches.
@@ -95,7 +97,7 @@ pub fn describe() {
     describe_counter!(
         REFUSED,
         Unit::Count,
-        "Requests refused by a limit (requests, watches, session_watches, looks, body, time, managers, change_set, sign-ins, audit)"
+        "Requests refused by a limit (requests, watches, session_watches, looks, body, time, managers, change_set, sign-ins, audit), and idle connections closed to make room (connections)"
     );
     describe_gauge!(
         REHEARSALS,
@@ -136,6 +138,7 @@ pub(crate) fn answered(verb: &'static str, resource: &'static str, code: u16, to
 /// A limit refused a request.
 pub(crate) fn refused(bound: Bound) {
     let limit = match bound {
+        Bound::Connections => "connections",
         Bound::Requests => "requests",
         Bound::Watches => "watches",
         Bound::SessionWatches => "session_watches",

@@ -7,6 +7,7 @@ use guideway_model::plan;
 use guideway_model::{Command, Object, Outcome, Proposal, State};
 
 use crate::blocking::blocking;
+use crate::caller::Caller;
 use crate::ports::{SessionImpact, TriedChange};
 use crate::server::Server;
 use crate::status::Status;
@@ -57,11 +58,11 @@ impl Rehearsal {
     }
 
     /// What the commands would do to the traffic: nothing is said if they would do nothing.
-    pub(crate) async fn warnings(self, server: &Server) -> Result<Vec<String>, Status> {
+    pub(crate) async fn warnings(self, server: &Server, caller: &Caller) -> Result<Vec<String>, Status> {
         if self.commands.is_empty() {
             return Ok(Vec::new());
         }
-        let _turn = server.rehearsal_turn().await?;
+        let _turn = server.rehearsal_turn(caller).await;
         let running = server.cluster.plan();
         let Rehearsal {
             before: state,

@@ -122,7 +122,7 @@ async fn handle(server: &Arc<Server>, plan: Plan, request: Request) -> Result<Re
         let right = Right::new(server, &target, verb, &parameters);
         return watch::watch(server, &target, kind, (parameters.watch()?, right), shutdown).await;
     }
-    let permit = server.admit_request()?;
+    let permit = server.admit_request(&target.caller)?;
     let (head, body) = request.into_parts();
     let payload = Payload::read(&head.headers, body, server.limits.body_bytes).await?;
     match verb {

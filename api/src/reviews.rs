@@ -54,7 +54,7 @@ pub(crate) async fn create(
         // What would come of an object tells of what is there.
         permission::check_brought(server, target, object.kind(), object)?;
     }
-    let _turn = server.rehearsal_turn().await?;
+    let _turn = server.rehearsal_turn(&target.caller).await;
     let state = server.state(Freshness::Linearizable).await?;
     let running = server.cluster.plan();
     let (caller, roles) = (Arc::clone(&target.caller), Arc::clone(&state));

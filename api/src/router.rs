@@ -175,7 +175,7 @@ async fn metrics_text(State(server): Shared, uri: Uri) -> Response<Body> {
 /// The replicated state as a file. The roles give it to `cluster-admin` alone: it holds the key of the flow hash, and the
 /// digests of tokens.
 async fn backup(State(server): Shared, Extension(caller): Extension<Arc<Caller>>) -> Result<Response<Body>, Status> {
-    let permit = server.admit_request()?;
+    let permit = server.admit_request(&caller)?;
     let slot = server.audit.admit().await?;
     let record = Record::of(Event::Backup, &caller).on_path("get", BACKUP);
     let applied = match server.cluster.linearizable().await {

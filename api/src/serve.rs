@@ -4,6 +4,7 @@
 //! request it is at; those that still run after the grace are aborted, which is safe because a connection owns nothing
 //! but its requests, and a request that is dropped leaves the cluster to finish or refuse what was proposed.
 
+mod connections;
 mod doorstep;
 mod stall;
 
@@ -30,6 +31,8 @@ use crate::caller::{Caller, Peer};
 use crate::limits::Limits;
 use crate::metrics::{self, ConnectionCount, SignInFault};
 use crate::tls::{ServerTls, is_about_certificate};
+use connections::Connections;
+pub(crate) use connections::{Connection, InUse};
 use doorstep::Doorstep;
 use stall::StallGuard;
 
@@ -107,7 +110,7 @@ pub async fn serve(
     let (raise, raised) = watch::channel(false);
     let signal = ShutdownSignal(raised);
     let router = router.layer(Extension(signal.clone()));
-    let places = Arc::new(Semaphore::new(limits.connections));
+    let mut table = Connections::new(limits.connections);
     let shared = Shared {
         router,
         handshakes: Arc::new(Semaphore::new(limits.handshakes)),
@@ -120,20 +123,22 @@ pub async fn serve(
     let mut connections = JoinSet::new();
     loop {
         let accept = async {
-            // The semaphore is never closed, so this waits for a place and cannot fail.
-            let place = Arc::clone(&places).acquire_owned().await.ok();
-            (place, listener.accept().await)
+            let (stream, address) = listener.accept().await?;
+            Ok::<_, std::io::Error>((stream, address, table.admit(address.ip()).await))
         };
-        let (place, accepted) = tokio::select! {
+        let accepted = tokio::select! {
             next = accept => next,
             () = &mut shutdown => break,
         };
         match accepted {
-            Ok((stream, address)) => {
-                let work = connection(stream, address, shared.clone());
+            Ok((stream, address, (entry, slot))) => {
+                let work = connection(stream, address, Arc::clone(&entry), shared.clone());
                 connections.spawn(async move {
-                    let _place = place;
-                    work.await;
+                    let _slot = slot;
+                    tokio::select! {
+                        () = work => {}
+                        () = entry.evicted() => metrics::refused(metrics::Bound::Connections),
+                    }
                 });
             }
             Err(error) => {
@@ -155,7 +160,7 @@ pub async fn serve(
     }
 }
 
-async fn connection(stream: TcpStream, address: SocketAddr, shared: Shared) {
+async fn connection(stream: TcpStream, address: SocketAddr, entry: Arc<Connection>, shared: Shared) {
     let _count = ConnectionCount::start();
     // Answers are small and wanted at once; a failure only delays them.
     let _delayed = stream.set_nodelay(true).is_err();
@@ -171,6 +176,7 @@ async fn connection(stream: TcpStream, address: SocketAddr, shared: Shared) {
         address,
         tls: tls.is_some(),
         certificate,
+        connection: Arc::clone(&entry),
     };
     match &tls {
         None => requests(stream, peer(None), shared).await,

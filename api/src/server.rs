@@ -5,13 +5,15 @@ use std::sync::Arc;
 use guideway_identity::CookieKey;
 use guideway_model::State;
 use guideway_model::object::ObjectKey;
-use tokio::sync::{Mutex, MutexGuard, OwnedSemaphorePermit, Semaphore, SemaphorePermit};
+use tokio::sync::{Mutex, MutexGuard};
 
 use crate::audit::AuditLog;
+use crate::caller::Caller;
 use crate::computed::Looks;
 use crate::failure::not_read;
-use crate::limits::Limits;
-use crate::metrics;
+use crate::limits::{Exhausted, FairQueue, FairShare, Limits, Permit, Turn};
+use crate::metrics::{self, Bound};
+use crate::permission;
 use crate::ports::Cluster;
 use crate::query::Freshness;
 use crate::router::{MetricsText, Options};
@@ -21,10 +23,6 @@ use crate::status::Status;
 
 /// Locks that spread the objects being patched; two objects may share one, which costs only time.
 const TURNS: usize = 64;
-
-/// Changes that are tried at once; further ones wait. Each may build the tables of every pool that it touches, which is
-/// work for a core and must leave the others to the data plane.
-const REHEARSALS: usize = 1;
 
 /// Shared by all requests of one router.
 pub(crate) struct Server {
@@ -46,11 +44,14 @@ pub(crate) struct Server {
     pub(crate) looks: Looks,
     /// Text of `/metrics`.
     pub(crate) metrics: MetricsText,
-    requests: Arc<Semaphore>,
-    watches: Arc<Semaphore>,
-    session_watches: Arc<Semaphore>,
+    requests: FairShare,
+    watches: FairShare,
+    session_watches: FairShare,
     turns: Vec<Mutex<()>>,
-    rehearsals: Semaphore,
+    computed_watches: FairShare,
+    /// Dry runs go one at a time: each may build the tables of every pool that it touches, and must leave the other cores to the data
+    /// plane.
+    rehearsals: FairQueue,
 }
 
 impl Server {
@@ -59,10 +60,11 @@ impl Server {
         Server {
             cluster,
             version: options.version,
-            requests: Arc::new(Semaphore::new(options.limits.requests)),
-            watches: Arc::new(Semaphore::new(options.limits.watches)),
-            session_watches: Arc::new(Semaphore::new(options.limits.session_watches)),
-            rehearsals: Semaphore::new(REHEARSALS),
+            requests: FairShare::new(options.limits.requests),
+            watches: FairShare::new(options.limits.watches),
+            session_watches: FairShare::new(options.limits.session_watches),
+            computed_watches: FairShare::new(options.limits.looks),
+            rehearsals: FairQueue::default(),
             audit: options.audit,
             sign_ins: SignInLimit::new(options.limits.failed_sign_ins, options.limits.failed_sign_in_memory),
             cookie_key: options.cookie_key,
@@ -74,36 +76,49 @@ impl Server {
         }
     }
 
-    /// A place among the requests at work, or 429.
-    pub(crate) fn admit_request(&self) -> Result<OwnedSemaphorePermit, Status> {
-        Arc::clone(&self.requests).try_acquire_owned().map_err(|_| {
-            metrics::refused(metrics::Bound::Requests);
-            Status::too_many_requests(format!(
-                "this node works on {} requests already, which is the limit",
-                self.limits.requests
-            ))
-        })
+    /// A slot for a request in progress, or 429.
+    pub(crate) fn admit_request(&self, caller: &Caller) -> Result<Permit, Status> {
+        self.admit(&self.requests, caller, Bound::Requests, "requests in progress")
     }
 
-    /// A place among the watches, or 429.
-    pub(crate) fn admit_watch(&self) -> Result<OwnedSemaphorePermit, Status> {
-        Arc::clone(&self.watches).try_acquire_owned().map_err(|_| {
-            metrics::refused(metrics::Bound::Watches);
-            Status::too_many_requests(format!(
-                "{} watches are open on this node, which is the limit",
-                self.limits.watches
-            ))
-        })
+    /// A slot for a watch, or 429.
+    pub(crate) fn admit_watch(&self, caller: &Caller) -> Result<Permit, Status> {
+        self.admit(&self.watches, caller, Bound::Watches, "open watches")
     }
 
-    /// A place among the watches of sessions, or 429.
-    pub(crate) fn admit_session_watch(&self) -> Result<OwnedSemaphorePermit, Status> {
-        Arc::clone(&self.session_watches).try_acquire_owned().map_err(|_| {
-            metrics::refused(metrics::Bound::SessionWatches);
-            Status::too_many_requests(format!(
-                "{} watches of sessions are open on this node, which is the limit",
-                self.limits.session_watches
-            ))
+    /// A slot for a watch of sessions, or 429.
+    pub(crate) fn admit_session_watch(&self, caller: &Caller) -> Result<Permit, Status> {
+        self.admit(
+            &self.session_watches,
+            caller,
+            Bound::SessionWatches,
+            "open watches of sessions",
+        )
+    }
+
+    /// A slot for a query on computed resources that nobody watches yet, or 429.
+    pub(crate) fn admit_computed_watch(&self, caller: &Caller) -> Result<Permit, Status> {
+        self.admit(
+            &self.computed_watches,
+            caller,
+            Bound::Looks,
+            "distinct watches of computed resources",
+        )
+    }
+
+    fn admit(&self, slots: &FairShare, caller: &Caller, bound: Bound, what: &str) -> Result<Permit, Status> {
+        let user = caller.account();
+        let connection = caller.connection.as_ref().map(|connection| connection.in_use());
+        let permit = slots.acquire(user, connection, || permission::is_administrator(self, caller));
+        permit.map_err(|exhausted| {
+            metrics::refused(bound);
+            Status::too_many_requests(match exhausted {
+                Exhausted::Node(limit) => format!("this node has {limit} {what}, which is the limit"),
+                Exhausted::Share(held) => format!(
+                    "user {user:?} has {held} {what} on this node, and the rest is kept for other users and administrators; \
+                     end some, or try again later"
+                ),
+            })
         })
     }
 
@@ -121,11 +136,9 @@ impl Server {
     }
 
     /// Waits for the turn to compile plans for a change that is only tried, within the time of the request.
-    pub(crate) async fn rehearsal_turn(&self) -> Result<SemaphorePermit<'_>, Status> {
-        let waiting = metrics::RehearsalWait::start();
-        let turn = self.rehearsals.acquire().await;
-        drop(waiting);
-        turn.map_err(|_closed| Status::unavailable("this node shuts down"))
+    pub(crate) async fn rehearsal_turn(&self, caller: &Caller) -> Turn<'_> {
+        let _waiting = metrics::RehearsalWait::start();
+        self.rehearsals.turn(caller.account()).await
     }
 
     /// The state that a read wants.

@@ -16,10 +16,11 @@ use futures_util::stream;
 use guideway_model::object::ObjectKey;
 use guideway_model::state::Applied;
 use guideway_model::{Kind, State};
-use tokio::sync::{OwnedSemaphorePermit, watch};
+use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until};
 
 use crate::answer;
+use crate::limits::Permit;
 use crate::metrics::WatchCount;
 use crate::permission::Right;
 use crate::query::{Freshness, WatchParameters, WatchStart};
@@ -42,7 +43,7 @@ pub(crate) async fn watch(
     (parameters, right): (WatchParameters, Right),
     shutdown: Option<ShutdownSignal>,
 ) -> Result<Response<Body>, Status> {
-    let permit = server.admit_watch()?;
+    let permit = server.admit_watch(&target.caller)?;
     let receiver = server.cluster.watch();
     let (phase, position) = match parameters.start {
         WatchStart::Objects { freshness, mark_end } => {
@@ -111,7 +112,7 @@ struct Watcher {
     bookmarks: Option<Bookmarks>,
     right: Right,
     shutdown: Option<ShutdownSignal>,
-    _permit: OwnedSemaphorePermit,
+    _permit: Permit,
     _count: WatchCount,
 }
 

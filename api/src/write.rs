@@ -174,7 +174,7 @@ pub(crate) async fn submit(
             } else {
                 server.opened(&object)?.into_owned()
             },
-            warnings: [warnings, rehearsal.warnings(server).await?].concat(),
+            warnings: [warnings, rehearsal.warnings(server, &target.caller).await?].concat(),
         });
     }
     let mut slot = server.audit.admit().await?;

@@ -16,6 +16,7 @@ mod dns;
 mod documents;
 mod drains;
 mod egress_policy;
+mod fair_api;
 mod floating_addresses;
 mod floating_bgp;
 mod floating_failover;

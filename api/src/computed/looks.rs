@@ -13,7 +13,7 @@ use serde_json::Value;
 use tokio::time::Instant;
 
 use super::find;
-use crate::metrics;
+use crate::limits::Permit;
 use crate::query::Parameters;
 use crate::resource::Computed;
 use crate::server::Server;
@@ -43,6 +43,8 @@ pub(super) struct Followed {
     parameters: Parameters,
     began: Instant,
     last: tokio::sync::Mutex<Option<(Arc<Look>, Instant)>>,
+    /// Charged to the first user who asked.
+    _permit: Permit,
 }
 
 /// What was there at one moment.
@@ -66,10 +68,10 @@ impl Looks {
     /// Begins to follow what a request asks for, or joins those who do; 429 if too many different questions are followed.
     pub(super) fn follow(
         &self,
+        server: &Server,
         target: &Target,
         source: Computed,
         parameters: &Parameters,
-        most: usize,
     ) -> Result<Arc<Followed>, Status> {
         let question = Question {
             plural: target.resource.plural,
@@ -83,19 +85,13 @@ impl Looks {
         if let Some(followed) = open.get(&question).and_then(Weak::upgrade) {
             return Ok(followed);
         }
-        if open.len() >= most {
-            metrics::refused(metrics::Bound::Looks);
-            return Err(Status::too_many_requests(format!(
-                "{most} different questions about what is computed are followed on this node, which is the limit: list instead, \
-                 or select as others do"
-            )));
-        }
         let followed = Arc::new(Followed {
             source,
             target: target.clone(),
             parameters: question.parameters.clone(),
             began: self.began,
             last: tokio::sync::Mutex::default(),
+            _permit: server.admit_computed_watch(&target.caller)?,
         });
         open.insert(question, Arc::downgrade(&followed));
         Ok(followed)

@@ -10,12 +10,12 @@ use axum::body::Body;
 use axum::http::Response;
 use bytes::Bytes;
 use futures_util::stream;
-use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::{Instant, sleep_until};
 
 use super::UNVERSIONED;
 use super::looks::{Followed, Look};
 use crate::answer;
+use crate::limits::Permit;
 use crate::metrics::WatchCount;
 use crate::permission::Right;
 use crate::query::{Freshness, Parameters, WatchStart};
@@ -34,7 +34,7 @@ pub(super) async fn watch(
     parameters: &Parameters,
     shutdown: Option<ShutdownSignal>,
 ) -> Result<Response<Body>, Status> {
-    let permit = server.admit_watch()?;
+    let permit = server.admit_watch(&target.caller)?;
     let bookmarks = parameters.bookmarks()?;
     let (from_start, mark_end) = match parameters.watch_start(parameters.freshness()?, bookmarks)? {
         WatchStart::Objects { mark_end, .. } => (true, mark_end),
@@ -51,7 +51,7 @@ pub(super) async fn watch(
         WatchStart::ChangesAfter(Freshness::Linearizable | Freshness::Local) => (false, false),
     };
     let limits = &server.limits;
-    let followed = server.looks.follow(target, source, parameters, limits.looks)?;
+    let followed = server.looks.follow(server, target, source, parameters)?;
     // What cannot be looked at is said as an answer, not as an event.
     let (look, _) = followed.look(server).await?;
     let now = Instant::now();
@@ -94,7 +94,7 @@ struct Watcher {
     over: bool,
     right: Right,
     shutdown: Option<ShutdownSignal>,
-    _permit: OwnedSemaphorePermit,
+    _permit: Permit,
     _count: WatchCount,
 }
 

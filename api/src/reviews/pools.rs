@@ -49,7 +49,7 @@ pub(crate) async fn create(
     let object = decode(manifest, &namespace).map_err(invalid)?;
     // What would come of an object tells of what is there.
     permission::check_brought(server, target, object.kind(), &object)?;
-    let _turn = server.rehearsal_turn().await?;
+    let _turn = server.rehearsal_turn(&target.caller).await;
     let state = server.state(Freshness::Linearizable).await?;
     let running = server.cluster.plan();
     let status = blocking(move || answer_of(&state, running.as_deref(), object, &namespace)).await?;

@@ -17,12 +17,12 @@ use futures_util::stream;
 use guideway_model::session::{Mark, Marks, SessionEvent, SessionEvents, SessionId};
 use guideway_model::{NodeId, State};
 use serde_json::Value;
-use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::{Instant, sleep_until};
 
 use super::encode;
 use super::query::Wanted;
 use crate::answer;
+use crate::limits::Permit;
 use crate::metrics::WatchCount;
 use crate::permission::Right;
 use crate::ports::{Cluster, FoundSessions};
@@ -45,7 +45,10 @@ pub(crate) async fn watch(
     parameters: &Parameters,
     shutdown: Option<ShutdownSignal>,
 ) -> Result<Response<Body>, Status> {
-    let permits = [server.admit_watch()?, server.admit_session_watch()?];
+    let permits = [
+        server.admit_watch(&target.caller)?,
+        server.admit_session_watch(&target.caller)?,
+    ];
     let wanted = Wanted::read(parameters, target, CHUNK)?.named(target.name.as_deref());
     if let Some(field) = wanted.filter().changing_field() {
         return Err(Status::bad_request(format!(
@@ -125,7 +128,7 @@ struct Watcher {
     pace: Pace,
     right: Right,
     shutdown: Option<ShutdownSignal>,
-    _permits: [OwnedSemaphorePermit; 2],
+    _permits: [Permit; 2],
     _count: WatchCount,
 }
 

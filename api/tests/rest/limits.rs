@@ -124,3 +124,18 @@ async fn shutdown_lets_requests_finish() {
     let (created, ()) = tokio::join!(held, stop);
     created.expect(201);
 }
+
+#[tokio::test]
+async fn an_idle_connection_makes_room_and_a_watch_does_not() {
+    let limits = Limits {
+        connections: 2,
+        head_timeout: 10 * DEADLINE,
+        ..Limits::default()
+    };
+    let server = Server::with_limits(limits).await;
+    let client = Client::new(server.address);
+    let mut watch = client.watch(&format!("{SERVICES}?watch=true")).await;
+    let _idle = TcpStream::connect(server.address).await.expect("connected");
+    client.post(SERVICES, &service("db", "pg")).await.expect(201);
+    watch.expect("ADDED", "db").await;
+}

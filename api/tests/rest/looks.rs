@@ -138,5 +138,5 @@ async fn who_watches_the_same_shares_the_looks() {
     // Two questions are open, which is the limit of this server.
     let refused = client.get(&format!("{OWN}/pools?watch=true")).await.expect(429);
     let message = refused["message"].as_str().expect("text");
-    assert!(message.starts_with("2 different questions"), "{message}");
+    assert!(message.contains("2 distinct watches"), "{message}");
 }

@@ -201,7 +201,7 @@ async fn no_more_watches_than_the_limit() {
     let refused = client.get(&path).await.expect(429);
     let message = refused["message"].as_str().expect("text");
     assert!(
-        message.contains("2 watches of sessions are open on this node"),
+        message.contains("this node has 2 open watches of sessions"),
         "{message}"
     );
 }

@@ -82,7 +82,17 @@ pub fn check_binding(state: &State, user: &User, binding: &Object) -> Result<(),
             name: role.name.clone(),
         });
     };
-    check_held(state, user, namespace, rules, "bind")
+    // A RoleBinding grants no non-resource paths, whatever its role lists.
+    let granted = rules
+        .iter()
+        .filter(|rule| namespace.is_empty() || rule.non_resource_urls.is_empty());
+    check_held(
+        state,
+        user,
+        namespace,
+        &granted.cloned().collect::<Vec<PolicyRule>>(),
+        "bind",
+    )
 }
 
 fn may(state: &State, user: &User, verb: &str, (resource, namespace, name): (&str, &str, &str)) -> bool {

@@ -363,7 +363,7 @@ fn nobody_grants_what_they_do_not_hold() {
         (role("ClusterRole", "", "r", secrets(&["get"])), false),
         (
             binding("RoleBinding", "shop", "x", ("ClusterRole", "view"), ("User", "joe")),
-            false,
+            true,
         ),
         (
             binding("RoleBinding", "shop", "x", ("Role", "nodes"), ("User", "joe")),
