@@ -67,4 +67,5 @@ mod sticky;
 mod systemd_unit;
 mod tenant;
 mod three_boxes;
+mod user_text;
 mod weights;

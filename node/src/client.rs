@@ -259,7 +259,11 @@ async fn read(response: hyper::Response<hyper::body::Incoming>, most: usize) -> 
 pub(crate) fn warn(warnings: &[String]) {
     for warning in warnings {
         // Without a standard error there is nobody to warn.
-        drop(writeln!(std::io::stderr().lock(), "warning: {warning}"));
+        drop(writeln!(
+            std::io::stderr().lock(),
+            "warning: {}",
+            crate::terminal::field(warning)
+        ));
     }
 }
 

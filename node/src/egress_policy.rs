@@ -125,7 +125,10 @@ impl Sources {
     fn remark(&self) -> String {
         match self.unknown.as_slice() {
             [] => String::new(),
-            names => format!("# Incomplete: no answer from {}.\n", names.join(", ")),
+            names => format!(
+                "# Incomplete: no answer from {}.\n",
+                crate::terminal::field(&names.join(", "))
+            ),
         }
     }
 }

@@ -57,4 +57,5 @@ mod shell;
 mod signals;
 mod status;
 mod stdout;
+mod terminal;
 mod tokens;

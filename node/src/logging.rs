@@ -6,12 +6,15 @@
 use std::io::{self, IsTerminal, StderrLock};
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use tracing_subscriber::field::RecordFields;
 use tracing_subscriber::fmt;
+use tracing_subscriber::fmt::format::{DefaultFields, FormatFields, Writer};
 use tracing_subscriber::fmt::writer::OptionalWriter;
 use tracing_subscriber::layer::SubscriberExt;
 use tracing_subscriber::util::{SubscriberInitExt, TryInitError};
 
 use crate::config::{Log, LogFormat};
+use crate::terminal;
 
 /// Read and set under the lock of standard error.
 static HAS_ENDED: AtomicBool = AtomicBool::new(false);
@@ -33,7 +36,12 @@ pub(crate) fn start(log: &Log) -> Result<(), TryInitError> {
         LogFormat::Text => {
             let terminal = io::stderr().is_terminal();
             registry
-                .with(fmt::layer().with_ansi(terminal).with_writer(writer))
+                .with(
+                    fmt::layer()
+                        .fmt_fields(EscapedFields)
+                        .with_ansi(terminal)
+                        .with_writer(writer),
+                )
                 .try_init()
         }
     }
@@ -43,6 +51,17 @@ pub(crate) fn start(log: &Log) -> Result<(), TryInitError> {
 pub(crate) fn end() {
     let _stderr = io::stderr().lock();
     HAS_ENDED.store(true, Ordering::Relaxed);
+}
+
+/// Message and fields with control characters escaped: a name that a user chose can neither forge a line nor drive the terminal.
+struct EscapedFields;
+
+impl<'a> FormatFields<'a> for EscapedFields {
+    fn format_fields<R: RecordFields>(&self, mut writer: Writer<'a>, fields: R) -> std::fmt::Result {
+        let mut text = String::new();
+        DefaultFields::new().format_fields(Writer::new(&mut text), fields)?;
+        writer.write_str(&terminal::field(&text))
+    }
 }
 
 /// Where one line goes.

@@ -10,7 +10,7 @@ use serde::Serialize;
 use serde_json::Value;
 
 use crate::client::{Access, Client, RequestError};
-use crate::{address_commands, columns};
+use crate::{address_commands, columns, terminal};
 
 const NODES: &str = "/apis/guideway.dev/v1alpha1/nodes";
 const GATEWAYS: &str = "/apis/gateway.networking.k8s.io/v1/gateways";
@@ -181,7 +181,12 @@ impl Report {
         for problem in &self.problems {
             text += &format!(
                 "  {} {}: {}={} ({}): {}\n",
-                problem.gateway, problem.listener, problem.condition, problem.status, problem.reason, problem.message
+                problem.gateway,
+                problem.listener,
+                problem.condition,
+                problem.status,
+                terminal::field(&problem.reason),
+                terminal::field(&problem.message)
             );
         }
         text

@@ -145,7 +145,7 @@ fn start_code(error: &StartError) -> u8 {
 
 /// Writes the failure to standard error and gives its code.
 pub(super) fn report(failure: &Failure) -> ExitCode {
-    let line = format!("guideway: {failure}\n");
+    let line = format!("guideway: {}\n", crate::terminal::lines(&failure.to_string()));
     let code = ExitCode::from(failure.code());
     match io::stderr().lock().write_all(line.as_bytes()) {
         // Without a standard error the code alone says what it can.

@@ -35,11 +35,12 @@ pub(super) fn selector(text: &str) -> Result<(String, String), String> {
     }
 }
 
+/// Every value from the command line is quoted, or YAML would read `no` or `123` as another type. The parsers above admit no quote.
 pub(super) fn text(sources: &Sources, arguments: &PolicyArgs) -> String {
     let mut text = "# Lets the nodes of the Guideway cluster reach pods: kubectl apply -f FILE\n".to_owned();
     text += &sources.remark();
     text += &format!(
-        "apiVersion: networking.k8s.io/v1\nkind: NetworkPolicy\nmetadata:\n  name: guideway\n  namespace: {}\nspec:\n",
+        "apiVersion: networking.k8s.io/v1\nkind: NetworkPolicy\nmetadata:\n  name: guideway\n  namespace: \"{}\"\nspec:\n",
         arguments.namespace
     );
     if arguments.selectors.is_empty() {
@@ -47,7 +48,7 @@ pub(super) fn text(sources: &Sources, arguments: &PolicyArgs) -> String {
     } else {
         text += "  podSelector:\n    matchLabels:\n";
         for (key, value) in &arguments.selectors {
-            text += &format!("      {key}: \"{value}\"\n");
+            text += &format!("      \"{key}\": \"{value}\"\n");
         }
     }
     text += "  policyTypes: [Ingress]\n  ingress:\n  - from:\n";

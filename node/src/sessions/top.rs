@@ -10,7 +10,7 @@ use super::filter::Filter;
 use super::live::{PAGE, Session, fetch};
 use super::{SessionsError, warn, write};
 use crate::client::Client;
-use crate::columns;
+use crate::{columns, stdout};
 
 /// Which sessions are the busiest, and how often they are shown.
 #[derive(Debug, Args)]
@@ -69,7 +69,11 @@ pub(super) async fn run(client: &Client, arguments: &Arguments) -> Result<(), Se
             // One look knows no rates.
             continue;
         }
-        let goes_on = write(&page(&busy, !arguments.once && std::io::stdout().is_terminal()))?;
+        let goes_on = if !arguments.once && std::io::stdout().is_terminal() {
+            stdout::replace_screen(&page(&busy))?
+        } else {
+            write(&(page(&busy) + "\n"))?
+        };
         if arguments.once || !goes_on {
             return Ok(());
         }
@@ -131,18 +135,12 @@ fn busiest(sessions: Vec<Session>, before: Option<&Look>, passed: Duration, argu
     busy
 }
 
-/// One look for people; on a terminal it takes the place of the one before.
-fn page(busy: &[Busy], replaces: bool) -> String {
+/// One look for people.
+fn page(busy: &[Busy]) -> String {
     let head = ["IN/S", "OUT/S", "IN", "OUT", "AGE", "NAME", "CLIENT", "ENDPOINT"];
     let mut rows = vec![head.map(str::to_owned)];
     rows.extend(busy.iter().map(|(session, rates)| session.busy_cells(*rates)));
-    let table = columns::aligned(&rows, "");
-    // Home, and clear from there to the end (ECMA-48).
-    if replaces {
-        format!("\x1b[H\x1b[J{table}")
-    } else {
-        table + "\n"
-    }
+    columns::aligned(&rows, "")
 }
 
 /// A number of seconds, or a duration.
@@ -203,7 +201,7 @@ mod tests {
             session("12-5be8a1c05be8a1c0-t1f-1a2b-1a", [1 << 40, 1 << 41]),
             Some([1 << 20, 1 << 21]),
         )];
-        let shown = page(&busy, false);
+        let shown = page(&busy);
         assert!(shown.lines().all(|line| line.len() <= 120), "{shown}");
     }
 }

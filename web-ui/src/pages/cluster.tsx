@@ -15,6 +15,7 @@ import { type Point, columns, useHistory } from "../state/history";
 import { useEvents, useGroups, useNodes, useWidest } from "../state/live";
 import { useObjects } from "../state/objects";
 import { useMay } from "../state/rights";
+import { onObject, yamlString } from "../state/shell";
 
 /** Events that are told here. */
 const TOLD = 40;
@@ -268,7 +269,7 @@ function NodeActions({ name, drain, sessions }: { name: string; drain: Drain | u
           act={() => ask(collection(resources.drain), { method: "POST", body: nodeDrain(name) })}
           done={`${name} is being drained`}
           quiet={`No session moves or is closed. ${counted(sessions, "session")} there may end by themselves; leadership is handed over, and /readyz says no.`}
-          command={`kubectl apply -f - <<'EOF'\napiVersion: guideway.dev/v1alpha1\nkind: Drain\nmetadata: {name: ${name}}\nspec: {target: {node: {name: ${name}}}}\nEOF`}
+          command={`kubectl apply -f - <<'EOF'\napiVersion: guideway.dev/v1alpha1\nkind: Drain\nmetadata: {name: ${yamlString(name)}}\nspec: {target: {node: {name: ${yamlString(name)}}}}\nEOF`}
           onClose={() => setOpened(undefined)}
         >
           <p>The node takes no new sessions from whoever asks for its readiness. Deleting the Drain undoes it.</p>
@@ -282,7 +283,7 @@ function NodeActions({ name, drain, sessions }: { name: string; drain: Drain | u
           dry={(signal) => ask(path(resources.drain, drainName), { method: "DELETE", query: { dryRun: "All" }, signal })}
           act={() => ask(path(resources.drain, drainName), { method: "DELETE" })}
           done={`${name} takes new sessions again`}
-          command={`kubectl delete drain ${drainName}`}
+          command={onObject("delete", "drain", drainName)}
           onClose={() => setOpened(undefined)}
         />
       )}

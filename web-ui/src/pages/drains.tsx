@@ -12,6 +12,7 @@ import { beginning } from "../state/progress";
 import { useMay } from "../state/rights";
 import { formatPlace } from "../state/route";
 import { socket } from "../state/topology";
+import { onObject } from "../state/shell";
 
 const EXAMPLE = `kubectl apply -f - <<'EOF'
 apiVersion: guideway.dev/v1alpha1
@@ -130,7 +131,7 @@ function DrainBox({ drain }: { drain: Drain }) {
           dry={(signal) => ask(path(resources.drain, name), { method: "DELETE", query: { dryRun: "All" }, signal })}
           act={() => ask(path(resources.drain, name), { method: "DELETE" })}
           done={`${target.name} takes new sessions again`}
-          command={`kubectl delete drain ${name}`}
+          command={onObject("delete", "drain", name)}
           onClose={() => setOpen(false)}
         >
           <p>

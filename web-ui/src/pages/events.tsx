@@ -6,6 +6,7 @@ import { counted } from "../state/format";
 import { useEvents } from "../state/live";
 import { useNamespace } from "../state/objects";
 import { toTold } from "./cluster";
+import { scope } from "../state/shell";
 
 const MOST = 500;
 
@@ -20,7 +21,7 @@ export function EventsPage() {
       <PageHead
         title="Events"
         lead="Each node keeps the last 1,024 of what has happened since it started, and of what users did through it. Every write, close, refusal and sign-in is in the audit log."
-        command={`kubectl get events ${namespace ? `-n ${namespace}` : "-A"}`}
+        command={`kubectl get events ${scope(namespace)}`}
       >
         <input className="input" type="search" placeholder="Find" aria-label="Find events" value={text} onChange={(event) => setText(event.target.value)} />
       </PageHead>

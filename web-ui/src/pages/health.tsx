@@ -7,6 +7,7 @@ import { counted, duration, moment } from "../state/format";
 import { useHealth, useHealths } from "../state/live";
 import { useNamespace } from "../state/objects";
 import { formatPlace, replaceQuery, usePlace } from "../state/route";
+import { scope } from "../state/shell";
 
 const EXAMPLE = `kubectl patch backend web --type merge -p '
 spec:
@@ -34,7 +35,7 @@ export function HealthPage() {
   const all = healths.data?.items ?? [];
   const down = all.filter((one) => one.status?.health === "Down");
   const found = [...all.filter(hasTrouble), ...(shown === "" ? all.filter((one) => !hasTrouble(one)) : [])];
-  const place = namespace ? `-n ${namespace}` : "-A";
+  const place = scope(namespace);
   return (
     <>
       <PageHead

@@ -16,6 +16,7 @@ import { useNamespace, useObjects } from "../state/objects";
 import { useMay, useMayWrite } from "../state/rights";
 import { formatPlace } from "../state/route";
 import { type AnyRoute, type GatewayNode, type ListenerNode, type RouteNode, endpointShares, groupsOf, protocolOf, routeConditions, topology } from "../state/topology";
+import { scope } from "../state/shell";
 
 const FIRST = `kubectl apply -f - <<'EOF'
 apiVersion: gateway.networking.k8s.io/v1
@@ -69,7 +70,7 @@ export function RoutesPage() {
   const isWhole = gateways.state !== "loading" && listenerSets.state !== "loading" && hasPools;
   const around: Surroundings = { backends: backends.items, drains: drains.items, groups: groups.error ? undefined : groups.data, healths: healths.data?.items ?? [], hasPools };
   const mayWrite = useMayWrite(namespace);
-  const place = namespace ? `-n ${namespace}` : "-A";
+  const place = scope(namespace);
   return (
     <>
       <PageHead title="Gateways & routes" command={`kubectl get gateways,listenersets,tcproutes,udproutes,tlsroutes,backends ${place} -o wide\nkubectl get pools ${place}`}>

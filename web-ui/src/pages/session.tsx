@@ -12,6 +12,7 @@ import { columns, useHistory } from "../state/history";
 import { useMay } from "../state/rights";
 import { go } from "../state/route";
 import { reviewOf } from "../state/why";
+import { onObject } from "../state/shell";
 
 const EVERY = 1_000;
 
@@ -43,7 +44,7 @@ export function SessionPage({ namespace, name }: { namespace: string; name: stri
   }
   const isOld = found.error !== null;
   const { spec, status } = session;
-  const command = `kubectl get session ${name} -n ${namespace} -o yaml`;
+  const command = onObject("get", "session", name, namespace, "-o yaml");
   return (
     <>
       <PageHead
@@ -139,7 +140,7 @@ export function SessionPage({ namespace, name }: { namespace: string; name: stri
           }}
           done={`The session of ${spec?.client ?? name} is closed`}
           quiet="One session on one node ends, with the reason killed. No other is touched."
-          command={`kubectl delete session ${name} -n ${namespace}`}
+          command={onObject("delete", "session", name, namespace)}
           onClose={() => setClosing(false)}
         >
           <dl className="facts">

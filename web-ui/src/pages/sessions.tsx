@@ -15,7 +15,7 @@ import { useMay } from "../state/rights";
 import { formatPlace, replaceQuery, usePlace } from "../state/route";
 import { FILTER_WORDS, parseFilter } from "../state/session-filter";
 import { AHEAD, EMPTY, type Feed, type Row, SessionFeed } from "../state/session-feed";
-import { quoted } from "../state/shell";
+import { quoted, scope } from "../state/shell";
 import { Store, useStore } from "../state/store";
 
 const GROUPINGS = [
@@ -78,7 +78,7 @@ export function SessionsPage() {
   }, [typed, filterText]);
   const filter = useMemo(() => parseFilter(filterText), [filterText]);
   const selector = filter.fieldSelector ? ` --field-selector ${quoted(filter.fieldSelector)}` : "";
-  const each = `kubectl get sessions ${namespace ? `-n ${namespace}` : "-A"} -o wide${selector}\nguideway sessions top`;
+  const each = `kubectl get sessions ${scope(namespace)} -o wide${selector}\nguideway sessions top`;
   return (
     <>
       <PageHead title="Sessions" command={group === "" ? each : groupsCommand([group], namespace, filter.fieldSelector)}>
@@ -330,7 +330,7 @@ function CloseAll({ fieldSelector, fault, text }: { fieldSelector: string; fault
   const [open, setOpen] = useState(false);
   const may = useMay("deletecollection", resources.session, namespace);
   if (!may || fieldSelector === "" || fault) return null;
-  const command = `kubectl delete sessions ${namespace ? `-n ${namespace}` : "-A"} --field-selector ${quoted(fieldSelector)}`;
+  const command = `kubectl delete sessions ${scope(namespace)} --field-selector ${quoted(fieldSelector)}`;
   return (
     <>
       <button type="button" className="button" onClick={() => setOpen(true)}>

@@ -11,6 +11,7 @@ import { usePools } from "../state/live";
 import { useNamespace, useObjects } from "../state/objects";
 import { useMay } from "../state/rights";
 import { type AnyRoute, endpointShares, socket } from "../state/topology";
+import { scope } from "../state/shell";
 
 export function TablesPage() {
   const namespace = useNamespace();
@@ -25,7 +26,7 @@ export function TablesPage() {
       <PageHead
         title="Tables"
         lead="Each route has one table of tens of thousands of rows. A client’s hash names a row, and the row names the endpoint: the same on every node. An endpoint’s share of the rows is its share of new clients."
-        command={`kubectl get pools ${namespace ? `-n ${namespace}` : "-A"} -o wide`}
+        command={`kubectl get pools ${scope(namespace)} -o wide`}
       />
       <Fault error={pools.error} what="Tables could not be read." />
       {pools.isPending && <Loading what="tables" />}

@@ -4,6 +4,7 @@ import { ask } from "../api/http";
 import { type Resource, path } from "../api/resources";
 import { useMay } from "../state/rights";
 import { ActionDialog } from "./dialog";
+import { onObject } from "../state/shell";
 
 export function Delete({ resource, name = "", namespace, onDeleted }: { resource: Resource; name: string | undefined; namespace: string | undefined; onDeleted?: () => void }) {
   const [open, setOpen] = useState(false);
@@ -28,7 +29,7 @@ export function Delete({ resource, name = "", namespace, onDeleted }: { resource
           dry={(signal) => ask(at, { method: "DELETE", query: { dryRun: "All" }, signal })}
           act={act}
           done={`${resource.kind} ${name} is deleted`}
-          command={`kubectl delete ${resource.plural} ${name}${namespace ? ` -n ${namespace}` : ""}`}
+          command={onObject("delete", resource.plural, name, namespace)}
           onClose={() => setOpen(false)}
         />
       )}

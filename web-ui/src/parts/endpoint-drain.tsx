@@ -6,6 +6,7 @@ import type { Drain } from "../api/types";
 import { useMay } from "../state/rights";
 import { socket, splitSocket } from "../state/topology";
 import { ActionDialog } from "./dialog";
+import { onObject, yamlString } from "../state/shell";
 
 export const drainOfEndpoint = (drains: Drain[], endpoint: string): Drain | undefined =>
   drains.find((drain) => {
@@ -41,7 +42,7 @@ export function EndpointDrain({ endpoint, drain }: { endpoint: string; drain: Dr
           dry={(signal) => ask(collection(resources.drain), { method: "POST", body, query: { dryRun: "All" }, signal })}
           act={() => ask(collection(resources.drain), { method: "POST", body })}
           done={`${endpoint} is being drained`}
-          command={`kubectl apply -f - <<'EOF'\napiVersion: guideway.dev/v1alpha1\nkind: Drain\nmetadata: {name: ${name}}\nspec:\n  target: {endpoint: {ip: "${ip}", port: ${port}}}${extra}\nEOF`}
+          command={`kubectl apply -f - <<'EOF'\napiVersion: guideway.dev/v1alpha1\nkind: Drain\nmetadata: {name: ${yamlString(name)}}\nspec:\n  target: {endpoint: {ip: ${yamlString(ip)}, port: ${port}}}${extra}\nEOF`}
           onClose={() => setOpened(undefined)}
         >
           <p>It gets no new session, wherever it is named. Those it has stay until they end.</p>
@@ -59,7 +60,7 @@ export function EndpointDrain({ endpoint, drain }: { endpoint: string; drain: Dr
           dry={(signal) => ask(path(resources.drain, name), { method: "DELETE", query: { dryRun: "All" }, signal })}
           act={() => ask(path(resources.drain, name), { method: "DELETE" })}
           done={`${endpoint} takes new sessions again`}
-          command={`kubectl delete drain ${name}`}
+          command={onObject("delete", "drain", name)}
           onClose={() => setOpened(undefined)}
         />
       )}

@@ -10,6 +10,7 @@ import type { AnyRoute, RouteNode } from "../state/topology";
 import { Command, Fault, Warnings } from "./basics";
 import { Blast, Dialog } from "./dialog";
 import { BeforeAfter } from "./before-after";
+import { onObject, quoted } from "../state/shell";
 
 const SETTLE = 250;
 
@@ -127,7 +128,7 @@ export function WeightsDialog({ node, onClose }: { node: RouteNode; onClose: () 
       {changed && <Fault error={tried.error} what="The server would refuse this." />}
       <Fault error={fault} what="It was not done." />
       {changed && (
-        <Command text={`kubectl patch ${resource.plural} ${name} -n ${namespace} --type json -p '${JSON.stringify(steps.slice(1))}'`} />
+        <Command text={onObject("patch", resource.plural, name, namespace, `--type json -p ${quoted(JSON.stringify(steps.slice(1)))}`)} />
       )}
     </Dialog>
   );

@@ -1,6 +1,7 @@
 // Groups of sessions: which belong together, and what they say where something is missing.
 import { collection, resources } from "../api/resources";
 import type { SessionGroup } from "../api/types";
+import { quoted } from "./shell";
 
 /** What sessions can have in common. */
 export type Common = "client" | "endpoint" | "listener" | "node" | "protocol" | "route";
@@ -49,5 +50,5 @@ export function told(sum: number, look: { warnings: string[] } | undefined, form
 export function groupsCommand(by: Common[], namespace: string | undefined, fieldSelector = ""): string {
   // In quotes of a shell.
   const selected = fieldSelector ? `&fieldSelector=${encodeURIComponent(fieldSelector).replaceAll("'", "%27")}` : "";
-  return `kubectl get --raw '${collection(resources.sessionGroup, namespace)}?groupBy=${by.join(",")}${selected}'`;
+  return `kubectl get --raw ${quoted(`${collection(resources.sessionGroup, namespace)}?groupBy=${by.join(",")}${selected}`)}`;
 }
