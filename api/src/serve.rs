@@ -19,6 +19,7 @@ use guideway_identity::UserIdentity;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use hyper_util::server::conn::auto;
 use hyper_util::service::TowerToHyperService;
+use rustls::pki_types::CertificateDer;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{Semaphore, watch};
@@ -30,7 +31,7 @@ use crate::audit::{AuditLog, Event, Record};
 use crate::caller::{Caller, Peer};
 use crate::limits::Limits;
 use crate::metrics::{self, ConnectionCount, SignInFault};
-use crate::tls::{ServerTls, is_about_certificate};
+use crate::tls::{Retirements, ServerTls, is_about_certificate};
 use connections::Connections;
 pub(crate) use connections::{Connection, InUse};
 use doorstep::Doorstep;
@@ -164,6 +165,10 @@ async fn connection(stream: TcpStream, address: SocketAddr, entry: Arc<Connectio
     let _count = ConnectionCount::start();
     // Answers are small and wanted at once; a failure only delays them.
     let _delayed = stream.set_nodelay(true).is_err();
+    let retirements = match &shared.transport {
+        Transport::Plain => None,
+        Transport::Tls(tls) | Transport::Both(tls) => Some(tls.retirements()),
+    };
     let tls = match shared.transport.clone() {
         Transport::Plain => None,
         Transport::Tls(tls) => Some(tls),
@@ -179,12 +184,29 @@ async fn connection(stream: TcpStream, address: SocketAddr, entry: Arc<Connectio
         connection: Arc::clone(&entry),
     };
     match &tls {
-        None => requests(stream, peer(None), shared).await,
+        None => until_revoked(requests(stream, peer(None), shared), retirements, Vec::new(), &entry).await,
         Some(tls) => {
             if let Some((stream, certificate)) = handshake(tls, stream, address, &shared).await {
-                requests(stream, peer(certificate), shared).await;
+                let chain = stream.get_ref().1.peer_certificates().unwrap_or_default().to_vec();
+                until_revoked(requests(stream, peer(certificate), shared), retirements, chain, &entry).await;
             }
         }
+    }
+}
+
+/// Serves a connection until a key rotation revokes what it has authenticated with.
+async fn until_revoked(
+    requests: impl Future<Output = ()>,
+    retirements: Option<Retirements>,
+    chain: Vec<CertificateDer<'static>>,
+    entry: &Connection,
+) {
+    let Some(retirements) = retirements else {
+        return requests.await;
+    };
+    tokio::select! {
+        () = requests => {}
+        () = retirements.revoked(chain, || entry.has_used_cookie()) => debug!("an API connection was closed: its CA is retired"),
     }
 }
 

@@ -102,6 +102,9 @@ fn by_token_or_cookie(
     }
     let sent = cookie::sent(headers, peer.is_some_and(|peer| peer.tls));
     let (value, secure) = sent.ok_or_else(nothing)?;
+    if let Some(peer) = peer {
+        peer.connection.note_cookie();
+    }
     limited(server, peer, || match Cookie::verify(&server.cookie_key, value) {
         Some(cookie) => Ok(Credential::Cookie { cookie, secure }),
         None => Err(Refused::unauthorized(

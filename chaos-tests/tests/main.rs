@@ -26,6 +26,7 @@ mod health;
 mod health_lost_servers;
 mod health_servers;
 mod house;
+mod key_rotation;
 mod kubectl;
 mod leader_loss;
 mod licenses;

@@ -17,6 +17,7 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 
 use crate::credentials::Names;
+use crate::credentials::keyring::StoredAuthorities;
 use crate::engine::{Engine, Running, blocking};
 use crate::errands::Visitor;
 use crate::identity::Identity;
@@ -46,6 +47,9 @@ pub(crate) struct Pong {
     /// Why its Raft does not run, if it does not.
     #[serde(default)]
     pub(crate) problem: Option<String>,
+    /// The step of key rotation that its keyring follows; 0 if none.
+    #[serde(default)]
+    pub(crate) key_step: u64,
 }
 
 /// What a node says that was asked for a place in the cluster.
@@ -65,6 +69,9 @@ pub(crate) enum Place {
         authority_key: String,
         /// The keys with which Secrets are sealed, as their file has them.
         sealing_key: String,
+        /// The CAs, if they have been rotated.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        keyring: Option<Box<StoredAuthorities>>,
         /// Members.
         roster: Roster,
     },
@@ -111,6 +118,7 @@ impl Service for Engine {
                 resigned: self.resigned.load(Ordering::Relaxed),
                 disk: self.disk_latency(),
                 problem: self.problem(),
+                key_step: self.key_step(),
             }),
             Call::Figures => Answer::json(&self.own_figures()),
             Call::Ask => self.answer_question(body).await,
@@ -123,10 +131,19 @@ impl Service for Engine {
                 Ok(question) => Answer::json(&self.give_place(visitor, question).await),
                 Err(error) => Answer::bad_request(error.to_string()),
             },
+            // The connection of a member that was just removed may still be open.
+            Call::Keyring => match self.trust.judge_again(&visitor.caller) {
+                Ok(()) => Answer::json(&self.credentials.keyring().sent()),
+                Err(stranger) => Answer::forbidden(stranger.to_string()),
+            },
             Call::Roster => Answer::json(&Roster::of(&self.applied_now())),
-            Call::Submit | Call::Rotate | Call::Remove | Call::Loss | Call::Recover | Call::Finalize => {
-                self.answer_beside(visitor, call, body).await
-            }
+            Call::Submit
+            | Call::Rotate
+            | Call::Remove
+            | Call::Loss
+            | Call::Recover
+            | Call::Finalize
+            | Call::RotateKeys => self.answer_beside(visitor, call, body).await,
             Call::Append => match append::decode(body) {
                 Ok(request) => self.append(request).await,
                 Err(error) => Answer::bad_request(error.to_string()),
@@ -211,7 +228,8 @@ impl Engine {
             .names
             .subject(&Identity::new(node, self.identity.cluster.clone(), name.clone()));
         let validity = Validity::starting(UnixTime::now(), self.credentials.life());
-        let authority = self.credentials.authority();
+        let keyring = self.credentials.keyring();
+        let authority = keyring.active();
         let place = match authority.issue_node(&subject, &joiner.public_key, validity) {
             Ok(certificate) => {
                 tracing::info!(%node, name, token = joiner.token, "a node has joined");
@@ -221,7 +239,8 @@ impl Engine {
                     certificate,
                     authority: authority.certificate_pem().to_owned(),
                     authority_key: authority.key_pem(),
-                    sealing_key: self.credentials.sealing().keys().text(),
+                    sealing_key: keyring.sealing().text(),
+                    keyring: keyring.is_rotated().then(|| Box::new(keyring.stored())),
                     roster: Roster::of(&self.applied_now()),
                 }
             }

@@ -17,6 +17,7 @@ use crate::answer;
 use crate::credentials::{CredentialsError, certified, folder::Folder, folder::NODE_CERTIFICATE};
 use crate::finalize::Finalized;
 use crate::identity::Identity;
+use crate::key_rotation::{self, RotatedKeys, Rotation};
 use crate::propose::{Committed, Handed, ProposeError};
 use crate::recover::Loss;
 use crate::transport::{Call, CallError, Dialer, Peers, Target};
@@ -140,6 +141,26 @@ impl Beside {
             Ok(answer) => answer.map_err(BesideError::Failed),
             Err(CallError::Refused { status: 404, .. }) => Err(BesideError::Failed(
                 "it still runs the previous binary; restart every node on the new one first".to_owned(),
+            )),
+            Err(error) => Err(self.silent(&error)),
+        }
+    }
+
+    /// Rotates the cluster's CA and Secret encryption key, and waits until every live member has followed.
+    ///
+    /// # Errors
+    /// The node does not answer, the cluster is not at the level for it, or the rotation has not ended in time and goes on.
+    pub async fn rotate_keys(&self, extent: Rotation) -> Result<RotatedKeys, BesideError> {
+        let timeout = 2 * key_rotation::TIMEOUT + PATIENCE;
+        match self
+            .peers
+            .call::<_, answer::Beside<_>>(&self.target, Call::RotateKeys, &extent, timeout)
+            .await
+        {
+            Ok(answer) => answer.map_err(BesideError::Failed),
+            Err(CallError::Refused { status: 404, .. }) => Err(BesideError::Failed(
+                "it still runs the previous binary; upgrade every node and run `guideway cluster finalize` first"
+                    .to_owned(),
             )),
             Err(error) => Err(self.silent(&error)),
         }

@@ -31,7 +31,7 @@ use crate::status::Status;
 use crate::tasks::Tasks;
 use crate::transport::{self, Doorway, Listener};
 use crate::trust::Roster;
-use crate::{announce, doubt, finalize, leader, metrics, recover, renewal, supervisor, timeouts};
+use crate::{announce, doubt, finalize, key_rotation, leader, metrics, recover, renewal, supervisor, timeouts};
 
 /// Why a node did not start.
 #[derive(Debug, thiserror::Error)]
@@ -168,6 +168,8 @@ impl Consensus {
         tasks.spawn("membership", leader::follow_members(engine.clone()));
         tasks.spawn("strangers", doubt::keep_members(engine.clone()));
         tasks.spawn("renewal", renewal::renew(engine.clone()));
+        tasks.spawn("keyring", key_rotation::follower::follow_keys(engine.clone()));
+        tasks.spawn("key rotation", key_rotation::leader::lead_rotation(engine.clone()));
         tasks.spawn("announcement", announce::announce(engine.clone()));
         tasks.spawn("format version", finalize::mark_data_directory(engine.clone()));
         tasks.spawn("snapshots", announce::snapshots(engine.clone()));
@@ -212,6 +214,11 @@ impl Consensus {
     /// The state as it is applied here: always the last, never lost, also while Raft is stopped.
     pub fn watch(&self) -> watch::Receiver<Applied> {
         self.node.engine.applied.subscribe()
+    }
+
+    /// Waits until this node can decrypt the Secrets of a state: at once, unless it has missed a key rotation. Gives up after some seconds.
+    pub async fn await_keys(&self, state: &guideway_model::State) {
+        self.node.engine.await_keys(state).await;
     }
 
     /// Has `command` committed and applied, through whichever node leads. See [`ProposeError`] for what an error says.
@@ -340,11 +347,18 @@ fn check_sealing_key(engine: &Engine) -> Result<(), StartError> {
     let found = engine.credentials.sealing().keys().current();
     let found = found.map(|id| id.to_string()).unwrap_or_default();
     match applied.state.sealing_key() {
-        Some(wanted) if wanted != found => Err(StartError::SealingKey {
-            path: engine.config.data_dir.join(folder::FOLDER).join(folder::SEALING_KEY),
-            wanted: wanted.to_owned(),
-            found,
-        }),
+        // After a rotation the node may be behind, and fetches the key.
+        Some(wanted)
+            if wanted != found
+                && applied.state.cluster_keys().is_none()
+                && !engine.credentials.keyring().is_rotated() =>
+        {
+            Err(StartError::SealingKey {
+                path: engine.config.data_dir.join(folder::FOLDER).join(folder::SEALING_KEY),
+                wanted: wanted.to_owned(),
+                found,
+            })
+        }
         _ => Ok(()),
     }
 }

@@ -19,8 +19,10 @@ use rustls_pki_types::{CertificateDer, UnixTime};
 use tokio::sync::watch;
 
 pub(crate) mod folder;
+pub(crate) mod keyring;
 
 use self::folder::Folder;
+use self::keyring::Keyring;
 use crate::identity::Identity;
 use crate::sealing::Sealing;
 
@@ -106,7 +108,8 @@ pub struct Credentials {
 #[derive(Debug)]
 struct Shared {
     folder: Folder,
-    authority: Authority,
+    at_start: Arc<Keyring>,
+    keyring: watch::Sender<Arc<Keyring>>,
     sealing: Sealing,
     subject: NodeSubject,
     life: Duration,
@@ -119,15 +122,16 @@ impl Credentials {
     /// Reads the keys in `data_dir` and signs a certificate of this `life` for the node.
     pub(crate) fn open(data_dir: &Path, subject: NodeSubject, life: Duration) -> Result<Credentials, CredentialsError> {
         let folder = Folder::of(data_dir);
-        let authority = folder.authority()?;
-        let sealing = Sealing::new(folder.sealing_keys()?);
+        let keyring = Arc::new(Keyring::load(&folder)?);
+        let sealing = Sealing::shared(keyring.sealing().clone());
         let key = folder.key()?;
-        let certificate = issue(&authority, &subject, &key, life)?;
+        let certificate = issue(keyring.active(), &subject, &key, life)?;
         folder.write(folder::NODE_CERTIFICATE, &certificate.0)?;
         Ok(Credentials {
             shared: Arc::new(Shared {
                 folder,
-                authority,
+                at_start: keyring.clone(),
+                keyring: watch::Sender::new(keyring),
                 sealing,
                 subject,
                 life,
@@ -147,9 +151,32 @@ impl Credentials {
         self.shared.current.borrow().clone()
     }
 
-    /// The cluster's authority, with its key.
+    /// The cluster's CA, with its key, as it was when the node started. [`Credentials::keyring`] follows rotations.
     pub fn authority(&self) -> &Authority {
-        &self.shared.authority
+        self.shared.at_start.active()
+    }
+
+    /// The cluster's shared keys.
+    pub fn keyring(&self) -> Arc<Keyring> {
+        self.shared.keyring.borrow().clone()
+    }
+
+    /// The cluster's shared keys, and each change of them.
+    pub fn watch_keyring(&self) -> watch::Receiver<Arc<Keyring>> {
+        self.shared.keyring.subscribe()
+    }
+
+    /// Stores a keyring and uses it, with a node certificate from its active CA. Blocks on the disk.
+    pub(crate) fn set_keyring(&self, keyring: Keyring) -> Result<(), CredentialsError> {
+        let shared = &self.shared;
+        let floating = shared.changing.lock().unwrap_or_else(PoisonError::into_inner);
+        keyring.store(&shared.folder)?;
+        if keyring.active().fingerprint() != self.keyring().active().fingerprint() {
+            self.install_from(keyring.active(), &shared.folder.key()?, &floating)?;
+        }
+        shared.sealing.replace(keyring.sealing().clone());
+        shared.keyring.send_replace(Arc::new(keyring));
+        Ok(())
     }
 
     /// The keys with which Secrets are sealed.
@@ -193,10 +220,19 @@ impl Credentials {
     }
 
     fn install(&self, key: &Key, floating: &[IpAddr]) -> Result<Arc<NodeCertificate>, CredentialsError> {
+        self.install_from(self.keyring().active(), key, floating)
+    }
+
+    fn install_from(
+        &self,
+        authority: &Authority,
+        key: &Key,
+        floating: &[IpAddr],
+    ) -> Result<Arc<NodeCertificate>, CredentialsError> {
         let shared = &self.shared;
         let mut subject = shared.subject.clone();
         subject.ips.extend(floating);
-        let (pem, certificate) = issue(&shared.authority, &subject, key, shared.life)?;
+        let (pem, certificate) = issue(authority, &subject, key, shared.life)?;
         // In this order: whoever starts between the two signs a certificate for the key that is there.
         shared.folder.write_secret(folder::NODE_KEY, &key.pem())?;
         shared.folder.write(folder::NODE_CERTIFICATE, &pem)?;

@@ -15,6 +15,7 @@ use crate::clock::{self, ClusterClock};
 use crate::config::Config;
 use crate::consensus::StartError;
 use crate::credentials::Credentials;
+use crate::credentials::keyring::Keyring;
 use crate::identity::Identity;
 use crate::machine::{Machine, SnapshotPressure};
 use crate::members::Members;
@@ -35,8 +36,10 @@ pub(crate) struct Engine {
     pub(crate) trust: Arc<Trust>,
     /// Raised when members or their keys change.
     pub(crate) members_changed: watch::Sender<u64>,
-    /// Held while the node takes another key.
+    /// Held while the node takes another key, or starts a rotation of the cluster's.
     pub(crate) rotating: tokio::sync::Mutex<()>,
+    /// Keys that this node has generated for a rotation, until they are in its keyring.
+    pub(crate) new_keys: watch::Sender<Option<Keyring>>,
     pub(crate) peers: Arc<Peers>,
     pub(crate) levels: Levels,
     pub(crate) members: Members,
@@ -80,8 +83,12 @@ impl Engine {
         heard: Roster,
     ) -> (Arc<Engine>, mpsc::Receiver<recover::Request>) {
         let (applied, receiver) = watch::channel(Applied::default());
-        let authority = credentials.authority().certificate().clone();
-        let trust = Arc::new(Trust::new(identity.cluster.clone(), authority, receiver.clone(), heard));
+        let trust = Arc::new(Trust::new(
+            identity.cluster.clone(),
+            credentials.watch_keyring(),
+            receiver.clone(),
+            heard,
+        ));
         let dialer = Dialer::of_member(&credentials, trust.clone());
         let levels = Levels::of_node(config.facts.level, receiver.clone());
         let tuning = &config.tuning;
@@ -93,6 +100,7 @@ impl Engine {
             credentials,
             trust,
             members_changed: watch::Sender::new(0),
+            new_keys: watch::Sender::new(None),
             rotating: tokio::sync::Mutex::default(),
             members: Members::new(receiver),
             applied: Arc::new(applied),

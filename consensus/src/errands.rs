@@ -73,6 +73,13 @@ impl Engine {
                 }
                 Err(error) => Answer::bad_request(error.to_string()),
             },
+            Call::RotateKeys => match serde_json::from_slice(&body) {
+                Ok(extent) => {
+                    let work = async { whole(self.rotate_keys(extent).await.map(|rotated| (rotated, None))) };
+                    Answer::json(&self.errand(who, Act::RotateClusterKeys, work).await)
+                }
+                Err(error) => Answer::bad_request(error.to_string()),
+            },
             Call::Loss => {
                 let loss: Beside<_> = self.loss().await.map_err(|error| error.to_string());
                 Answer::json(&loss)

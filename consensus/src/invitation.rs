@@ -35,7 +35,7 @@ impl Consensus {
     /// # Errors
     /// The cluster was not told of it, or refused.
     pub async fn invite(&self, address: &str, life: Duration) -> Result<JoinToken, InviteError> {
-        let authority = self.credentials().authority().fingerprint();
+        let authority = self.credentials().keyring().active().fingerprint();
         let (token, command) = invitation(authority, address, life)?;
         let committed = self.propose(command).await?;
         taken(&committed)?;

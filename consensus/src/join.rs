@@ -22,6 +22,7 @@ use crate::answer::{JOIN_TIMEOUT, JoinQuestion, Place};
 use crate::clock;
 use crate::config::Tuning;
 use crate::credentials::folder::{self, Folder};
+use crate::credentials::keyring::StoredAuthorities;
 use crate::credentials::{Credentials, CredentialsError, Names, certified};
 use crate::engine::blocking;
 use crate::identity::Identity;
@@ -356,6 +357,7 @@ struct Given {
     authority: String,
     authority_key: String,
     sealing_key: String,
+    keyring: Option<Box<StoredAuthorities>>,
     roster: Roster,
 }
 
@@ -384,6 +386,7 @@ async fn ask(member: &str, joining: &Joining, key: &Key) -> Result<Given, JoinEr
             authority,
             authority_key,
             sealing_key,
+            keyring,
             roster,
         } => Ok(Given {
             node,
@@ -392,6 +395,7 @@ async fn ask(member: &str, joining: &Joining, key: &Key) -> Result<Given, JoinEr
             authority,
             authority_key,
             sealing_key,
+            keyring,
             roster,
         }),
         Place::Refused(Refusal::JoinToken { fault, .. }) => Err(JoinError::Token {
@@ -430,6 +434,9 @@ fn not_asked(member: String, error: &CallError) -> JoinError {
 fn settle(data_dir: &Path, folder: &Folder, name: String, given: Given) -> Result<NodeId, JoinError> {
     write_authority(folder, &given.authority, &given.authority_key)?;
     folder.write_secret(folder::SEALING_KEY, &given.sealing_key)?;
+    if let Some(stored) = &given.keyring {
+        folder.write_authorities(stored)?;
+    }
     // What cannot be read must not be what the node is started with.
     folder.authority()?;
     folder.sealing_keys()?;

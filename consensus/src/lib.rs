@@ -2,7 +2,7 @@
 //! membership, liveness and linearizable reads.
 //!
 //! The state that the log drives is [`guideway_model::State`]; this crate moves commands and
-//! snapshots and never looks at what a command means, save for node membership. [`Consensus`] is
+//! snapshots and never looks at what a command means, save for node membership and key rotation. [`Consensus`] is
 //! one running node. The wall clock is read in one place, where the leader stamps a proposal.
 #![forbid(unsafe_code)]
 
@@ -22,6 +22,7 @@ mod finalize;
 mod identity;
 mod invitation;
 mod join;
+mod key_rotation;
 mod latency;
 mod leader;
 mod liveness;
@@ -56,11 +57,13 @@ pub use backup::{Backup, BackupError, BackupHeader, backup};
 pub use beside::{Beside, BesideError};
 pub use config::{Config, Entries, Tuning, as_written};
 pub use consensus::{Consensus, StartError};
+pub use credentials::keyring::Keyring;
 pub use credentials::{Credentials, CredentialsError, Names, NodeCertificate};
 pub use errands::{Ledger, WriteErrand, no_ledger};
 pub use finalize::{FinalizeError, Finalized};
 pub use invitation::InviteError;
 pub use join::{Founding, InitError, JoinError, Joining, authority, init, join};
+pub use key_rotation::{RotatedKeys, Rotation};
 pub use membership::{MembershipError, TransferError};
 pub use metrics::describe as describe_metrics;
 pub use propose::{Committed, ProposeError};

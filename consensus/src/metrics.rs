@@ -30,6 +30,7 @@ const PEER_CONNECTIONS: &str = "guideway_consensus_peer_connections_total";
 const QUESTIONS: &str = "guideway_consensus_questions_waiting";
 const HANDSHAKES: &str = "guideway_consensus_handshakes_total";
 const CERTIFICATE_EXPIRES: &str = "guideway_consensus_certificate_expires_seconds";
+const TRUSTED_AUTHORITIES: &str = "guideway_consensus_trusted_authorities";
 const CERTIFICATES: &str = "guideway_consensus_certificates_total";
 
 /// Says what each metric means; called once, when a node starts.
@@ -63,6 +64,10 @@ pub fn describe() {
         "From a proposal on this node, as leader, to its application"
     );
     describe_timeouts();
+    describe_gauge!(
+        TRUSTED_AUTHORITIES,
+        "CAs that this node trusts: 1, or 2 while a key rotation is unfinished"
+    );
     describe_counter!(PROPOSALS, Unit::Count, "Proposals made on this node, by outcome");
     describe_counter!(READS, Unit::Count, "Linearizable reads on this node, by outcome");
     describe_histogram!(SNAPSHOT_SECONDS, Unit::Seconds, "Making one snapshot");
@@ -221,6 +226,10 @@ impl Drop for QuestionWait {
 /// A caller was `accepted`, or why it was not, or not any longer.
 pub(crate) fn handshake(outcome: &'static str) {
     counter!(HANDSHAKES, "outcome" => outcome).increment(1);
+}
+
+pub(crate) fn trusted_authorities(has_standby: bool) {
+    gauge!(TRUSTED_AUTHORITIES).set(f64::from(1 + u8::from(has_standby)));
 }
 
 /// This node's certificate ends at this second since 1970.

@@ -58,6 +58,9 @@ impl Engine {
     /// A state that has every write acknowledged before the call.
     pub(crate) async fn linearizable(&self, patience: Duration) -> Result<Applied, ReadError> {
         let outcome = self.linearizable_until(Instant::now() + patience, patience).await;
+        if let Ok(applied) = &outcome {
+            self.await_keys(&applied.state).await;
+        }
         metrics::read(match &outcome {
             Ok(_) => "served",
             Err(ReadError::NoLeader { .. }) => "no_leader",

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
-use guideway_identity::{Authority, AuthorityError, SealingKeys};
+use guideway_model::cluster_keys::{ClusterKeys, KeyIds, RotationPhase};
 use guideway_model::command::{Command, Proposal};
 use guideway_model::digest::Digest;
 use guideway_model::meta::UnixMillis;
@@ -12,11 +12,11 @@ use guideway_model::state::State;
 use guideway_model::{NodeId, Outcome, Refusal};
 use openraft::impls::BasicNode;
 use openraft::storage::RaftLogStorage;
-use rustls_pki_types::UnixTime;
 
 use crate::backup::Backup;
 use crate::clock;
 use crate::credentials::folder::{self, Folder};
+use crate::credentials::keyring::Keyring;
 use crate::credentials::{Credentials, CredentialsError};
 use crate::engine::blocking;
 use crate::identity::Identity;
@@ -54,7 +54,7 @@ pub enum RestoreError {
     },
     /// The key is another one.
     #[error(
-        "{path:?} holds sealing key {found}, and the backup's Secrets are sealed with key {wanted}: it is of another cluster"
+        "{path:?} holds sealing key {found}, and the backup's Secrets are sealed with key {wanted}: it is of another cluster, or was copied before a key rotation"
     )]
     OtherKey {
         /// The folder.
@@ -75,12 +75,6 @@ impl From<CredentialsError> for RestoreError {
     }
 }
 
-/// Who may sign and what opens Secrets, before it is written.
-struct Keys {
-    authority: Authority,
-    sealing: SealingKeys,
-}
-
 /// Makes a cluster of a backup in an empty folder. The node gets the next number; no member of the backup is one any more,
 /// and tokens to join with are void. With a kept identity, certificates and kubeconfigs of the cluster go on being good.
 ///
@@ -96,7 +90,7 @@ pub async fn restore(data_dir: &Path, backup: Backup, restoring: Restoring) -> R
         let node = identity.node;
         return Err(InitError::NotEmpty { path, node }.into());
     }
-    let keys = keys(&backup, restoring.identity.as_deref())?;
+    let (keys, record) = settled(keys(&backup, restoring.identity.as_deref())?, &backup.state);
     std::fs::create_dir_all(data_dir).map_err(io)?;
     // The kept identity may be the one that is cleared away: it has been read.
     for left in [store::FOLDER, store::MARK, folder::FOLDER] {
@@ -104,11 +98,9 @@ pub async fn restore(data_dir: &Path, backup: Backup, restoring: Restoring) -> R
     }
     let folder = Folder::of(data_dir);
     folder.make()?;
-    folder.write_secret(folder::AUTHORITY_KEY, &keys.authority.key_pem())?;
-    folder.write(folder::AUTHORITY_CERTIFICATE, keys.authority.certificate_pem())?;
-    folder.write_secret(folder::SEALING_KEY, &keys.sealing.text())?;
+    keys.store(&folder)?;
     let key = Digest(folder.key_or_new()?.fingerprint().0);
-    let (state, node) = taken_over(backup.state, &restoring.facts, key, &keys.sealing)?;
+    let (state, node) = taken_over(backup.state, &restoring.facts, key, (&keys, record))?;
     let peer_address = &restoring.founding.peer_address;
     let member = RosterMember {
         address: peer_address.clone(),
@@ -132,32 +124,20 @@ pub async fn restore(data_dir: &Path, backup: Backup, restoring: Restoring) -> R
 }
 
 /// The kept keys, or new ones where nothing is lost by it.
-fn keys(backup: &Backup, kept: Option<&Path>) -> Result<Keys, RestoreError> {
+fn keys(backup: &Backup, kept: Option<&Path>) -> Result<Keyring, RestoreError> {
     let wanted = backup.header.sealing_key.clone().unwrap_or_default();
     let Some(path) = kept else {
         let secrets = backup.header.secrets;
         if secrets > 0 {
             return Err(RestoreError::NeedsIdentity { secrets, key: wanted });
         }
-        let made = |error: AuthorityError| CredentialsError::Sign(error);
-        let sealing = SealingKeys::generate().map_err(|source| CredentialsError::SealingKey {
-            path: folder::SEALING_KEY.to_owned(),
-            source,
-        })?;
-        return Ok(Keys {
-            authority: Authority::create(&backup.header.cluster, UnixTime::now()).map_err(made)?,
-            sealing,
-        });
+        return Ok(Keyring::generate(&backup.header.cluster)?);
     };
-    let folder = Folder::at(path);
-    let keys = Keys {
-        authority: folder.authority()?,
-        sealing: folder.sealing_keys()?,
-    };
-    let found = keys.sealing.current().map(|id| id.to_string()).unwrap_or_default();
-    if found == wanted {
+    let keys = Keyring::load(&Folder::at(path))?;
+    if keys.has_sealing_key(&wanted) {
         return Ok(keys);
     }
+    let found = keys.ids().sealing;
     Err(RestoreError::OtherKey {
         path: path.to_owned(),
         found,
@@ -165,12 +145,29 @@ fn keys(backup: &Backup, kept: Option<&Path>) -> Result<Keys, RestoreError> {
     })
 }
 
+/// The keys of the restored cluster, and the record that names them if the backup has one. A rotation in progress ends: with the
+/// backup's active keys if the keyring has them, else with the keyring's.
+fn settled(keys: Keyring, state: &State) -> (Keyring, Option<ClusterKeys>) {
+    let Some(before) = state.cluster_keys() else {
+        return (keys.restarted(), None);
+    };
+    let record = |active: KeyIds| ClusterKeys {
+        step: before.step + 1,
+        active,
+        phase: RotationPhase::Stable,
+        ..before.clone()
+    };
+    let mut candidates = [before.active.clone(), keys.ids()].map(record).into_iter();
+    let found = candidates.find_map(|record| Some((keys.arranged(&record, &[])?, Some(record))));
+    found.unwrap_or((keys, None))
+}
+
 /// The state with the new node as its only member.
 fn taken_over(
     mut state: State,
     facts: &NodeFacts,
     key: Digest,
-    sealing: &SealingKeys,
+    (keyring, record): (&Keyring, Option<ClusterKeys>),
 ) -> Result<(State, NodeId), RestoreError> {
     let time = state.time().max(UnixMillis(clock::now().0));
     let apply = |state: &mut State, command| match state.apply(Proposal { time, command }) {
@@ -192,10 +189,11 @@ fn taken_over(
     };
     let keys = vec![key];
     apply(&mut state, Command::SetNodeKeys { node, keys })?;
-    if let Some(id) = sealing.current() {
-        let id = id.to_string();
-        apply(&mut state, Command::SetSealingKey { id })?;
-    }
+    let id = keyring.ids().sealing;
+    apply(
+        &mut state,
+        record.map_or(Command::SetSealingKey { id }, Command::SetClusterKeys),
+    )?;
     Ok((state, node))
 }
 

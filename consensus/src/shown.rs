@@ -7,6 +7,7 @@ use guideway_model::NodeId;
 
 use crate::credentials::CredentialsError;
 use crate::credentials::folder::{AUTHORITY_CERTIFICATE, Folder, NODE_CERTIFICATE};
+use crate::credentials::keyring::Keyring;
 use crate::identity::Identity;
 
 /// The certificates and keys of a node, without the keys.
@@ -20,6 +21,8 @@ pub struct ShownIdentity {
     pub name: String,
     /// Of the cluster's authority.
     pub authority: CertificateSummary,
+    /// Of the other CA that is trusted during a key rotation.
+    pub standby_authority: Option<CertificateSummary>,
     /// Of the node.
     pub certificate: CertificateSummary,
     /// Ids of the keys that open Secrets; the first seals.
@@ -44,6 +47,9 @@ pub fn shown_identity(data_dir: &Path) -> Result<Option<ShownIdentity>, Credenti
         node: identity.node,
         name: identity.name,
         authority: first(&folder, AUTHORITY_CERTIFICATE)?,
+        standby_authority: Keyring::load(&folder)?
+            .standby()
+            .and_then(|standby| summary(standby.certificate()).ok()),
         certificate: first(&folder, NODE_CERTIFICATE)?,
         sealing_keys: folder.sealing_keys()?.ids(),
     }))

@@ -232,6 +232,7 @@ impl Account {
             | Command::ReportHealth { .. } => Account::Nodes,
             Command::SetNodeKeys { .. }
             | Command::SetSealingKey { .. }
+            | Command::SetClusterKeys(_)
             | Command::NodeUp { .. }
             | Command::NodeDown { .. }
             | Command::Finalize { .. }

@@ -82,12 +82,16 @@ pub(crate) enum Call {
     Recover,
     /// Raises the cluster level; from a command on the node's machine.
     Finalize,
+    /// The called member's copy of the cluster's shared keys.
+    Keyring,
+    /// Rotates the CA and the Secret encryption key; from a command on the node's machine.
+    RotateKeys,
     /// Whether the node is alive, and its free space.
     Ping,
 }
 
 impl Call {
-    const ALL: [Call; 18] = [
+    const ALL: [Call; 20] = [
         Call::Append,
         Call::Vote,
         Call::PreVote,
@@ -105,6 +109,8 @@ impl Call {
         Call::Loss,
         Call::Recover,
         Call::Finalize,
+        Call::Keyring,
+        Call::RotateKeys,
         Call::Ping,
     ];
 
@@ -128,6 +134,8 @@ impl Call {
             Call::Loss => "loss",
             Call::Recover => "recover",
             Call::Finalize => "finalize",
+            Call::Keyring => "keyring",
+            Call::RotateKeys => "rotate-keys",
             Call::Ping => "ping",
         }
     }
@@ -156,6 +164,8 @@ impl Call {
             | Call::Loss
             | Call::Recover
             | Call::Finalize
+            | Call::Keyring
+            | Call::RotateKeys
             | Call::Ping => 64 << 10,
         }
     }
@@ -180,6 +190,8 @@ impl Call {
             | Call::Loss
             | Call::Recover
             | Call::Finalize
+            | Call::Keyring
+            | Call::RotateKeys
             | Call::Ping => record::BODY_LIMIT + (1 << 20),
         }
     }

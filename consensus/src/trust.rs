@@ -1,5 +1,8 @@
 //! Who is let in: members by certificate, cluster, number and key; joining nodes by their token.
 //!
+//! A member's key is what proves it, because every member can sign certificates. So a member is also let in with a certificate from a CA
+//! that this node does not trust: one of the two has missed a rotation, and gets the new keys over this connection.
+//!
 //! A node judges by the state that it has applied. One that was away may meet members that it has not heard of, or that
 //! have taken a new key since. It lets none of them in, but asks the members it does know: what one of them says, with a
 //! later index than its own, counts until the log has come as far. Without that, a node that came back could not be
@@ -18,6 +21,7 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::{Notify, watch};
 
 use crate::clock;
+use crate::credentials::keyring::Keyring;
 
 /// Why someone is not let in.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -111,7 +115,7 @@ impl Roster {
 #[derive(Debug)]
 pub(crate) struct Trust {
     cluster: String,
-    authority: CertificateDer<'static>,
+    keyring: watch::Receiver<Arc<Keyring>>,
     applied: watch::Receiver<Applied>,
     heard: watch::Sender<Arc<Roster>>,
     /// Nodes of the Raft group. One that was removed is called until it has agreed to leave: its vote may be needed for that.
@@ -123,13 +127,13 @@ pub(crate) struct Trust {
 impl Trust {
     pub(crate) fn new(
         cluster: String,
-        authority: CertificateDer<'static>,
+        keyring: watch::Receiver<Arc<Keyring>>,
         applied: watch::Receiver<Applied>,
         heard: Roster,
     ) -> Trust {
         Trust {
             cluster,
-            authority,
+            keyring,
             applied,
             heard: watch::Sender::new(Arc::new(heard)),
             group: watch::Sender::default(),
@@ -145,13 +149,35 @@ impl Trust {
             return Ok(Caller::Joiner(joiner));
         }
         let peer = parse_peer(leaf).map_err(|error| Stranger::NoNode(error.to_string()))?;
-        verify_issued(chain, &self.authority, now, !client).map_err(|error| match error {
-            webpki::Error::CertExpired { .. } | webpki::Error::CertNotValidYet { .. } => Stranger::Expired,
-            other => Stranger::Authority(other.to_string()),
-        })?;
+        self.verify(chain, &peer, client, now)?;
         let judged = self.judge(&peer);
         if client { judged } else { self.or_leaves(judged) }?;
         Ok(Caller::Member(peer))
+    }
+
+    /// Checks the chain against the trusted CAs, and that of a member against the CA in it.
+    fn verify(
+        &self,
+        chain: &[CertificateDer<'_>],
+        peer: &PeerIdentity,
+        client: bool,
+        now: UnixTime,
+    ) -> Result<(), Stranger> {
+        let verify = |authority: &CertificateDer<'_>| {
+            verify_issued(chain, authority, now, !client).map_err(|error| match error {
+                webpki::Error::CertExpired { .. } | webpki::Error::CertNotValidYet { .. } => Stranger::Expired,
+                other => Stranger::Authority(other.to_string()),
+            })
+        };
+        let keyring = self.keyring.borrow().clone();
+        let mut verified = verify(keyring.active().certificate());
+        if let (Err(Stranger::Authority(_)), Some(standby)) = (&verified, keyring.standby()) {
+            verified = verify(standby.certificate());
+        }
+        match (&verified, chain) {
+            (Err(Stranger::Authority(_)), [_, .., own]) if self.judge(peer).is_ok() => verify(own),
+            _ => verified,
+        }
     }
 
     /// Takes note of who is in the Raft group.

@@ -1,6 +1,7 @@
 //! The key that the cookies of the dashboard are signed with: the same at every member, and in no store and no backup.
 
 use std::fmt;
+use std::sync::{Arc, PoisonError, RwLock};
 
 use aws_lc_rs::hmac::{self, HMAC_SHA256};
 
@@ -11,9 +12,9 @@ use crate::digest::{hex, unhex};
 const SALT: &[u8] = b"guideway";
 const PURPOSE: &[u8] = b"dashboard cookie 1";
 
-/// A key for HMAC-SHA256 (RFC 2104). Its `Debug` shows nothing of it.
+/// A key for HMAC-SHA256 (RFC 2104), shared by its clones. Its `Debug` shows nothing of it.
 #[derive(Clone)]
-pub struct CookieKey(hmac::Key);
+pub struct CookieKey(Arc<RwLock<hmac::Key>>);
 
 impl CookieKey {
     /// The key that follows from a secret; it does not tell the secret. HKDF of RFC 5869, for a length of one hash.
@@ -21,19 +22,29 @@ impl CookieKey {
         let hash = |key: &[u8], text: &[u8]| hmac::sign(&hmac::Key::new(HMAC_SHA256, key), text);
         let pseudorandom = hash(SALT, secret);
         let key = hash(pseudorandom.as_ref(), &[PURPOSE, &[1]].concat());
-        CookieKey(hmac::Key::new(HMAC_SHA256, key.as_ref()))
+        CookieKey(Arc::new(RwLock::new(hmac::Key::new(HMAC_SHA256, key.as_ref()))))
+    }
+
+    /// Makes this key and its clones equal to `other`, after a rotation of the CA.
+    pub fn replace(&self, other: &CookieKey) {
+        let key = other.key();
+        *self.0.write().unwrap_or_else(PoisonError::into_inner) = key;
+    }
+
+    fn key(&self) -> hmac::Key {
+        self.0.read().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
     /// `text.SIGNATURE`
     pub fn sign(&self, text: &str) -> String {
-        format!("{text}.{}", hex(hmac::sign(&self.0, text.as_bytes()).as_ref()))
+        format!("{text}.{}", hex(hmac::sign(&self.key(), text.as_bytes()).as_ref()))
     }
 
     /// The text before the signature, if this key has signed it; found out in a time that does not tell where a wrong
     /// signature differs.
     pub fn verify<'a>(&self, signed: &'a str) -> Option<&'a str> {
         let (text, signature) = signed.rsplit_once('.')?;
-        hmac::verify(&self.0, text.as_bytes(), &unhex(signature)?).ok()?;
+        hmac::verify(&self.key(), text.as_bytes(), &unhex(signature)?).ok()?;
         Some(text)
     }
 }

@@ -46,6 +46,38 @@ pub fn kubeconfig(
     text
 }
 
+/// A kubeconfig of [`kubeconfig`] with other credentials, and its servers and contexts unchanged. `None` if it is not one: it has
+/// several users, or clusters with different CAs.
+pub fn with_credentials(text: &str, authority_pem: &str, certificate_pem: &str, key_pem: &str) -> Option<String> {
+    let mut text = text.to_owned();
+    for (field, pem) in [
+        (AUTHORITY_FIELD, authority_pem),
+        ("client-certificate-data: ", certificate_pem),
+        ("client-key-data: ", key_pem),
+    ] {
+        let old = only_value(&text, field)?;
+        text = text.replace(
+            &format!("{field}{old}"),
+            &format!("{field}{}", BASE64_STANDARD.encode(pem)),
+        );
+    }
+    Some(text)
+}
+
+/// Whether a kubeconfig trusts exactly these CAs.
+pub fn has_authority(text: &str, authority_pem: &str) -> bool {
+    only_value(text, AUTHORITY_FIELD) == Some(&BASE64_STANDARD.encode(authority_pem))
+}
+
+const AUTHORITY_FIELD: &str = "certificate-authority-data: ";
+
+/// The value of a field, if it is the same wherever the field occurs.
+fn only_value<'a>(text: &'a str, field: &str) -> Option<&'a str> {
+    let mut values = text.lines().filter_map(|line| line.trim().strip_prefix(field));
+    let first = values.next()?;
+    values.all(|value| value == first).then_some(first)
+}
+
 /// A JSON string, which is a YAML scalar whatever is in it.
 fn quoted(text: &str) -> String {
     serde_json::Value::from(text).to_string()

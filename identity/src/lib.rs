@@ -29,7 +29,7 @@ pub use digest::{Digest, DigestError};
 pub use join_token::{JoinToken, TokenError};
 pub use joiner::{Joiner, parse_joiner};
 pub use key::{Key, KeyError};
-pub use kubeconfig::{KubeconfigServer, kubeconfig};
+pub use kubeconfig::{KubeconfigServer, has_authority, kubeconfig, with_credentials};
 pub use peer::{PeerIdentity, parse_peer};
 pub use read::{CertificateError, CertificateSummary, certificates, fingerprint, summary};
 pub use sealing::{OpenError, SealError, SealingKeyId, SealingKeys, SealingKeysError};

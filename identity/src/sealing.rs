@@ -131,6 +131,20 @@ impl SealingKeys {
         }
     }
 
+    /// The keys of `sources`: `first`, which then seals, those of `next` that are there, and as many others as a file holds. `None` if
+    /// no source has `first`.
+    pub fn merged(sources: &[&SealingKeys], first: SealingKeyId, next: Option<SealingKeyId>) -> Option<SealingKeys> {
+        let all = || sources.iter().flat_map(|source| &source.keys);
+        let find = |id| all().find(|key| key.id == id);
+        let mut keys: Vec<SealingKey> = Vec::new();
+        for key in [find(first)?].into_iter().chain(next.and_then(find)).chain(all()) {
+            if keys.len() < KEYS_MOST && keys.iter().all(|kept| kept.id != key.id) {
+                keys.push(SealingKey::new(key.bytes)?);
+            }
+        }
+        Some(SealingKeys { keys })
+    }
+
     /// The file's text: secret.
     pub fn text(&self) -> String {
         let lines = self.keys.iter().map(|key| format!("{LABEL} {}\n", hex(&key.bytes)));
@@ -211,6 +225,17 @@ impl SealingKey {
     /// What is authenticated with a text: the envelope's own header, and where it belongs.
     fn bound(&self, place: &[u8]) -> Vec<u8> {
         [&[VERSION], self.id.0.as_slice(), place].concat()
+    }
+}
+
+impl SealingKeyId {
+    /// The key that an envelope names; `None` if it is too short, or of another version.
+    pub fn of_envelope(envelope: &[u8]) -> Option<SealingKeyId> {
+        envelope
+            .strip_prefix(&[VERSION])?
+            .first_chunk()
+            .copied()
+            .map(SealingKeyId)
     }
 }
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 use rustls_pki_types::UnixTime;
 use time::OffsetDateTime;
 
-/// How long the authority of a cluster is good for. It is not renewed: a cluster that lives as long gets a new one by hand.
+/// How long the authority of a cluster is good for. It is not renewed; a rotation replaces it.
 pub const AUTHORITY_LIFE: Duration = Duration::from_secs(20 * 366 * 24 * 3600);
 
 /// How long before it was issued a certificate is good already: clocks of nodes differ.

@@ -118,6 +118,8 @@ pub enum Command {
         /// Its id; not the key.
         id: String,
     },
+    /// The next step of a rotation of the CA and the Secret encryption key. Any other step is ignored.
+    SetClusterKeys(crate::cluster_keys::ClusterKeys),
     /// A node has started, or is alive again; proposed with its incarnation.
     NodeUp {
         /// Which.

@@ -40,6 +40,8 @@ pub enum Act {
     },
     /// The node takes another key.
     RotateKey,
+    /// The CA and the Secret encryption key are rotated.
+    RotateClusterKeys,
     /// The node becomes the only member.
     Recover,
     /// The cluster level is raised after an upgrade.
@@ -54,6 +56,7 @@ impl Act {
             Act::Join { .. } => "join",
             Act::Remove { .. } => "remove",
             Act::RotateKey => "rotate-key",
+            Act::RotateClusterKeys => "rotate-cluster-keys",
             Act::Recover => "recover",
             Act::Finalize => "finalize",
         }
@@ -63,7 +66,7 @@ impl Act {
     pub fn token(&self) -> Option<&str> {
         match self {
             Act::Invite { token } | Act::Join { token } => Some(token),
-            Act::Remove { .. } | Act::RotateKey | Act::Recover | Act::Finalize => None,
+            Act::Remove { .. } | Act::RotateKey | Act::RotateClusterKeys | Act::Recover | Act::Finalize => None,
         }
     }
 

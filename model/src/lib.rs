@@ -7,6 +7,7 @@
 
 pub mod authority;
 pub mod certificate;
+pub mod cluster_keys;
 pub mod command;
 mod decode;
 pub mod deed;

@@ -140,6 +140,25 @@ pub fn open(secret: &Secret, sealer: &dyn Sealer) -> Result<Secret, SealingError
     Ok(secret)
 }
 
+/// `secret` with the same contents, encrypted with the sealer's current key.
+///
+/// # Errors
+/// The sealer could not decrypt or encrypt it.
+pub fn reseal(secret: &Secret, sealer: &dyn Sealer) -> Result<Secret, SealingError> {
+    let (place, name) = (place(&secret.metadata.uid, secret), name(secret));
+    let mut secret = secret.clone();
+    if let Some(sealed) = &mut secret.sealed {
+        let plain = sealer.open(&sealed.envelope.0, &place);
+        let plain = plain.map_err(|problem| SealingError::Open {
+            secret: name.clone(),
+            problem,
+        })?;
+        let envelope = sealer.seal(&plain, &place);
+        sealed.envelope = Blob(envelope.map_err(|problem| SealingError::Seal { secret: name, problem })?);
+    }
+    Ok(secret)
+}
+
 fn contents(secret: &Secret, sealer: &dyn Sealer) -> Result<Option<Contents>, SealingError> {
     let Some(sealed) = &secret.sealed else {
         return Ok(None);

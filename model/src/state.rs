@@ -19,6 +19,7 @@ pub(crate) mod addresses;
 mod apply;
 mod batch;
 mod changes;
+mod cluster_keys;
 mod doors;
 mod drains;
 pub(crate) mod edges;
@@ -75,6 +76,7 @@ pub struct State {
     next_node: u64,
     join_tokens: OrdMap<String, JoinTokenRecord>,
     sealing_key: Option<String>,
+    cluster_keys: Option<crate::cluster_keys::ClusterKeys>,
     resolved: OrdMap<String, Arc<[IpAddr]>>,
     /// Gateways and Services that get a floating address without asking for one.
     auto_assigned: OrdSet<ObjectKey>,

@@ -83,7 +83,7 @@ pub fn decode_proposal(bytes: &[u8]) -> Result<Proposal, WireError> {
 }
 
 /// The names of the commands, as the wire has them.
-const COMMANDS: [&str; 28] = [
+const COMMANDS: [&str; 29] = [
     "InitCluster",
     "Create",
     "Replace",
@@ -93,6 +93,7 @@ const COMMANDS: [&str; 28] = [
     "RevokeJoinToken",
     "Admit",
     "SetNodeKeys",
+    "SetClusterKeys",
     "SetSealingKey",
     "NodeUp",
     "NodeDown",
@@ -279,6 +280,15 @@ mod tests {
                 node,
                 keys: vec![Digest([2; 32]), Digest([3; 32])],
             },
+            Command::SetClusterKeys(crate::cluster_keys::ClusterKeys {
+                step: 1,
+                active: crate::cluster_keys::KeyIds {
+                    authority: Digest([4; 32]),
+                    sealing: "0123456789abcdef".to_owned(),
+                },
+                phase: crate::cluster_keys::RotationPhase::Stable,
+                removed_members: 1,
+            }),
             Command::SetSealingKey {
                 id: "0123456789abcdef".to_owned(),
             },

@@ -1,6 +1,6 @@
 //! Wires floating addresses into the node.
 //!
-//! Three tasks live here, and end when the stop signal fires: one gives the announcer its settings (`settings.rs`), one reports the
+//! Four tasks live here, and end when the stop signal fires: two give the announcer its key and its settings (`settings.rs`), one reports the
 //! announcer's view to the cluster (`reports.rs`), and one resets connections whose address has left (`stranded.rs`). The
 //! announcer's own threads outlive them, so that an address which no other node can take stays until the sessions have drained.
 
@@ -15,13 +15,13 @@ use std::time::Duration;
 
 use guideway_consensus::Consensus;
 use guideway_model::{Incarnation, NodeId};
-use guideway_vip::wire::HeartbeatKey;
 use guideway_vip::{Announcer, View};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
 pub(crate) use self::settings::Sources;
 use crate::config::Failover;
+use crate::key_rotation;
 use crate::metrics::NodeMetrics;
 use crate::node::Slot;
 
@@ -45,9 +45,10 @@ impl Floating {
     ) -> io::Result<Floating> {
         let consensus: Consensus = sources.consensus.clone();
         let node = consensus.node_id();
+        let mut keyrings = consensus.credentials().watch_keyring();
         let config = guideway_vip::Config {
             identity: (node, incarnation),
-            key: HeartbeatKey::new(&consensus.credentials().authority().heartbeat_secret()),
+            key: key_rotation::heartbeat_key(&keyrings.borrow_and_update()),
             port: failover.port,
             interval: failover.heartbeat_interval,
         };
@@ -55,6 +56,10 @@ impl Floating {
         let announcer = Arc::new(Announcer::start(config, move |view| {
             drop(publisher.send_replace(view))
         })?);
+        tasks.spawn(until(
+            stop,
+            key_rotation::update_heartbeats(keyrings, Arc::clone(&announcer)),
+        ));
         let stopping = watch::Sender::new(false);
         let reporter = NodeMetrics::address_reports(&consensus);
         tasks.spawn(until(stop, stranded::reset(node, sources.slot.clone(), view.clone())));

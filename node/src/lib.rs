@@ -32,6 +32,7 @@ mod fixture;
 mod floating;
 mod guardian;
 mod health;
+mod key_rotation;
 mod leader;
 mod logging;
 mod membership;

@@ -7,7 +7,7 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use guideway_consensus::{self as consensus, Beside, BesideError, Founding, InviteError, Joining};
+use guideway_consensus::{self as consensus, Beside, BesideError, Founding, InviteError, Joining, Keyring};
 use guideway_identity::{AuthorityError, JoinToken, KubeconfigServer, MASTERS, UserSubject, Validity, kubeconfig};
 use guideway_model::meta::Uid;
 use guideway_model::{Command, NodeId, Refusal};
@@ -219,19 +219,20 @@ pub(crate) async fn kubeconfig_of_all(config: &Config) -> Result<String, Kubecon
 
 /// A kubeconfig with a context for each server, for a new administrator of the cluster whose member has this data folder.
 pub(crate) fn administrator(data_dir: &Path, servers: &[KubeconfigServer]) -> Result<String, AdminError> {
-    let authority = consensus::authority(data_dir)?;
+    let keyring = Keyring::read(data_dir)?;
+    let (certificate, key) = admin_certificate(&keyring)?;
+    Ok(kubeconfig(servers, "admin", &keyring.bundle_pem(), &certificate, &key))
+}
+
+/// A client certificate and key for an administrator, in PEM. They outlast a key rotation that is in progress.
+pub(crate) fn admin_certificate(keyring: &Keyring) -> Result<(String, String), AuthorityError> {
     let admin = UserSubject {
         user: "admin".to_owned(),
         groups: vec![MASTERS.to_owned()],
     };
-    let (certificate, key) = authority.issue_user(&admin, Validity::starting(UnixTime::now(), ADMIN_LIFE))?;
-    Ok(kubeconfig(
-        servers,
-        "admin",
-        authority.certificate_pem(),
-        &certificate,
-        &key,
-    ))
+    keyring
+        .newest()
+        .issue_user(&admin, Validity::starting(UnixTime::now(), ADMIN_LIFE))
 }
 
 /// Writes a file that only its owner may read.

@@ -29,7 +29,7 @@ use crate::wire::HeartbeatKey;
 pub struct Config {
     /// This node and its start.
     pub identity: (NodeId, Incarnation),
-    /// The cluster's key.
+    /// The cluster's key, until [`Announcer::set_key`].
     pub key: HeartbeatKey,
     /// The UDP port of heartbeats; the same on every node.
     pub port: u16,
@@ -72,6 +72,8 @@ type Lease = (u32, IpAddr);
 #[derive(Default)]
 struct Mailbox {
     settings: Settings,
+    /// A key that the heartbeat thread has yet to take.
+    key: Option<HeartbeatKey>,
     stopping: bool,
     /// From the heartbeat thread: the leases that it wants, each with the time until which it may be added or renewed.
     wanted: BTreeMap<Lease, Option<Instant>>,
@@ -148,6 +150,11 @@ impl Announcer {
             self.shared.wake_heartbeats();
             self.shared.wake_leases.notify_one();
         }
+    }
+
+    /// Replaces the key, from the next heartbeat on. Does not block.
+    pub fn set_key(&self, key: HeartbeatKey) {
+        self.shared.mailbox().key = Some(key);
     }
 
     /// Whether a thread has ended, which only a panic causes. The leases then expire.

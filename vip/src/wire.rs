@@ -14,12 +14,26 @@ const BODY_BYTES: usize = 1150;
 
 /// The key with which members authenticate heartbeats.
 #[derive(Clone)]
-pub struct HeartbeatKey(hmac::Key);
+pub struct HeartbeatKey {
+    signing: hmac::Key,
+    /// Also accepted, during a rotation of the CA.
+    standby: Option<hmac::Key>,
+}
 
 impl HeartbeatKey {
     /// From a secret that every member has.
     pub fn new(secret: &[u8]) -> HeartbeatKey {
-        HeartbeatKey(hmac::Key::new(HMAC_SHA256, secret))
+        HeartbeatKey {
+            signing: hmac::Key::new(HMAC_SHA256, secret),
+            standby: None,
+        }
+    }
+
+    /// Also accepts heartbeats that were authenticated with this secret.
+    #[must_use]
+    pub fn accepting(self, secret: Option<&[u8]>) -> HeartbeatKey {
+        let standby = secret.map(|secret| hmac::Key::new(HMAC_SHA256, secret));
+        HeartbeatKey { standby, ..self }
     }
 
     /// The datagrams of a heartbeat, each with some of its records: header, postcard body, HMAC-SHA256 of both.
@@ -29,7 +43,7 @@ impl HeartbeatKey {
         let records = heartbeat.records.len();
         if body.len() <= BODY_BYTES || records <= 1 {
             let signed = [HEADER.as_slice(), &body].concat();
-            return vec![[&signed, hmac::sign(&self.0, &signed).as_ref()].concat()];
+            return vec![[&signed, hmac::sign(&self.signing, &signed).as_ref()].concat()];
         }
         let all = std::mem::take(&mut heartbeat.records);
         let parts = all
@@ -45,7 +59,8 @@ impl HeartbeatKey {
     pub fn open(&self, datagram: &[u8]) -> Option<Heartbeat> {
         let (signed, tag) = datagram.split_at(datagram.len().checked_sub(TAG_BYTES)?);
         let body = signed.strip_prefix(HEADER)?;
-        hmac::verify(&self.0, signed, tag).ok()?;
+        let mut keys = std::iter::once(&self.signing).chain(&self.standby);
+        keys.find(|key| hmac::verify(key, signed, tag).is_ok())?;
         postcard::from_bytes(body).ok()
     }
 }

@@ -5,7 +5,7 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::net::IpAddr;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -34,6 +34,7 @@ pub(crate) struct Connection {
     address: IpAddr,
     accepted: Instant,
     uses: AtomicUsize,
+    used_cookie: AtomicBool,
     evicted: Notify,
 }
 
@@ -67,6 +68,7 @@ impl Connections {
             address: counted_address(address),
             accepted: Instant::now(),
             uses: AtomicUsize::new(0),
+            used_cookie: AtomicBool::new(false),
             evicted: Notify::new(),
         });
         self.open.push(Arc::downgrade(&connection));
@@ -94,6 +96,14 @@ impl Connection {
     pub(crate) fn in_use(self: &Arc<Self>) -> InUse {
         self.uses.fetch_add(1, Ordering::Relaxed);
         InUse(Arc::downgrade(self))
+    }
+
+    pub(crate) fn note_cookie(&self) {
+        self.used_cookie.store(true, Ordering::Relaxed);
+    }
+
+    pub(super) fn has_used_cookie(&self) -> bool {
+        self.used_cookie.load(Ordering::Relaxed)
     }
 
     /// Completes when the connection must make room.

@@ -10,6 +10,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::CredentialsError;
+use super::keyring::StoredAuthorities;
 
 /// Name of the folder.
 pub(crate) const FOLDER: &str = "identity";
@@ -17,6 +18,8 @@ pub(crate) const FOLDER: &str = "identity";
 pub(crate) const AUTHORITY_CERTIFICATE: &str = "ca.crt";
 /// Key of the cluster's authority.
 pub(crate) const AUTHORITY_KEY: &str = "ca.key";
+/// The CAs with their keys, from the first rotation on.
+pub(crate) const KEYRING: &str = "keyring.json";
 /// Certificate of the node, followed by the authority's.
 pub(crate) const NODE_CERTIFICATE: &str = "node.crt";
 /// Key of the node.
@@ -60,8 +63,24 @@ impl Folder {
 
     /// The cluster's authority.
     pub(crate) fn authority(&self) -> Result<Authority, CredentialsError> {
+        if let Some(stored) = self.stored_authorities()? {
+            return stored.active().map_err(|source| self.damaged(KEYRING, source));
+        }
         let (certificate, key) = (self.read(AUTHORITY_CERTIFICATE)?, self.read(AUTHORITY_KEY)?);
         Authority::from_pem(&certificate, &key).map_err(|source| self.damaged(AUTHORITY_KEY, source))
+    }
+
+    /// `None` before the first rotation.
+    pub(crate) fn stored_authorities(&self) -> Result<Option<StoredAuthorities>, CredentialsError> {
+        match self.read_json(KEYRING) {
+            Err(CredentialsError::Io { source, .. }) if source.kind() == io::ErrorKind::NotFound => Ok(None),
+            read => read.map(Some),
+        }
+    }
+
+    pub(crate) fn write_authorities(&self, stored: &StoredAuthorities) -> Result<(), CredentialsError> {
+        let text = serde_json::to_string_pretty(stored).map_err(|error| self.failed(KEYRING, error.into()))?;
+        self.write_secret(KEYRING, &text)
     }
 
     /// The keys with which Secrets are sealed.

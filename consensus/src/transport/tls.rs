@@ -6,7 +6,7 @@
 
 use std::sync::{Arc, OnceLock};
 
-use guideway_identity::{Digest, fingerprint, parse_peer, verify_issued};
+use guideway_identity::{Authority, Digest, fingerprint, parse_peer, verify_issued};
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::{ResolvesClientCert, Resumption};
 use rustls::crypto::{CryptoProvider, WebPkiSupportedAlgorithms, aws_lc_rs, verify_tls13_signature};
@@ -34,7 +34,7 @@ pub(crate) struct Dialer {
 impl Dialer {
     /// A member's: it shows its certificate, and takes members only.
     pub(crate) fn of_member(credentials: &Credentials, trust: Arc<Trust>) -> Dialer {
-        let authority = credentials.authority().fingerprint();
+        let authority = credentials.keyring().origin();
         let resolver = Own(credentials.clone());
         Dialer::new(authority, Arc::new(Servers::Members(trust)), Arc::new(resolver))
     }
@@ -120,9 +120,11 @@ struct Own(Credentials);
 
 impl ResolvesServerCert for Own {
     fn resolve(&self, hello: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
-        let wanted = cluster_name(self.0.authority().fingerprint());
-        let asked = hello.server_name()?;
-        (asked == wanted.as_ref()).then(|| self.0.current().certified.clone())
+        let (keyring, asked) = (self.0.keyring(), hello.server_name()?);
+        let mut known = keyring.trusted().map(Authority::fingerprint).chain([keyring.origin()]);
+        known
+            .any(|authority| asked == cluster_name(authority).as_ref())
+            .then(|| self.0.current().certified.clone())
     }
 }
 

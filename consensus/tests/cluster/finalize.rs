@@ -2,7 +2,7 @@
 //!
 //! A node stands for an older binary by announcing a lower level. `make test-upgrade` runs the real one.
 
-use guideway_consensus::{Finalized, JoinError, Tuning};
+use guideway_consensus::{Beside, Finalized, JoinError, Rotation, Tuning};
 use guideway_model::command::Command;
 use guideway_model::{Outcome, Refusal};
 
@@ -125,4 +125,18 @@ async fn an_older_member_counts_as_down_and_for_no_quorum() {
     cluster.members[1].shut_down().await;
     let proposed = cluster.members[0].node().propose(write("alone", 1)).await;
     assert!(proposed.is_err(), "{proposed:?}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn keys_are_rotated_only_after_finalizing() {
+    let mut cluster = Cluster::start_at(6, 1, Tuning::default()).await;
+    restart_at(&mut cluster, 0, 7).await;
+    let member = &cluster.members[0];
+    let command = Beside::new(&member.data_dir, member.node().peer_address()).expect("a node");
+    let refusal = command.rotate_keys(Rotation::Complete).await.expect_err("level 6");
+    assert!(refusal.to_string().contains("`guideway cluster finalize`"), "{refusal}");
+    assert!(!member.data_dir.join("identity/keyring.json").exists());
+    member.node().finalize(false).await.expect("finalized");
+    let rotated = command.rotate_keys(Rotation::Complete).await.expect("level 7");
+    assert_eq!(member.state().sealing_key(), Some(rotated.keys.sealing.as_str()));
 }

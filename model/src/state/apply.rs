@@ -152,6 +152,10 @@ impl State {
                 secret,
             } => self.admit(node, key, token, &secret, events).map(Effect::Member),
             Command::SetNodeKeys { node, keys } => self.set_node_keys(node, keys).map(|()| Effect::Nothing),
+            Command::SetClusterKeys(keys) => {
+                self.set_cluster_keys(keys);
+                Ok(Effect::Nothing)
+            }
             Command::SetSealingKey { id } => {
                 self.sealing_key = Some(id);
                 Ok(Effect::Nothing)

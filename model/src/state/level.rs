@@ -155,6 +155,7 @@ impl Command {
     fn level(&self) -> u32 {
         match self {
             Command::Finalize { level } => *level,
+            Command::SetClusterKeys(_) => State::KEY_ROTATION,
             Command::ReportNonlocal { .. } => State::NONLOCAL_ADDRESSES,
             Command::ReportFindings { findings, .. } => {
                 let findings = findings.iter().flat_map(|(_, findings)| findings);

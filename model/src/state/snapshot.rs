@@ -79,6 +79,8 @@ struct Header {
     join_tokens: usize,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     sealing_key: Option<String>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    cluster_keys: Option<Box<crate::cluster_keys::ClusterKeys>>,
     resolved: usize,
     #[serde(default, skip_serializing_if = "is_none")]
     names: usize,
@@ -125,6 +127,7 @@ impl State {
             nodes: self.nodes.len(),
             join_tokens: self.join_tokens.len(),
             sealing_key: self.sealing_key.clone(),
+            cluster_keys: self.cluster_keys.clone().map(Box::new),
             resolved: self.resolved.len(),
             names: self.names.records.len(),
             objects: self.objects.len(),
@@ -316,6 +319,7 @@ impl Reader {
         state.level = header.level;
         state.next_node = header.next_node;
         state.sealing_key = header.sealing_key;
+        state.cluster_keys = header.cluster_keys.map(|keys| *keys);
         state.cluster = match (header.cluster, header.seed) {
             (Some(uid), Some(seed)) => Some(Cluster { uid, seed }),
             (None, None) => None,

@@ -66,7 +66,7 @@ pub(super) fn removed(node: NodeId) -> String {
         "node {node} is no member any more: members do not speak with it.\n\
          Its data folder still opens the API of every node that its machine reaches, with admin.kubeconfig and the key of the \
          cluster's authority. Delete that folder now.\n\
-         If somebody else may have it, keep them from the API and make a new cluster: docs/operations.md, \"Who is a member\".\n"
+         If somebody else may have it, run `guideway cluster rotate-keys`: docs/operations.md, \"Rotating the CA and the encryption key\".\n"
     )
 }
 
@@ -77,10 +77,14 @@ pub(super) fn rotated(node: NodeId, key: Digest) -> String {
 pub(super) fn shown(shown: &ShownIdentity) -> String {
     let time = |at: UnixTime| Timestamp::from(UnixMillis(at.as_secs().saturating_mul(1000))).to_string();
     let keys: Vec<String> = shown.sealing_keys.iter().map(ToString::to_string).collect();
+    let standby = shown.standby_authority.as_ref();
+    let standby = standby.map_or(String::new(), |other| {
+        format!("also trusted key {} (a key rotation is unfinished)\n", other.key)
+    });
     let (authority, own) = (&shown.authority, &shown.certificate);
     format!(
         "cluster      {cluster}\n\
-         authority    key {authority_key}\n             good until {authority_end}\n\
+         authority    key {authority_key}\n             good until {authority_end}\n{standby}\
          node         {node} {name}\n             key {key}\n             good from {begin} until {end}\n             for {names}\n\
          sealing key  {keys}\n",
         cluster = shown.cluster,

@@ -1,7 +1,7 @@
 //! `guideway cluster`: commands that act on the whole cluster.
 
 use clap::{Args, Subcommand};
-use guideway_consensus::Finalized;
+use guideway_consensus::{Finalized, RotatedKeys, Rotation};
 use guideway_model::State;
 
 use super::answer::print;
@@ -15,6 +15,23 @@ pub(super) enum Task {
     ///
     /// Run it on the machine of a running node, once every member is live on the new binary.
     Finalize(FinalizeArgs),
+    /// Replace the cluster's CA and Secret encryption key, so that copies of the old ones become useless
+    ///
+    /// Run it on the machine of a running node. Traffic and writes go on. Every node updates its own admin.kubeconfig; other API clients
+    /// need the new CA certificate, which --prepare gives time for.
+    RotateKeys(RotateKeysArgs),
+}
+
+#[derive(Debug, Args)]
+pub(super) struct RotateKeysArgs {
+    #[command(flatten)]
+    config: ConfigArg,
+    /// Only generate the new keys and have every node accept them beside the old ones
+    #[arg(long, conflicts_with = "finish")]
+    prepare: bool,
+    /// Switch to the prepared keys and retire the old ones
+    #[arg(long)]
+    finish: bool,
 }
 
 #[derive(Debug, Args)]
@@ -27,7 +44,45 @@ pub(super) struct FinalizeArgs {
 }
 
 /// Runs the command.
-pub(super) async fn execute(Task::Finalize(args): Task) -> Result<(), Failure> {
+pub(super) async fn execute(task: Task) -> Result<(), Failure> {
+    match task {
+        Task::Finalize(args) => finalize(args).await,
+        Task::RotateKeys(args) => rotate_keys(args).await,
+    }
+}
+
+async fn rotate_keys(args: RotateKeysArgs) -> Result<(), Failure> {
+    let config = load(&args.config.config)?;
+    let extent = match (args.prepare, args.finish) {
+        (true, _) => Rotation::Prepare,
+        (false, true) => Rotation::Finish,
+        (false, false) => Rotation::Complete,
+    };
+    let RotatedKeys { keys, down } = membership::beside(&config)?.rotate_keys(extent).await?;
+    let identity = config.data_dir.join("identity");
+    let (identity, authority) = (identity.display(), guideway_identity::Digest(keys.authority.0));
+    let mut text = format!("new CA {authority}\nnew encryption key {}\n", keys.sealing);
+    text += &if args.prepare {
+        format!(
+            "Every live node accepts the old and the new CA. Give API clients both, from {identity}/ca.crt or with a new copy of \
+             admin.kubeconfig, then run `guideway cluster rotate-keys --finish`.\n"
+        )
+    } else {
+        format!(
+            "The old CA is retired and Secrets are re-encrypted. API clients need {identity}/ca.crt or a new copy of admin.kubeconfig.\n\
+             Keep a new copy of {identity}: later backups cannot be restored without it.\n"
+        )
+    };
+    if !down.is_empty() {
+        text += &format!(
+            "Down, and trusting the old CA until they reach another member: {}\n",
+            down.join(", ")
+        );
+    }
+    print(&text)
+}
+
+async fn finalize(args: FinalizeArgs) -> Result<(), Failure> {
     let node = membership::beside(&load(&args.config.config)?)?;
     let Finalized { from, to } = node.finalize(args.dry_run).await?;
     let version = State::first_version_of(to).unwrap_or_default();

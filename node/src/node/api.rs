@@ -14,6 +14,7 @@ use crate::cluster::ConsensusCluster;
 use crate::config::Config;
 use crate::facts::VERSION;
 use crate::floating::api::ApiAddresses;
+use crate::key_rotation;
 
 /// Takes the API's port, before any listener can.
 pub(super) async fn bind(config: &Config) -> Result<TcpListener, StartError> {
@@ -30,7 +31,18 @@ pub(super) fn serve(
     (cluster, metrics, audit): (ConsensusCluster, Arc<dyn Fn() -> String + Send + Sync>, AuditLog),
     servers: &mut Tasks,
 ) -> Result<(), StartError> {
-    let tls = tls(consensus, servers)?;
+    let (credentials, keyring) = (consensus.credentials(), consensus.credentials().keyring());
+    let tls = ServerTls::new(&keyring.bundle_pem(), Arc::clone(&credentials.current().certified))?;
+    let cookie_key = keyring.active().cookie_key();
+    servers.spawn(key_rotation::update_api(
+        credentials.clone(),
+        tls.clone(),
+        cookie_key.clone(),
+    ));
+    servers.spawn(key_rotation::update_kubeconfig(
+        credentials.clone(),
+        config.data_dir.clone(),
+    ));
     let transport = if config.api_plain_http {
         tracing::warn!(address = %config.api_listen, "the API is served without TLS, too, as api.plain_http asks");
         Transport::Both(tls.clone())
@@ -42,7 +54,7 @@ pub(super) fn serve(
         version: VERSION.to_owned(),
         limits: limits.clone(),
         audit: audit.clone(),
-        cookie_key: consensus.credentials().authority().cookie_key(),
+        cookie_key,
         metrics: Some(metrics),
     };
     let router = guideway_api::router(Arc::new(cluster), options);
@@ -69,27 +81,4 @@ pub(super) fn serve(
         guideway_api::serve(listener, (router, transport, audit), limits, stopped).await;
     });
     Ok(())
-}
-
-/// TLS with the certificate that members know this node by, and with each that follows it.
-fn tls(consensus: &Consensus, servers: &mut Tasks) -> Result<ServerTls, StartError> {
-    let credentials = consensus.credentials();
-    let mut current = credentials.watch();
-    let certified = Arc::clone(&current.borrow_and_update().certified);
-    let tls = ServerTls::new(credentials.authority().certificate_pem(), certified)?;
-    let (shown, mut stop) = (tls.clone(), servers.stop.subscribe());
-    servers.running.spawn(async move {
-        let follow = async {
-            while current.changed().await.is_ok() {
-                shown.show(Arc::clone(&current.borrow_and_update().certified));
-            }
-            // Without consensus there are no new certificates, and the node is about to stop.
-            std::future::pending::<()>().await;
-        };
-        tokio::select! {
-            () = follow => {}
-            _ = stop.wait_for(|stop| *stop) => {}
-        }
-    });
-    Ok(tls)
 }

@@ -8,6 +8,7 @@ use guideway_consensus::{Consensus, Tuning};
 use guideway_dataplane::DataPlane;
 use guideway_health::Prober;
 use guideway_model::pin::Holder;
+use guideway_model::state::Applied;
 use guideway_model::{Incarnation, NodeId};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
@@ -24,6 +25,7 @@ use crate::exporter;
 use crate::facts;
 use crate::floating::{Floating, Sources};
 use crate::health::HealthTask;
+use crate::key_rotation;
 use crate::leader::LeaderTask;
 use crate::metrics::NodeMetrics;
 use crate::observer::WakeUps;
@@ -104,8 +106,10 @@ impl Node {
         let floating = floating.map_err(StartError::Floating)?;
 
         // Nothing that stored configuration can take away is acquired after this point.
+        let (forwarded, decryptable) = watch::channel(consensus.watch().borrow().clone());
+        workers.spawn(key_rotation::forward_decryptable(consensus.clone(), forwarded));
         let planner = Planner::new(
-            (consensus.node_id(), consensus.watch()),
+            (consensus.node_id(), decryptable.clone()),
             data_plane.clone(),
             pins.clone(),
             slot.clone(),
@@ -117,7 +121,7 @@ impl Node {
             ),
         );
         let loops = planner.loops();
-        start_planner(planner, &consensus, &readiness, &mut workers).await;
+        start_planner(planner, decryptable, &readiness, &mut workers).await;
         let reporter = BindReporter {
             consensus: consensus.clone(),
             incarnation,
@@ -212,12 +216,28 @@ impl Tasks {
             stop: watch::channel(false).0,
         }
     }
+
+    /// Runs `work` until the stop signal fires.
+    pub(super) fn spawn(&mut self, work: impl Future<Output = ()> + Send + 'static) {
+        let mut stop = self.stop.subscribe();
+        self.running.spawn(async move {
+            tokio::select! {
+                () = work => {}
+                _ = stop.wait_for(|stop| *stop) => {}
+            }
+        });
+    }
 }
 
 /// Activates the first plan and follows the state. If the stored configuration cannot be compiled, the node starts unready, so that the
 /// configuration can be corrected through its API.
-async fn start_planner(mut planner: Planner, consensus: &Consensus, readiness: &Readiness, workers: &mut Tasks) {
-    let (mut applied, mut stop) = (consensus.watch(), workers.stop.subscribe());
+async fn start_planner(
+    mut planner: Planner,
+    mut applied: watch::Receiver<Applied>,
+    readiness: &Readiness,
+    workers: &mut Tasks,
+) {
+    let mut stop = workers.stop.subscribe();
     let mut result = planner.activate().await;
     if result.is_ok() {
         readiness.data_plane_runs();

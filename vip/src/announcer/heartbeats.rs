@@ -80,9 +80,12 @@ impl Heartbeats {
 
     /// Returns whether to go on.
     fn read_mailbox(&mut self) -> bool {
-        let mailbox = self.shared.mailbox();
+        let mut mailbox = self.shared.mailbox();
         if mailbox.stopping {
             return false;
+        }
+        if let Some(key) = mailbox.key.take() {
+            self.config.key = key;
         }
         let is_same = Arc::ptr_eq(&self.settings.addresses, &mailbox.settings.addresses)
             && Arc::ptr_eq(&self.kernel, &mailbox.kernel);
