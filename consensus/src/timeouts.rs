@@ -80,6 +80,8 @@ impl Timeouts {
         let mut peers = self.peers();
         let before = peers.remove(&node);
         if let Some(pong) = pong {
+            // The first ping may have waited for a connection. Counting it as zero also keeps one slow sample from deciding alone.
+            let took = before.as_ref().map_or(Duration::ZERO, |_| took);
             let mut round_trips = before.map(|peer| peer.round_trips).unwrap_or_default();
             round_trips.push(took);
             peers.insert(
