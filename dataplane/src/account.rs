@@ -16,6 +16,7 @@ use rustix::io::Errno;
 
 use crate::access_log::Batch;
 use crate::access_log::line::{Closing, Line};
+use crate::clock::CachedClock;
 use crate::clock::Clock;
 use crate::core::ejection::Event;
 use crate::core::expiry::Moments;
@@ -149,8 +150,7 @@ impl<'a> Sockets<'a> {
 /// Counts the sessions of one relay thread and writes their lines.
 #[derive(Debug)]
 pub(crate) struct Ledger {
-    /// The thread's time: when its present round began.
-    pub(crate) now: Micros,
+    clock: CachedClock,
     /// Generation of the plan that the thread has.
     pub(crate) generation: u32,
     tallies: Tallies,
@@ -163,9 +163,9 @@ pub(crate) struct Ledger {
 }
 
 impl Ledger {
-    pub(crate) fn new(shared: &Arc<Shared>) -> Ledger {
+    pub(crate) fn new(shared: &Arc<Shared>, clock: CachedClock) -> Ledger {
         Ledger {
-            now: shared.clock.now(),
+            clock,
             generation: 0,
             tallies: Tallies::new(shared),
             log: shared
@@ -204,7 +204,7 @@ impl Ledger {
 
     /// A TLS handshake is over that began at `since`.
     pub(crate) fn handshaken(&mut self, account: &Account, side: Side, outcome: Outcome, since: Micros) {
-        let took = self.now.since(since);
+        let took = self.clock.now().since(since);
         self.tallies.handshaken(&account.listener, side, outcome, took);
     }
 
@@ -213,10 +213,10 @@ impl Ledger {
             listener: Rc::clone(listener),
             endpoint: None,
             client,
-            opened: self.now,
-            dialed: self.now,
-            asked: self.now,
-            touched: self.now,
+            opened: self.clock.now(),
+            dialed: self.clock.now(),
+            asked: self.clock.now(),
+            touched: self.clock.now(),
             bytes: [0; 2],
             tries: 0,
             why: None,
@@ -237,7 +237,7 @@ impl Ledger {
         self.tallies.of(&account.listener, Basis::Attempts);
         account.tries = attempt.number;
         account.why = Some(attempt.why);
-        account.dialed = self.now;
+        account.dialed = self.clock.now();
         account.endpoint = Some(endpoint);
     }
 
@@ -273,12 +273,12 @@ impl Ledger {
 
     /// The endpoint accepted.
     pub(crate) fn connected(&mut self, account: &mut Account, sockets: Sockets<'_>) {
-        account.touched = self.now;
-        account.asked = self.now;
+        account.touched = self.clock.now();
+        account.asked = self.clock.now();
         account.marks.set(Marks::CONNECTED);
         self.tallies.served(&account.listener, 1);
         self.tallies
-            .connected(&account.listener, self.now.since(account.opened));
+            .connected(&account.listener, self.clock.now().since(account.opened));
         self.met(account, Event::Accepted);
         if self.open_lines {
             self.write(account, sockets, None);
@@ -294,7 +294,7 @@ impl Ledger {
     pub(crate) fn relayed(&mut self, account: &mut Account, from: Side, bytes: usize) {
         let bytes = bytes as u64;
         if from == Side::Client && account.bytes[from.index()] == 0 {
-            account.asked = self.now;
+            account.asked = self.clock.now();
         }
         if from == Side::Endpoint && account.bytes[from.index()] == 0 {
             self.met(account, Event::Answered);
@@ -309,7 +309,7 @@ impl Ledger {
             account.marks.set(Marks::TOO_LATE);
         }
         account.bytes[from.index()] += bytes;
-        account.touched = self.now;
+        account.touched = self.clock.now();
         self.tallies.relayed(&account.listener, from, bytes);
     }
 
@@ -322,10 +322,10 @@ impl Ledger {
     /// A side has ended its stream.
     pub(crate) fn ended(&mut self, account: &mut Account, side: Side) {
         if account.quiet_ds.is_none() {
-            if side == Side::Endpoint && account.resents_header(self.now) {
+            if side == Side::Endpoint && account.resents_header(self.clock.now()) {
                 account.marks.set(Marks::HEADER_REFUSED);
             }
-            let quiet = self.now.since(account.touched).as_millis() / 100;
+            let quiet = self.clock.now().since(account.touched).as_millis() / 100;
             account.quiet_ds = NonZeroU16::new(u16::try_from(quiet).unwrap_or(u16::MAX).max(1));
         }
     }
@@ -333,7 +333,7 @@ impl Ledger {
     /// A session that goes on is looked at now and then: one whose endpoint answers nothing is counted when it has waited
     /// for long, not only when it ends.
     pub(crate) fn looked_at(&mut self, account: &mut Account) {
-        if let Some(cause) = symptoms::of_course(&account.course(None, self.now)) {
+        if let Some(cause) = symptoms::of_course(&account.course(None, self.clock.now())) {
             self.saw(account, cause);
             account.marks.set(Marks::COUNTED);
         }
@@ -346,13 +346,13 @@ impl Ledger {
 
     /// The session is over; its sockets are about to be closed.
     pub(crate) fn close(&mut self, account: &Account, reason: CloseReason, sockets: Sockets<'_>) {
-        let lasted = self.now.since(account.opened);
+        let lasted = self.clock.now().since(account.opened);
         self.tallies.closed(&account.listener, reason, lasted);
         self.tallies.of(&account.listener, Basis::Sessions);
         if account.marks.any(Marks::CONNECTED) {
             self.tallies.served(&account.listener, -1);
         }
-        let course = account.course(Some(reason), self.now);
+        let course = account.course(Some(reason), self.clock.now());
         if let Some(cause) = symptoms::of_course(&course) {
             self.saw(account, cause);
         }
@@ -384,7 +384,7 @@ impl Ledger {
     /// A session has met something at its endpoint.
     fn met(&self, account: &Account, event: Event) {
         if let Some(conduct) = account.endpoint.as_ref().and_then(|endpoint| endpoint.conduct.as_ref()) {
-            self.ejections.tell(conduct, event, self.now);
+            self.ejections.tell(conduct, event, self.clock.now());
         }
     }
 
@@ -396,7 +396,7 @@ impl Ledger {
 
     /// Hands counters and lines on.
     pub(crate) fn flush(&mut self) {
-        self.flushed = self.now;
+        self.flushed = self.clock.now();
         self.tallies.flush();
         if let Some(log) = &mut self.log {
             log.flush();

@@ -1,5 +1,7 @@
 //! The only place that reads a clock.
 
+use std::cell::Cell;
+use std::rc::Rc;
 use std::time::SystemTime;
 
 use rustix::time::{ClockId, clock_gettime};
@@ -25,6 +27,43 @@ impl Clock {
 
     pub(crate) fn time_of_day() -> SystemTime {
         SystemTime::now()
+    }
+}
+
+/// A worker's clock. It is read once per round of the event loop, and lent to the worker's parts as a [`CachedClock`].
+#[derive(Debug)]
+pub(crate) struct WorkerClock {
+    source: Clock,
+    cached: CachedClock,
+}
+
+/// When the worker's present round began.
+#[derive(Clone, Debug)]
+pub(crate) struct CachedClock(Rc<Cell<Micros>>);
+
+impl WorkerClock {
+    pub(crate) fn new(source: Clock) -> WorkerClock {
+        let cached = CachedClock(Rc::new(Cell::new(source.now())));
+        WorkerClock { source, cached }
+    }
+
+    /// Begins a round.
+    pub(crate) fn tick(&mut self) {
+        self.cached.0.set(self.source.now());
+    }
+
+    pub(crate) fn now(&self) -> Micros {
+        self.cached.now()
+    }
+
+    pub(crate) fn lend(&self) -> CachedClock {
+        self.cached.clone()
+    }
+}
+
+impl CachedClock {
+    pub(crate) fn now(&self) -> Micros {
+        self.0.get()
     }
 }
 

@@ -10,8 +10,10 @@
 //! turn out slow; after that, what is known of their readiness is kept in the session, and a system call is made only when
 //! it can be expected to do something.
 
+mod accept;
 mod acceptor;
 mod alarm;
+mod connect;
 mod entrance;
 mod greeting;
 mod heading;
@@ -31,7 +33,7 @@ mod sessions;
 mod streams;
 mod timers;
 mod tls;
-mod token;
+pub(crate) mod token;
 mod transfer;
 mod udp;
 mod watching;
@@ -49,6 +51,7 @@ use rustix::event::Timespec;
 use rustix::event::epoll::{self, CreateFlags, EventData, EventFlags};
 use rustix::io::Errno;
 
+use crate::clock::WorkerClock;
 use crate::config::Driver;
 use crate::control::watchdog::AbortOnPanic;
 use crate::core::reason::CloseReason;
@@ -58,9 +61,11 @@ use crate::relay::alarm::Alarm;
 use crate::relay::inspection::Inspections;
 use crate::relay::rest::Rest;
 use crate::relay::sessions::Sessions;
+use crate::relay::streams::RingRelay;
 use crate::relay::token::Token;
 use crate::relay::udp::Flows;
 use crate::ring::Ring;
+use crate::ring::reactor::Reactor;
 use crate::shared::{Order, Seat, Shared};
 
 /// Events taken at once.
@@ -90,6 +95,8 @@ struct RelayThread {
     seat: usize,
     epoll: Arc<OwnedFd>,
     alarm: Alarm,
+    ring: Option<Reactor>,
+    clock: WorkerClock,
     /// Those that are not followed yet: the first closes a listening socket that the ring still has.
     orders: VecDeque<Order>,
     acceptors: Acceptors,
@@ -106,11 +113,14 @@ struct RelayThread {
 
 impl RelayThread {
     fn new(shared: Arc<Shared>, seat: usize, epoll: Arc<OwnedFd>, alarm: Alarm) -> RelayThread {
-        let ring = ring(&shared);
+        let ring = ring(&shared).map(|ring| Reactor::new(ring, shared.metrics.ring_buffers_exhausted.clone()));
+        let clock = WorkerClock::new(shared.clock);
         RelayThread {
             acceptors: Acceptors::new(&shared, Arc::clone(&epoll)),
-            sessions: Sessions::new(&shared, seat, Arc::clone(&epoll), ring.is_some()),
-            flows: Flows::new(&shared, Arc::clone(&epoll), seat, ring),
+            sessions: Sessions::new(&shared, seat, Arc::clone(&epoll), clock.lend(), ring.is_some()),
+            flows: Flows::new(&shared, Arc::clone(&epoll), seat, clock.lend()),
+            ring,
+            clock,
             has_flows: false,
             inspections: Inspections::default(),
             rest: Rest::default(),
@@ -128,13 +138,13 @@ impl RelayThread {
         let mut events = [const { MaybeUninit::uninit() }; EVENTS];
         while !self.finished {
             let ready = self.wait(&mut events);
-            self.sessions.ledger.now = self.shared.clock.now();
-            self.flows.begin_round(self.sessions.ledger.now);
+            self.clock.tick();
+            self.flows.begin_round();
             self.seat().beat();
             let is_traffic =
                 |event: &epoll::Event| !matches!(Token::decode(event.data.u64()), Token::Wake | Token::Alarm);
-            if ready.iter().any(is_traffic) || self.flows.has_completions() {
-                self.rest.put_off(self.sessions.ledger.now);
+            if ready.iter().any(is_traffic) || self.has_completions() {
+                self.rest.put_off(self.clock.now());
             }
             self.carry(ready.len());
             let mut woken = false;
@@ -144,17 +154,17 @@ impl RelayThread {
                     Token::Listener(place) => self.acceptors.accept(place, &mut self.sessions),
                     Token::Wake => woken = true,
                     Token::Alarm => self.alarm.note_ringing(),
-                    Token::Flow(key) => self.flows.reply(key, event.flags),
-                    Token::Door(place) => self.flows.receive(place),
+                    Token::Flow(key) => self.flows.reply(&mut self.ring, key, event.flags),
+                    Token::Door(place) => self.flows.receive(&mut self.ring, place),
                     Token::Sent(_) | Token::Relayed(_) => {}
                 }
             }
             if self.has_flows {
-                self.flows.collect();
+                self.flows.collect(&mut self.ring);
             }
             self.sessions.resume();
             self.sessions.expire();
-            self.acceptors.end_round(self.sessions.ledger.now);
+            self.acceptors.end_round(self.clock.now());
             if woken || self.seat().has_orders() || !self.orders.is_empty() {
                 self.follow_orders();
             }
@@ -174,15 +184,18 @@ impl RelayThread {
     /// Waits for something to do; gives what is ready.
     fn wait<'a>(&mut self, events: &'a mut [MaybeUninit<epoll::Event>; EVENTS]) -> &'a mut [epoll::Event] {
         let mut longest = self.longest_wait();
-        if self.flows.waits_in_ring() || self.sessions.waits_in_ring() || self.acceptors.waits_in_ring() {
-            if !self.flows.wait(longest) {
+        if self.ring.as_ref().is_some_and(|ring| self.flows.waits_in_ring(ring))
+            || self.sessions.streams.waits_in_ring()
+            || self.acceptors.waits_in_ring()
+        {
+            if !self.wait_in_ring(longest) {
                 return &mut [];
             }
             longest = Duration::ZERO;
         }
         let at_once = longest.is_zero().then(Timespec::default);
         if at_once.is_none() {
-            self.alarm.set(self.sessions.ledger.now, longest);
+            self.alarm.set(self.clock.now(), longest);
         }
         match epoll::wait(&*self.epoll, events.as_mut_slice(), at_once.as_ref()) {
             Ok((ready, _)) => ready,
@@ -193,10 +206,19 @@ impl RelayThread {
 
     /// Takes what the ring says of connections, in a round with so many events beside.
     fn carry(&mut self, events: usize) {
-        if let Some((ring, completions)) = self.flows.ring() {
-            self.sessions.begin_round(events + completions.len());
-            if self.sessions.waits_in_ring() {
-                self.sessions.carry(ring, completions);
+        if let Some(Reactor {
+            ring,
+            streams: completions,
+            ..
+        }) = &mut self.ring
+        {
+            self.sessions.streams.begin_round(events + completions.len());
+            if self.sessions.streams.waits_in_ring() {
+                RingRelay {
+                    sessions: &mut self.sessions,
+                    ring,
+                }
+                .carry(completions);
             }
             debug_assert!(completions.is_empty(), "the ring speaks of connections that it has not");
             if self.acceptors.has_rush() {
@@ -207,21 +229,45 @@ impl RelayThread {
 
     /// What the ring is to do for connections.
     fn hand_over(&mut self) {
-        if (self.acceptors.has_rush() || self.sessions.concerns_ring())
-            && let Some((ring, _)) = self.flows.ring()
+        if (self.acceptors.has_rush() || self.sessions.streams.concerns_ring())
+            && let Some(Reactor { ring, .. }) = &mut self.ring
         {
             self.acceptors.hand_over(ring, &self.sessions);
-            self.sessions.hand_over(ring);
+            RingRelay {
+                sessions: &mut self.sessions,
+                ring,
+            }
+            .hand_over();
         }
     }
 
     /// Takes every connection back from the ring.
     fn bring_back(&mut self) {
-        while self.sessions.waits_in_ring() {
+        while self.sessions.streams.waits_in_ring() {
             self.hand_over();
-            self.flows.wait(SOON);
+            self.wait_in_ring(SOON);
             self.carry(0);
         }
+    }
+
+    fn has_completions(&self) -> bool {
+        self.flows.has_ended_receives() || self.ring.as_ref().is_some_and(Reactor::has_completions)
+    }
+
+    /// Submits the last round's operations and waits with the same call, so its buffers are given back after the wait. Returns whether
+    /// the epoll instance has events.
+    fn wait_in_ring(&mut self, longest: Duration) -> bool {
+        let Some(reactor) = &mut self.ring else { return true };
+        reactor.wait(
+            &self.epoll,
+            if self.flows.has_ended_receives() {
+                Duration::ZERO
+            } else {
+                longest
+            },
+        );
+        self.flows.settled(&mut self.ring, true);
+        self.ring.as_mut().is_none_or(Reactor::take_epoll_ready)
     }
 
     fn seat(&self) -> &Seat {
@@ -230,10 +276,10 @@ impl RelayThread {
 
     /// How long to wait for events.
     fn longest_wait(&self) -> Duration {
-        let now = self.sessions.ledger.now;
+        let now = self.clock.now();
         let deadlines: [Option<Micros>; 6] = [
             Some(now.after(IDLE_BEAT)),
-            self.sessions.next_deadline(),
+            self.sessions.timers.next_deadline(),
             self.sessions.ledger.flush_deadline(),
             self.acceptors.next_resume(),
             self.rest.deadline(),
@@ -241,7 +287,7 @@ impl RelayThread {
         ];
         let waiting = self.sessions.has_waiting()
             || self.acceptors.has_waiting()
-            || self.flows.has_waiting()
+            || self.flows.has_waiting(self.ring.as_ref())
             || self.inspections.has_waiting();
         match deadlines.into_iter().flatten().min() {
             Some(deadline) if !waiting => deadline.since(now),
@@ -268,7 +314,7 @@ impl RelayThread {
                 Order::Plan(change) => {
                     if !self.quiescing {
                         self.acceptors.adopt(&change, &mut self.sessions);
-                        self.flows.adopt(&change);
+                        self.flows.adopt(&mut self.ring, &change);
                     }
                     self.seat().plan_taken();
                     self.shared.inbox.ring();
@@ -277,7 +323,7 @@ impl RelayThread {
                     if !self.quiescing {
                         match socket.protocol {
                             Protocol::Tcp => self.acceptors.listen(socket, sockets, &self.sessions),
-                            Protocol::Udp => self.flows.listen(socket, sockets),
+                            Protocol::Udp => self.flows.listen(&mut self.ring, socket, sockets),
                         }
                     }
                 }
@@ -292,29 +338,29 @@ impl RelayThread {
                     self.sessions.kill_all(CloseReason::NodeShutdown);
                     self.bring_back();
                     self.sessions.ledger.flush();
-                    self.flows.finish();
+                    self.flows.finish(&mut self.ring);
                     self.finished = true;
                 }
             }
         }
-        self.flows.take_handed();
+        self.flows.take_handed(&mut self.ring);
     }
 
     /// The end of a round for flows, and word to whoever waits until they were looked at under a new plan.
     #[inline(never)]
     fn settle_flows(&mut self) {
-        self.flows.end_round();
+        self.flows.end_round(&mut self.ring);
         self.seat().holds_for_flows(self.flows.descriptors());
         if !self.flows.is_walking() && self.seat().plan_walked() {
             self.shared.inbox.ring();
         }
-        self.has_flows = !self.flows.is_idle();
+        self.has_flows = !self.flows.is_idle(self.ring.as_ref());
     }
 
     /// The end of a round: counters, memory and log lines, and word to whoever waits for the last session.
     fn settle(&mut self) {
         self.seat().holds(self.sessions.descriptors());
-        let now = self.sessions.ledger.now;
+        let now = self.clock.now();
         self.sessions.records.tidy(now);
         let flows = self.flows.tidy(now);
         self.seat().keeps(self.sessions.records.bytes() + flows);
@@ -325,7 +371,7 @@ impl RelayThread {
             .sessions
             .ledger
             .flush_deadline()
-            .is_some_and(|deadline| deadline <= self.sessions.ledger.now)
+            .is_some_and(|deadline| deadline <= self.clock.now())
         {
             self.sessions.ledger.flush();
         }

@@ -9,6 +9,7 @@
 mod buffers;
 mod openings;
 mod outgoing;
+pub(crate) mod reactor;
 mod streams;
 
 use std::io;

@@ -122,7 +122,7 @@ impl Acceptors {
         if taken == Taken::Empty {
             self.consider(place, count, sessions);
         }
-        self.pause_after(place, taken, sessions.ledger.now);
+        self.pause_after(place, taken, sessions.clock.now());
     }
 
     /// Leaves a socket alone for a while if something has run out.

@@ -6,24 +6,19 @@
 //! first.
 
 use std::net::SocketAddr;
-use std::os::fd::OwnedFd;
 use std::rc::Rc;
 use std::sync::Arc;
 
-use guideway_model::plan::Refusal;
-
 use crate::core::proxy::{Header, HeaderReader, Instead, Reading, Tlvs};
 use crate::core::reason::CloseReason;
-use crate::core::session::{Event, Session, Side};
-use crate::core::slab::Key;
-use crate::gate::{Gate, Pass};
-use crate::guard::fair_share;
+use crate::core::session::{Event, Side};
+use crate::gate::Gate;
 use crate::metrics::proxy::HeaderKind;
+use crate::relay::greeting::Preread;
 use crate::relay::greeting::refused;
 use crate::relay::record::Record;
+use crate::relay::rows::first;
 use crate::relay::service::Service;
-use crate::relay::sessions::Sessions;
-use crate::relay::tls::Tls;
 use crate::relay::transfer::{Pulled, SCARCE_BYTES, pull};
 use crate::sockets;
 
@@ -57,6 +52,19 @@ pub(crate) struct Conveyed {
     pub(crate) tlvs: Tlvs,
 }
 
+impl Entrance {
+    pub(super) fn new(service: &Service, gate: &Gate) -> Entrance {
+        Entrance {
+            reading: Some(Passing {
+                reader: HeaderReader::new(gate.settings.max_header_bytes),
+                optional: gate.settings.optional,
+                service: service.clone(),
+            }),
+            conveyed: None,
+        }
+    }
+}
+
 impl Record {
     /// What a PROXY header said.
     pub(super) fn conveyed(&self) -> Option<&Arc<Conveyed>> {
@@ -75,70 +83,11 @@ impl Record {
     }
 }
 
-impl Sessions {
-    /// Takes in a connection that a client made; the caller has counted it into the shared number of sessions, and has
-    /// been promised its descriptors.
-    pub(super) fn take_in(&mut self, service: &Service, socket: OwnedFd, client: SocketAddr) {
-        // These are held until they have spoken, before their listener's limits are applied.
-        let is_held = service.gate().is_some() || service.hears_first();
-        if is_held && !fair_share::admits(service.tally(), &self.shared) {
-            return self.refuse_unread(service, socket, client, CloseReason::ConnectionLimit);
-        }
-        let Some(gate) = service.gate() else {
-            return self.enter(service, socket, client);
-        };
-        match gate.pass(client.ip()) {
-            Pass::Plain => self.enter(service, socket, client),
-            Pass::Header => self.await_header(service, gate, socket, client),
-            Pass::Refused => self.refuse_unread(service, socket, client, CloseReason::ProxyUntrusted),
-        }
-    }
-
-    fn enter(&mut self, service: &Service, socket: OwnedFd, client: SocketAddr) {
-        match service {
-            Service::Opaque(lane) => self.admit(lane, socket, client),
-            Service::Tls(door) => self.greet_client(door, socket, client),
-        }
-    }
-
-    fn await_header(&mut self, service: &Service, gate: &Gate, socket: OwnedFd, client: SocketAddr) {
-        let (machine, ops) = Session::greet();
-        let (account, tls) = match service {
-            Service::Opaque(lane) => (self.ledger.open(&lane.tally, client), None),
-            Service::Tls(door) => {
-                let tls = Tls::new(door, self.ledger.now);
-                (self.ledger.await_listener(&door.tally, client), Some(Box::new(tls)))
-            }
-        };
-        let mut record = Record::new(machine, account, &gate.terms, socket);
-        record.tls = tls;
-        record.entrance = Some(Box::new(Entrance {
-            reading: Some(Passing {
-                reader: HeaderReader::new(gate.settings.max_header_bytes),
-                optional: gate.settings.optional,
-                service: service.clone(),
-            }),
-            conveyed: None,
-        }));
-        self.begin(record, ops);
-    }
-
-    fn refuse_unread(&mut self, service: &Service, socket: OwnedFd, client: SocketAddr, reason: CloseReason) {
-        let account = match service {
-            Service::Opaque(lane) => self.ledger.open(&lane.tally, client),
-            Service::Tls(door) => {
-                let account = self.ledger.await_listener(&door.tally, client);
-                self.ledger.unrouted(&account);
-                account
-            }
-        };
-        self.turn_away(&account, socket, reason, Refusal::Reset);
-    }
-
+impl Preread<'_> {
     /// Goes on with the header.
-    pub(super) fn read_header(&mut self, key: Key) -> Option<Event> {
+    pub(super) fn read_header(&mut self) -> Option<Event> {
         loop {
-            let record = self.records.get_mut(key)?;
+            let record = &mut *self.record;
             let passing = record.entrance.as_mut()?.reading.as_mut()?;
             let limit = if self.transfer.shared.buffers.is_spent() {
                 SCARCE_BYTES
@@ -158,11 +107,11 @@ impl Sessions {
                 Ok(Reading::More) => {}
                 Ok(Reading::Whole(header, used)) => {
                     let rest = taken[used..].to_vec();
-                    return self.pass(key, Some(header), rest);
+                    return self.pass(Some(header), rest);
                 }
                 Ok(Reading::Absent(_)) if passing.optional => {
                     let first = [passing.reader.held(), taken].concat();
-                    return self.pass(key, None, first);
+                    return self.pass(None, first);
                 }
                 Ok(Reading::Absent(Instead::Tls)) => return Some(refused(CloseReason::ProxyTlsInstead, false)),
                 Ok(Reading::Absent(Instead::Other)) => return Some(refused(CloseReason::ProxyMissing, false)),
@@ -174,24 +123,18 @@ impl Sessions {
         }
     }
 
-    /// The header took too long.
-    pub(super) fn header_expired(&mut self, key: Key) {
-        let passing = |record: &mut Record| {
-            let passing = record.entrance.as_mut()?.reading.as_ref()?;
-            Some(passing.optional && passing.reader.held().is_empty())
-        };
-        let silent = self.records.get_mut(key).and_then(passing).unwrap_or_default();
-        let event = if silent {
-            self.pass(key, None, Vec::new())
-        } else {
-            Some(refused(CloseReason::ProxyTimeout, false))
-        };
-        self.tell_if(key, event);
+    /// The header took too long. Where it is optional, a silent client goes on without one.
+    pub(super) fn header_expired(&mut self) -> Option<Event> {
+        let passing = self.record.entrance.as_ref()?.reading.as_ref()?;
+        if passing.optional && passing.reader.held().is_empty() {
+            return self.pass(None, Vec::new());
+        }
+        Some(refused(CloseReason::ProxyTimeout, false))
     }
 
     /// The header is whole, or there is none and none is needed; `first` are the bytes that came after it.
-    fn pass(&mut self, key: Key, header: Option<Header>, first: Vec<u8>) -> Option<Event> {
-        let record = self.records.get_mut(key)?;
+    fn pass(&mut self, header: Option<Header>, first: Vec<u8>) -> Option<Event> {
+        let record = &mut *self.record;
         let entrance = record.entrance.as_mut()?;
         let Passing { service, .. } = entrance.reading.take()?;
         self.ledger
@@ -212,16 +155,16 @@ impl Sessions {
             Service::Opaque(lane) => {
                 // What has changed while the header was read counts.
                 let lane = Rc::clone(lane.newest());
-                match self.assign(key, &lane)? {
-                    Ok(()) => self.pass_through(key, first),
+                match self.assign(&lane) {
+                    Ok(()) => self.pass_through(first),
                     Err(reason) => Some(refused(reason, false)),
                 }
             }
             Service::Tls(door) => {
                 let door = Rc::clone(door.newest());
                 record.terms = Rc::clone(&door.terms);
-                if let Some(guard) = door.guard(&self.shared) {
-                    match guard.enter(record.account.client.ip(), &self.shared, self.ledger.now) {
+                if let Some(guard) = door.guard(self.shared) {
+                    match guard.enter(record.account.client.ip(), self.shared, self.now) {
                         Ok(pass) => record.pass = pass,
                         Err(reason) => {
                             sockets::refuse(&record.client.socket, guard.refusal());
@@ -229,8 +172,8 @@ impl Sessions {
                         }
                     }
                 }
-                self.time_greeting(key);
-                self.greet_after_header(key, &first)
+                self.needs_timer = true;
+                self.greet_after_header(&first)
             }
         }
     }

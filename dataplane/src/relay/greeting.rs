@@ -4,8 +4,6 @@
 //! kernel makes a reset of it. Who asks for a name that leads nowhere, says nothing, or finds no endpoint is reset as on
 //! every other port: the Gateway API's conformance suite takes an alert for an answer, and a rejection for a FIN or reset.
 
-use std::net::SocketAddr;
-use std::os::fd::OwnedFd;
 use std::rc::Rc;
 use std::sync::Arc;
 
@@ -14,18 +12,21 @@ use guideway_x509::Violation;
 use rustls::ProtocolVersion;
 use rustls::server::Accepted;
 
+use crate::account::Ledger;
 use crate::core::hello::{self, BadHello, Greeting, Hello, Version};
 use crate::core::reason::CloseReason;
-use crate::core::session::{Event, Session, Side};
-use crate::core::slab::Key;
+use crate::core::session::{Event, Side};
+use crate::core::time::Micros;
 use crate::lane::{First, Lane};
-use crate::relay::record::{Dial, Flight, Ready, Record};
+use crate::relay::record::{Dial, Flight, Record};
+use crate::relay::rows::first;
 use crate::relay::sealed::{Flushed, flush};
-use crate::relay::sessions::Sessions;
-use crate::relay::tls::{Stage, Tls};
+use crate::relay::tls::Stage;
+use crate::relay::transfer::Transfer;
 use crate::relay::transfer::{Pulled, SCARCE_BYTES, pull, push};
+use crate::shared::Shared;
 use crate::sockets;
-use crate::tls::door::{Door, Ending, Way};
+use crate::tls::door::{Ending, Way};
 use crate::tls::outcome::Outcome;
 use crate::tls::server::Server;
 use crate::tls::stream::Stream;
@@ -35,58 +36,45 @@ const ALERT: [u8; 6] = [21, 3, 3, 0, 2, 2];
 /// There is nothing to make a handshake with.
 const HANDSHAKE_FAILURE: u8 = 40;
 
-impl Sessions {
-    /// Takes in a connection to a TLS port.
-    pub(super) fn greet_client(&mut self, door: &Rc<Door>, socket: OwnedFd, client: SocketAddr) {
-        let account = self.ledger.await_listener(&door.tally, client);
-        let guard = door.guard(&self.shared);
-        let pass = match guard.map(|guard| guard.enter(client.ip(), &self.shared, self.ledger.now)) {
-            Some(Ok(pass)) => pass,
-            None => None,
-            Some(Err(reason)) => {
-                let refusal = guard.map(|guard| guard.refusal()).unwrap_or_default();
-                self.ledger.unrouted(&account);
-                return self.turn_away(&account, socket, reason, refusal);
-            }
-        };
-        let (machine, ops) = Session::greet();
-        let mut record = Record::new(machine, account, &door.terms, socket);
-        record.pass = pass;
-        record.tls = Some(Box::new(Tls::new(door, self.ledger.now)));
-        // The kernel has held it back until it spoke.
-        record.client.ready.set(Ready::READABLE);
-        self.begin(record, ops);
-    }
+/// One session before an endpoint is dialed: its PROXY header, its ClientHello, and the TLS handshake with its client.
+pub(super) struct Preread<'a> {
+    pub(super) record: &'a mut Record,
+    pub(super) transfer: &'a mut Transfer,
+    pub(super) ledger: &'a mut Ledger,
+    pub(super) shared: &'a Arc<Shared>,
+    pub(super) now: Micros,
+    /// Set when the session's timer must be armed, or its timeout has changed.
+    pub(super) needs_timer: bool,
+    /// Set when the client's socket must be watched for room to send.
+    pub(super) needs_room: bool,
+}
 
-    /// Goes on with the greeting.
-    pub(super) fn greet(&mut self, key: Key) -> Option<Event> {
-        if !self.records.get_mut(key)?.link.is_armed() {
-            self.time_greeting(key);
+impl Preread<'_> {
+    /// Reads what the client has sent; `None` while more is needed.
+    pub(super) fn advance(&mut self) -> Option<Event> {
+        self.needs_timer = !self.record.link.is_armed();
+        if self.record.is_entering() {
+            return self.read_header();
         }
-        let record = self.records.get_mut(key)?;
-        if record.is_entering() {
-            return self.read_header(key);
-        }
-        match record.tls.as_ref()?.stage {
-            Stage::Hello(..) => self.read_hello(key),
-            Stage::Handshake(_) => self.shake_hands(key),
+        match self.record.tls.as_ref()?.stage {
+            Stage::Hello(..) => self.read_hello(),
+            Stage::Handshake(_) => self.shake_hands(),
             Stage::Dialing | Stage::Settled => None,
         }
     }
 
-    /// The greeting took too long.
-    pub(super) fn greeting_expired(&mut self, key: Key) {
-        if self.records.get(key).is_some_and(Record::is_entering) {
-            return self.header_expired(key);
+    /// The client took too long.
+    pub(super) fn expire(&mut self) -> Option<Event> {
+        if self.record.is_entering() {
+            return self.header_expired();
         }
-        self.count_failed_greeting(key, Outcome::Timeout);
-        let event = refused(CloseReason::HelloTimeout, false);
-        self.tell(key, event);
+        self.count_failed_greeting(Outcome::Timeout);
+        Some(refused(CloseReason::HelloTimeout, false))
     }
 
-    fn read_hello(&mut self, key: Key) -> Option<Event> {
+    fn read_hello(&mut self) -> Option<Event> {
         loop {
-            let record = self.records.get_mut(key)?;
+            let record = &mut *self.record;
             let Stage::Hello(_, reader) = &mut record.tls.as_mut()?.stage else {
                 return None;
             };
@@ -108,38 +96,38 @@ impl Sessions {
                 Ok(None) => self.transfer.shared.buffers.take(bytes),
                 Ok(Some(greeting)) => {
                     self.transfer.shared.buffers.give(held);
-                    return self.follow(key, greeting);
+                    return self.follow(greeting);
                 }
                 Err(bad) => {
                     let all = reader.with(&scratch[..bytes]);
-                    return self.pass_or_refuse(key, all, &bad);
+                    return self.pass_or_refuse(all, &bad);
                 }
             }
         }
     }
 
     /// Takes what came after a PROXY header, and goes on with the greeting.
-    pub(super) fn greet_after_header(&mut self, key: Key, first: &[u8]) -> Option<Event> {
-        let record = self.records.get_mut(key)?;
+    pub(super) fn greet_after_header(&mut self, first: &[u8]) -> Option<Event> {
+        let record = &mut *self.record;
         let Stage::Hello(_, reader) = &mut record.tls.as_mut()?.stage else {
             return None;
         };
         match reader.read(first) {
             Ok(None) => {
                 self.transfer.shared.buffers.take(first.len());
-                self.read_hello(key)
+                self.read_hello()
             }
-            Ok(Some(greeting)) => self.follow(key, greeting),
+            Ok(Some(greeting)) => self.follow(greeting),
             Err(bad) => {
                 let all = reader.with(first);
-                self.pass_or_refuse(key, all, &bad)
+                self.pass_or_refuse(all, &bad)
             }
         }
     }
 
     /// Handles a ClientHello that rustls cannot answer. A Passthrough route still gets it: its endpoint may be able to.
-    fn pass_or_refuse(&mut self, key: Key, bytes: Vec<u8>, bad: &BadHello) -> Option<Event> {
-        let tls = self.records.get_mut(key)?.tls.as_mut()?;
+    fn pass_or_refuse(&mut self, bytes: Vec<u8>, bad: &BadHello) -> Option<Event> {
+        let tls = self.record.tls.as_mut()?;
         let Stage::Hello(door, reader) = &tls.stage else {
             return None;
         };
@@ -148,19 +136,19 @@ impl Sessions {
             matches!(way.ending, Ending::Endpoint).then_some((hello, way))
         });
         let Some((hello, way)) = passed else {
-            return self.refuse(key, bad.reason, &bad.alert);
+            return self.refuse(bad.reason, &bad.alert);
         };
         self.transfer.shared.buffers.give(reader.taken());
         tls.hello = Some(Arc::new(hello));
-        match self.route(key, &way)? {
-            Ok(()) => self.pass_through(key, bytes),
+        match self.route(&way)? {
+            Ok(()) => self.pass_through(bytes),
             Err(reason) => Some(refused(reason, false)),
         }
     }
 
     /// Goes where a ClientHello leads.
-    fn follow(&mut self, key: Key, greeting: Greeting) -> Option<Event> {
-        let record = self.records.get_mut(key)?;
+    fn follow(&mut self, greeting: Greeting) -> Option<Event> {
+        let record = &mut *self.record;
         let tls = record.tls.as_mut()?;
         let Stage::Hello(door, _) = &tls.stage else { return None };
         let Greeting {
@@ -173,7 +161,7 @@ impl Sessions {
         let way = door.newest().way(hello.name.as_deref());
         let named = hello.name.is_some();
         tls.hello = Some(Arc::new(hello));
-        tls.since = self.ledger.now;
+        tls.since = self.now;
         let way = match way {
             Ok(way) => way,
             Err(nowhere) => {
@@ -189,48 +177,47 @@ impl Sessions {
                 return Some(refused(reason, false));
             }
         };
-        if let Err(reason) = self.route(key, &way)? {
+        if let Err(reason) = self.route(&way)? {
             return Some(refused(reason, false));
         }
         match &way.ending {
-            Ending::Endpoint => self.pass_through(key, bytes),
+            Ending::Endpoint => self.pass_through(bytes),
             Ending::Here(server) => {
-                self.begin_handshake(key, server.clone());
+                self.begin_handshake(server.clone());
                 let Some(server) = server else {
-                    self.count_failed_greeting(key, Outcome::NoCertificate);
-                    return self.refuse(key, CloseReason::HandshakeFailed, &alert(HANDSHAKE_FAILURE));
+                    self.count_failed_greeting(Outcome::NoCertificate);
+                    return self.refuse(CloseReason::HandshakeFailed, &alert(HANDSHAKE_FAILURE));
                 };
                 let after = bytes.get(bytes.len() - unread..).unwrap_or_default();
-                self.answer(key, accepted, after, server)
+                self.answer(accepted, after, server)
             }
         }
     }
 
     /// Gives a session to the listener and route that its ClientHello selects.
-    fn route(&mut self, key: Key, way: &Way) -> Option<Result<(), CloseReason>> {
-        let record = self.records.get_mut(key)?;
+    fn route(&mut self, way: &Way) -> Option<Result<(), CloseReason>> {
+        let record = &mut *self.record;
         record.tls.as_mut()?.stage = Stage::Settled;
         self.ledger.routed(&mut record.account, &way.lane.tally);
-        let assigned = self.assign(key, &way.lane)?;
+        let assigned = self.assign(&way.lane);
         if assigned.is_ok()
-            && let Err(errno) = way.lane.client_tuning().tune(&self.records.get(key)?.client.socket)
+            && let Err(errno) = way.lane.client_tuning().tune(&self.record.client.socket)
         {
             tracing::debug!(%errno, "keepalive and user timeout cannot be set; a client goes without");
         }
         Some(assigned)
     }
 
-    /// Lets a session in whose client has spoken already, and notes the endpoint it is to dial first; or refuses it. `None` if
-    /// there is no such session.
-    pub(super) fn assign(&mut self, key: Key, lane: &Rc<Lane>) -> Option<Result<(), CloseReason>> {
-        let record = self.records.get_mut(key)?;
+    /// Lets a session in whose client has spoken already, and notes the endpoint it is to dial first; or refuses it.
+    pub(super) fn assign(&mut self, lane: &Rc<Lane>) -> Result<(), CloseReason> {
+        let record = &mut *self.record;
         let (client, earlier) = (record.account.client, record.pass.take());
-        let (hash, choice) = lane.choose(client, earlier, &self.shared, self.ledger.now);
+        let (hash, choice) = lane.choose(client, earlier, self.shared, self.now);
         let First { attempt, held, pass } = match choice {
             Ok(first) => first,
             Err(reason) => {
-                sockets::refuse(&record.client.socket, lane.refusal(reason, &self.shared));
-                return Some(Err(reason));
+                sockets::refuse(&record.client.socket, lane.refusal(reason, self.shared));
+                return Err(reason);
             }
         };
         (record.held, record.pass) = (held, pass);
@@ -240,12 +227,12 @@ impl Sessions {
             hash,
             attempt,
         });
-        Some(Ok(()))
+        Ok(())
     }
 
     /// Goes on to the endpoint that was chosen, with what the client has said first: that is given to it as it came.
-    pub(super) fn pass_through(&mut self, key: Key, bytes: Vec<u8>) -> Option<Event> {
-        let record = self.records.get_mut(key)?;
+    pub(super) fn pass_through(&mut self, bytes: Vec<u8>) -> Option<Event> {
+        let record = &mut *self.record;
         let attempt = record.dial.as_ref()?.attempt;
         if !bytes.is_empty() {
             record.account.look(Side::Client, &bytes);
@@ -257,61 +244,59 @@ impl Sessions {
     }
 
     /// TLS ends here. The timer was set for the most patient listener of the port; this one may be less so.
-    fn begin_handshake(&mut self, key: Key, server: Option<Arc<Server>>) {
-        if let Some(record) = self.records.get_mut(key)
-            && let Some(tls) = &mut record.tls
-        {
+    fn begin_handshake(&mut self, server: Option<Arc<Server>>) {
+        if let Some(tls) = &mut self.record.tls {
             tls.stage = Stage::Handshake(server);
         }
-        self.watch_room(key);
-        self.time_greeting(key);
+        self.needs_room = true;
+        self.needs_timer = true;
     }
 
     /// Answers a ClientHello, and takes what came after it.
-    fn answer(&mut self, key: Key, hello: Accepted, after: &[u8], server: &Server) -> Option<Event> {
+    fn answer(&mut self, hello: Accepted, after: &[u8], server: &Server) -> Option<Event> {
         let config = server.config(&hello.client_hello());
         let connection = match hello.into_connection(config) {
             Ok(connection) => connection,
             Err((error, told)) => {
-                self.count_failed_greeting(key, Outcome::from(&error));
-                return self.refuse(key, CloseReason::HandshakeFailed, &hello::bytes_of(told));
+                self.count_failed_greeting(Outcome::from(&error));
+                return self.refuse(CloseReason::HandshakeFailed, &hello::bytes_of(told));
             }
         };
         let mut stream = Box::new(Stream::new(connection));
         let taken = stream.take(after);
-        let tls = self.records.get_mut(key)?.tls.as_mut()?;
+        let tls = self.record.tls.as_mut()?;
         tls.streams[Side::Client.index()] = Some(stream);
         match taken {
-            Ok(()) => self.shake_hands(key),
-            Err(error) => self.break_off(key, &error),
+            Ok(()) => self.shake_hands(),
+            Err(error) => self.break_off(&error),
         }
     }
 
-    fn shake_hands(&mut self, key: Key) -> Option<Event> {
+    fn shake_hands(&mut self) -> Option<Event> {
         loop {
-            let record = self.records.get_mut(key)?;
+            let record = &mut *self.record;
             let (stream, port) = record.sealed(Side::Client)?;
             if flush(stream, port) == Flushed::Lost {
-                self.count_failed_greeting(key, Outcome::Closed);
+                self.count_failed_greeting(Outcome::Closed);
                 return Some(Event::Reset { side: Side::Client });
             }
             if !stream.is_handshaking() {
-                return self.shaken_hands(key);
+                return self.shaken_hands();
             }
             let scratch = &mut self.transfer.scratch[..Stream::TAKEN];
             match pull(port, scratch) {
                 Pulled::Bytes(bytes) => {
                     if let Err(error) = stream.take(&scratch[..bytes]) {
-                        return self.break_off(key, &error);
+                        return self.break_off(&error);
                     }
                 }
                 Pulled::Nothing => return None,
                 Pulled::End => {
-                    self.count_failed_greeting(key, Outcome::Closed);
+                    self.count_failed_greeting(Outcome::Closed);
                     return Some(refused(CloseReason::HandshakeFailed, false));
                 }
                 Pulled::Lost => {
-                    self.count_failed_greeting(key, Outcome::Closed);
+                    self.count_failed_greeting(Outcome::Closed);
                     return Some(Event::Reset { side: Side::Client });
                 }
             }
@@ -319,8 +304,8 @@ impl Sessions {
     }
 
     /// The handshake with the client is done.
-    fn shaken_hands(&mut self, key: Key) -> Option<Event> {
-        let record = self.records.get_mut(key)?;
+    fn shaken_hands(&mut self) -> Option<Event> {
+        let record = &mut *self.record;
         let tls = record.tls.as_mut()?;
         let stream = tls.streams[Side::Client.index()].as_ref()?;
         let agreed = stream.version();
@@ -340,17 +325,17 @@ impl Sessions {
         let since = tls.since;
         self.ledger
             .handshaken(&record.account, Side::Client, Outcome::Ok, since);
-        Some(match self.first_attempt(key)? {
+        Some(match self.record.first_attempt(self.shared, self.now)? {
             Ok(attempt) => Event::Greeted(attempt),
             Err(reason) => refused(reason, false),
         })
     }
 
     /// The handshake failed for what the client said: what TLS answers is sent.
-    fn break_off(&mut self, key: Key, error: &rustls::Error) -> Option<Event> {
+    fn break_off(&mut self, error: &rustls::Error) -> Option<Event> {
         tracing::debug!(%error, "a client's handshake failed");
-        self.count_failed_greeting(key, Outcome::from(error));
-        let record = self.records.get_mut(key)?;
+        self.count_failed_greeting(Outcome::from(error));
+        let record = &mut *self.record;
         if let Some(violation) = Violation::of(error) {
             record
                 .account
@@ -368,9 +353,9 @@ impl Sessions {
         Some(refused(reason, told))
     }
 
-    fn count_failed_greeting(&mut self, key: Key, outcome: Outcome) {
-        if let Some(record) = self.records.get_mut(key)
-            && let Some(tls) = &record.tls
+    fn count_failed_greeting(&mut self, outcome: Outcome) {
+        let record = &*self.record;
+        if let Some(tls) = &record.tls
             && matches!(tls.stage, Stage::Handshake(_))
         {
             self.ledger
@@ -378,8 +363,8 @@ impl Sessions {
         }
     }
 
-    fn refuse(&mut self, key: Key, reason: CloseReason, alert: &[u8]) -> Option<Event> {
-        let port = &mut self.records.get_mut(key)?.client;
+    fn refuse(&mut self, reason: CloseReason, alert: &[u8]) -> Option<Event> {
+        let port = &mut self.record.client;
         let told = !alert.is_empty() && push(port, alert) == Ok(alert.len());
         Some(refused(reason, told))
     }

@@ -10,27 +10,25 @@ use guideway_model::plan::{ProxyOut, ProxyVersion};
 use guideway_model::session::SessionId;
 use rustix::net::SendFlags;
 
+use crate::core::hello;
 use crate::core::hello::Version as TlsVersion;
 use crate::core::proxy::{self, Addresses, ClientCertificate, Message, Secured, Transport, Version};
 use crate::core::session::Side;
-use crate::core::slab::Key;
 use crate::relay::record::{Flight, Record};
 use crate::relay::rows::{first, local_id};
-use crate::relay::sessions::Sessions;
+use crate::relay::securing::Upstream;
 use crate::relay::transfer::{Pulled, pull, retry};
 use crate::shared::Shared;
 
 /// Bytes of the client that are taken to leave together with the header.
 const TOGETHER: usize = 16 << 10;
 
-impl Sessions {
+impl Upstream<'_> {
     /// Puts the header before what the client has sent by now, if the endpoint is to get one.
-    pub(super) fn lead(&mut self, key: Key) {
-        let Some(mut bytes) = self.heading(key) else { return };
+    pub(super) fn lead(&mut self) {
+        let Some(mut bytes) = self.heading() else { return };
         let header = bytes.len();
-        let Some(record) = self.records.get_mut(key) else {
-            return;
-        };
+        let record = &mut *self.record;
         let half = Side::Client.index();
         match std::mem::take(&mut record.flights[half]) {
             Flight::Kept(kept) => bytes.extend_from_slice(&kept.bytes[kept.sent..]),
@@ -51,21 +49,22 @@ impl Sessions {
     }
 
     /// Sends the header before a TLS handshake with the endpoint; `false` if it cannot be sent.
-    pub(super) fn lead_handshake(&mut self, key: Key) -> bool {
-        let Some(bytes) = self.heading(key) else { return true };
-        let port = self.records.get_mut(key).and_then(|record| record.endpoint.as_mut());
-        let Some(port) = port else { return false };
+    pub(super) fn lead_handshake(&mut self) -> bool {
+        let Some(bytes) = self.heading() else { return true };
+        let Some(port) = &self.record.endpoint else {
+            return false;
+        };
         // The ClientHello follows at once, in the same segment. A new connection has room for both.
         let flags = SendFlags::NOSIGNAL | SendFlags::MORE;
         retry(|| rustix::net::send(&port.socket, &bytes, flags)) == Ok(bytes.len())
     }
 
-    fn heading(&mut self, key: Key) -> Option<Vec<u8>> {
-        let record = self.records.get_mut(key)?;
+    fn heading(&mut self) -> Option<Vec<u8>> {
+        let record = &mut *self.record;
         let out = record.terms.proxy?;
-        record.account.led = NonZeroU64::new(self.ledger.now.0);
-        let id = local_id(guideway_model::node::Protocol::Tcp, self.seat, key);
-        let name = session_name(&self.shared, id);
+        record.account.led = NonZeroU64::new(self.now.0);
+        let id = local_id(guideway_model::node::Protocol::Tcp, self.seat, self.key);
+        let name = session_name(self.shared, id);
         let mut bytes = Vec::with_capacity(256);
         write(record, self.shared.config.data_address, out, &name, &mut bytes);
         Some(bytes)

@@ -70,7 +70,7 @@ impl RelayThread {
                 let (range, over) = self.slice(protocol, next);
                 let range = range.filter(|(protocol, index)| {
                     let local = match protocol {
-                        Protocol::Tcp => self.sessions.dialled(*index),
+                        Protocol::Tcp => self.sessions.listing().dialled(*index),
                         Protocol::Udp => self.flows.dialled(*index),
                     };
                     local.is_some_and(|local| addresses.contains(&local.ip().to_canonical()))
@@ -121,7 +121,7 @@ impl RelayThread {
 
     fn row(&self, protocol: Protocol, index: u32) -> Option<SessionRow> {
         match protocol {
-            Protocol::Tcp => self.sessions.row(self.sessions.records.key(index)?),
+            Protocol::Tcp => self.sessions.listing().row(self.sessions.records.key(index)?),
             Protocol::Udp => self.flows.row(self.flows.key(index)?),
         }
     }
@@ -134,7 +134,7 @@ impl RelayThread {
         let mut counts = BTreeMap::new();
         for (protocol, index) in places {
             let endpoint = match protocol {
-                Protocol::Tcp => self.sessions.endpoint(index),
+                Protocol::Tcp => self.sessions.listing().endpoint(index),
                 Protocol::Udp => self.flows.endpoint(index),
             };
             if let Some(endpoint) = endpoint.filter(|endpoint| endpoints.contains(endpoint)) {
@@ -146,7 +146,7 @@ impl RelayThread {
 
     fn detail(&self, id: LocalSessionId) -> Option<SessionDetail> {
         match id.protocol {
-            Protocol::Tcp => self.sessions.detail(key(id)),
+            Protocol::Tcp => self.sessions.listing().detail(key(id)),
             Protocol::Udp => self.flows.detail(key(id)),
         }
     }
@@ -162,7 +162,7 @@ impl RelayThread {
                     closed += 1;
                 }
                 Protocol::Udp if self.flows.has(key) => {
-                    self.flows.close(key, reason);
+                    self.flows.close(&mut self.ring, key, reason);
                     closed += 1;
                 }
                 Protocol::Tcp | Protocol::Udp => {}

@@ -3,52 +3,36 @@
 
 use crate::core::reason::CloseReason;
 use crate::core::session::Side;
-use crate::core::slab::Key;
 use crate::relay::record::{Ready, Record};
 use crate::relay::sealed::{self, Flushed, flush};
-use crate::relay::sessions::Sessions;
 use crate::sockets;
 
-impl Sessions {
-    /// A side has room again for what TLS has to say to it; `false` if that was the session's last word.
-    pub(super) fn send_last_words(&mut self, key: Key, side: Side) -> bool {
-        let Some(record) = self.records.get_mut(key) else {
-            return false;
-        };
-        let Some((stream, port)) = record.sealed(side) else {
-            return true;
-        };
+impl Record {
+    /// A side has room again for what TLS has to say to it; returns why the session ends if that was its close_notify.
+    pub(super) fn send_last_words(&mut self, side: Side) -> Option<CloseReason> {
+        let (stream, port) = self.sealed(side)?;
         if flush(stream, port) == Flushed::Some {
-            return true;
+            return None;
         }
-        if let Some(due) = record.fin_due(side)
+        if let Some(due) = self.fin_due(side)
             && std::mem::take(due)
-            && let Some(port) = record.port(side)
+            && let Some(port) = self.port(side)
         {
             sockets::end_stream(&port.socket);
         }
-        match record.leaving() {
-            Some(reason) => {
-                self.close(key, reason, false);
-                false
-            }
-            None => true,
-        }
+        self.leaving()
     }
 
     /// Whether a session that ends in order still has to say so to a side.
-    pub(super) fn lingers(&mut self, key: Key, reason: CloseReason) -> bool {
-        let Some(record) = self.records.get_mut(key) else {
-            return false;
-        };
-        if record.is_spliceable() {
+    pub(super) fn lingers(&mut self, reason: CloseReason) -> bool {
+        if self.is_spliceable() {
             return false;
         }
-        let ended = Side::BOTH.map(|side| end(record, side));
+        let ended = Side::BOTH.map(|side| end(self, side));
         if ended == [true, true] {
             return false;
         }
-        if let Some(tls) = &mut record.tls {
+        if let Some(tls) = &mut self.tls {
             tls.leaving = Some(reason);
         }
         true

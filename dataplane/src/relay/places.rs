@@ -4,12 +4,13 @@
 //! and the first of one of them gets it. Whoever has waited as long as a connection may take tries the next endpoint.
 
 use std::collections::VecDeque;
+use std::sync::Arc;
 
-use crate::core::selection::ConnectFailure;
-use crate::core::session::Event;
 use crate::core::slab::Key;
+use crate::core::slab::Slab;
 use crate::guard::place::{EndpointLimit, Full, Place};
-use crate::relay::sessions::Sessions;
+use crate::relay::record::Record;
+use crate::shared::Shared;
 
 /// Sessions of one thread that wait, the longest first. One that has ended meanwhile is passed over, and taken out when
 /// these have become more than the others.
@@ -31,10 +32,16 @@ pub(super) enum Standing {
     Refused,
 }
 
-impl Sessions {
+impl Queue {
     /// Gets a session a place at the endpoint that it is about to dial.
-    pub(super) fn place(&mut self, key: Key, limit: Option<&EndpointLimit>) -> Standing {
-        let Some(record) = self.records.get_mut(key) else {
+    pub(super) fn place(
+        &mut self,
+        records: &mut Slab<Record>,
+        key: Key,
+        limit: Option<&EndpointLimit>,
+        shared: &Arc<Shared>,
+    ) -> Standing {
+        let Some(record) = records.get_mut(key) else {
             return Standing::Refused;
         };
         let has = |place: &Place| place.is_for(limit) && !place.waits();
@@ -43,69 +50,44 @@ impl Sessions {
         }
         record.place = None;
         let Some(limit) = limit else { return Standing::Placed };
-        match Place::take(&self.shared, limit) {
+        match Place::take(shared, limit) {
             Ok(place) => {
                 let waits = place.waits();
                 record.place = Some(place);
                 if !waits {
                     return Standing::Placed;
                 }
-                self.queue(key);
+                self.queue(records, key);
                 Standing::Waiting
             }
             Err(Full) => Standing::Refused,
         }
     }
 
-    /// Gives places that have become free to those that wait for them.
-    pub(super) fn seat_waiting(&mut self) {
-        for _ in 0..self.places.keys.len() {
-            let Some(key) = self.places.keys.pop_front() else {
-                return;
-            };
-            let Some(record) = self.records.get_mut(key) else {
-                continue;
-            };
-            let Some(place) = record.place.as_mut().filter(|place| place.waits()) else {
-                continue;
-            };
-            if !place.seat() {
-                self.places.keys.push_back(key);
-                continue;
-            }
-            // The endpoint may take nobody new any more.
-            match self.first_attempt(key) {
-                Some(Ok(attempt)) => {
-                    let event = self.connect(key, attempt);
-                    self.tell_if(key, event);
-                }
-                Some(Err(reason)) => self.tell(key, Event::Killed(reason)),
-                None => {}
-            }
+    pub(super) fn len(&self) -> usize {
+        self.keys.len()
+    }
+
+    /// Looks at the first session of the queue; returns it if it has got a slot, and otherwise moves it to the end.
+    pub(super) fn try_next(&mut self, records: &mut Slab<Record>) -> Option<Key> {
+        let key = self.keys.pop_front()?;
+        let place = records.get_mut(key)?.place.as_mut().filter(|place| place.waits())?;
+        if place.seat() {
+            return Some(key);
         }
+        self.keys.push_back(key);
+        None
     }
 
-    /// Whether a session waits for a place.
-    pub(super) fn waits_for_place(&self, key: Key) -> bool {
-        let place = self.records.get(key).and_then(|record| record.place.as_ref());
-        place.is_some_and(|place| place.waits())
-    }
-
-    /// An endpoint has no place for a session, now or for too long.
-    pub(super) fn no_place(&mut self, key: Key) -> Option<Event> {
-        self.attempt_failed(key, ConnectFailure::Full, None)
-    }
-
-    fn queue(&mut self, key: Key) {
-        if self.places.keys.len() >= self.places.pruned_at {
-            let records = &self.records;
+    fn queue(&mut self, records: &Slab<Record>, key: Key) {
+        if self.keys.len() >= self.pruned_at {
             let waits = |key: &Key| {
                 let place = records.get(*key).and_then(|record| record.place.as_ref());
                 place.is_some_and(|place| place.waits())
             };
-            self.places.keys.retain(waits);
-            self.places.pruned_at = 64 + 2 * self.places.keys.len();
+            self.keys.retain(waits);
+            self.pruned_at = 64 + 2 * self.keys.len();
         }
-        self.places.keys.push_back(key);
+        self.keys.push_back(key);
     }
 }

@@ -1,33 +1,30 @@
 //! What a change of plan means for a session that still seeks an endpoint: it goes on under the plan that counts now.
 
 use std::rc::Rc;
+use std::sync::Arc;
 
 use crate::core::reason::CloseReason;
 use crate::core::selection::Attempt;
-use crate::core::slab::Key;
+use crate::core::time::Micros;
 use crate::relay::record::Record;
-use crate::relay::sessions::Sessions;
+use crate::relay::rows::first;
+use crate::shared::Shared;
 
-impl Sessions {
+impl Record {
     /// The first attempt of a session that was chosen an endpoint a while ago, and dials it only now.
-    pub(super) fn first_attempt(&mut self, key: Key) -> Option<Result<Attempt, CloseReason>> {
-        let record = self.records.get_mut(key)?;
-        record.renew();
-        let dial = record.dial.as_mut()?;
+    pub(super) fn first_attempt(&mut self, shared: &Arc<Shared>, now: Micros) -> Option<Result<Attempt, CloseReason>> {
+        self.renew();
+        let dial = self.dial.as_mut()?;
         if dial.lane.takes(dial.attempt) {
             return Some(Ok(dial.attempt));
         }
-        let (hash, first) = dial
-            .lane
-            .choose_again(record.account.client, &self.shared, self.ledger.now);
+        let (hash, first) = dial.lane.choose_again(self.account.client, shared, now);
         Some(first.map(|first| {
-            (dial.hash, dial.attempt, record.held) = (hash, first.attempt, first.held);
+            (dial.hash, dial.attempt, self.held) = (hash, first.attempt, first.held);
             first.attempt
         }))
     }
-}
 
-impl Record {
     /// Takes over what has changed since the endpoint was chosen.
     pub(super) fn renew(&mut self) {
         let Some(dial) = &mut self.dial else { return };

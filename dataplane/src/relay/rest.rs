@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use crate::core::time::Micros;
 use crate::relay::RelayThread;
+use crate::ring::reactor::Reactor;
 
 /// After so long the caches are cold anyway, and the next bytes pay little more for the fault of a page.
 const SILENCE: Duration = Duration::from_millis(500);
@@ -36,9 +37,9 @@ impl RelayThread {
     #[cold]
     pub(super) fn release_buffers(&mut self) {
         self.sessions.transfer.release();
-        self.flows.release();
-        if let Some((ring, _)) = self.flows.ring() {
-            self.sessions.give_back_spent(ring);
+        self.flows.release(&mut self.ring);
+        if let Some(Reactor { ring, .. }) = &mut self.ring {
+            self.sessions.streams.give_back_spent(ring);
             ring.release();
         }
     }

@@ -6,15 +6,27 @@ use std::sync::Arc;
 use guideway_model::node::Protocol;
 use guideway_model::session::{LocalSessionId, SessionDetail, SessionRow, SessionState};
 
+use crate::core::hello;
 use crate::core::reason::CloseReason;
 use crate::core::session::{Half, Side, State};
 use crate::core::slab::Key;
-use crate::relay::sessions::Sessions;
+use crate::core::slab::Slab;
+use crate::core::time::Micros;
+use crate::relay::record::Record;
+use crate::shared::Shared;
 use crate::sockets;
 use crate::sockets::insight;
 use crate::watch::SessionEvent;
 
-impl Sessions {
+/// A read-only view of a worker's TCP sessions.
+pub(super) struct Listing<'a> {
+    pub(super) records: &'a Slab<Record>,
+    pub(super) shared: &'a Shared,
+    pub(super) seat: usize,
+    pub(super) now: Micros,
+}
+
+impl Listing<'_> {
     /// What lists show of a session.
     pub(super) fn row(&self, key: Key) -> Option<SessionRow> {
         let record = self.records.get(key)?;
@@ -31,8 +43,8 @@ impl Sessions {
             sni: hello.and_then(|hello| hello.name.clone()),
             alpn: hello.and_then(|hello| first(hello.protocols.as_ref()?)),
             state: state(record.machine.state()),
-            age: self.ledger.now.since(account.opened),
-            idle: self.ledger.now.since(account.touched),
+            age: self.now.since(account.opened),
+            idle: self.now.since(account.touched),
             bytes: account.bytes,
             packets: [0; 2],
         })

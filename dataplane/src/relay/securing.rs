@@ -1,31 +1,51 @@
 //! TLS toward an endpoint under a BackendTLSPolicy, for clients of TCP listeners and of listeners that terminate TLS.
 
 use guideway_x509::Violation;
-use rustix::io::Errno;
 use rustls::{AlertDescription, ClientConnection, Error};
 
-use crate::core::selection::ConnectFailure;
-use crate::core::session::{Event, Side};
+use crate::account::Ledger;
+use crate::core::session::Side;
 use crate::core::slab::Key;
+use crate::core::time::Micros;
+use crate::relay::record::Record;
 use crate::relay::sealed::{Flushed, flush};
-use crate::relay::sessions::Sessions;
 use crate::relay::tls::{Stage, Tls};
+use crate::relay::transfer::Transfer;
 use crate::relay::transfer::{Pulled, pull};
+use crate::shared::Shared;
 use crate::tls::credentials::Trust;
 use crate::tls::outcome::Outcome;
 use crate::tls::stream::Stream;
 
 const CLOSED: &str = "the endpoint closed the connection";
 
-impl Sessions {
+/// One session whose endpoint has accepted, until the PROXY header and the TLS handshake toward it are done.
+pub(super) struct Upstream<'a> {
+    pub(super) record: &'a mut Record,
+    pub(super) transfer: &'a mut Transfer,
+    pub(super) ledger: &'a mut Ledger,
+    pub(super) shared: &'a Shared,
+    pub(super) seat: usize,
+    pub(super) key: Key,
+    pub(super) now: Micros,
+}
+
+/// How a handshake with an endpoint ended.
+pub(super) enum Handshake {
+    /// Also where none was needed.
+    Done,
+    Failed,
+}
+
+impl Upstream<'_> {
     /// An endpoint accepted: done, unless TLS goes on to it.
-    pub(super) fn reached(&mut self, key: Key) -> Option<Event> {
-        let record = self.records.get_mut(key)?;
+    pub(super) fn reached(&mut self) -> Option<Handshake> {
+        let record = &mut *self.record;
         let Some(upstream) = record.endpoint_tls() else {
-            return self.connected(key);
+            return Some(Handshake::Done);
         };
         let trust = record.dial.as_ref()?.lane.trust(upstream);
-        let now = self.ledger.now;
+        let now = self.now;
         let tls = record.tls.get_or_insert_with(|| Box::new(Tls::at(Stage::Dialing, now)));
         tls.since = now;
         // The endpoint is offered the protocol that the client has agreed on, since it gets that client's bytes.
@@ -36,29 +56,29 @@ impl Sessions {
             ClientConnection::new_with_alpn(config, name, Vec::from_iter(protocols)).ok()
         });
         let Some(connection) = connection else {
-            return self.secure_failed(key, Outcome::Certificate, "the policy's hostname is no DNS name");
+            return self.secure_failed(Outcome::Certificate, "the policy's hostname is no DNS name");
         };
-        if led && !self.lead_handshake(key) {
-            return self.secure_failed(key, Outcome::Closed, CLOSED);
+        if led && !self.lead_handshake() {
+            return self.secure_failed(Outcome::Closed, CLOSED);
         }
-        let tls = self.records.get_mut(key)?.tls.as_mut()?;
+        let tls = self.record.tls.as_mut()?;
         tls.streams[Side::Endpoint.index()] = Some(Box::new(Stream::new(connection)));
-        self.secure(key)
+        self.secure()
     }
 
     /// Goes on with the handshake with an endpoint.
-    pub(super) fn secure(&mut self, key: Key) -> Option<Event> {
+    pub(super) fn secure(&mut self) -> Option<Handshake> {
         loop {
-            let record = self.records.get_mut(key)?;
+            let record = &mut *self.record;
             let (stream, port) = record.sealed(Side::Endpoint)?;
             if flush(stream, port) == Flushed::Lost {
-                return self.secure_failed(key, Outcome::Closed, CLOSED);
+                return self.secure_failed(Outcome::Closed, CLOSED);
             }
             if !stream.is_handshaking() {
                 let since = record.tls.as_ref()?.since;
                 self.ledger
                     .handshaken(&record.account, Side::Endpoint, Outcome::Ok, since);
-                return self.connected(key);
+                return Some(Handshake::Done);
             }
             let scratch = &mut self.transfer.scratch[..Stream::TAKEN];
             match pull(port, scratch) {
@@ -66,35 +86,21 @@ impl Sessions {
                     if let Err(error) = stream.take(&scratch[..bytes]) {
                         tracing::debug!(%error, "an endpoint's handshake failed");
                         flush(stream, port);
-                        return self.secure_failed(key, Outcome::from(&error), explained(&error));
+                        return self.secure_failed(Outcome::from(&error), explained(&error));
                     }
                 }
                 Pulled::Nothing => return None,
-                Pulled::End | Pulled::Lost => return self.secure_failed(key, Outcome::Closed, CLOSED),
+                Pulled::End | Pulled::Lost => return self.secure_failed(Outcome::Closed, CLOSED),
             }
         }
     }
 
-    /// An attempt took too long.
-    pub(super) fn dial_timed_out(&mut self, key: Key) -> Option<Event> {
-        if self.waits_for_place(key) {
-            return self.no_place(key);
-        }
-        let record = self.records.get_mut(key)?;
-        if record.is_sealed(Side::Endpoint) {
-            let since = record.tls.as_ref()?.since;
-            self.ledger
-                .handshaken(&record.account, Side::Endpoint, Outcome::Timeout, since);
-        }
-        self.dial_failed(key, Errno::TIMEDOUT)
-    }
-
-    fn secure_failed(&mut self, key: Key, outcome: Outcome, error: &'static str) -> Option<Event> {
-        let record = self.records.get_mut(key)?;
+    fn secure_failed(&mut self, outcome: Outcome, error: &'static str) -> Option<Handshake> {
+        let record = &mut *self.record;
         record.account.listener.symptoms.tls_failed(Side::Endpoint, error);
         let since = record.tls.as_ref()?.since;
         self.ledger.handshaken(&record.account, Side::Endpoint, outcome, since);
-        self.attempt_failed(key, ConnectFailure::HandshakeFailed, None)
+        Some(Handshake::Failed)
     }
 }
 

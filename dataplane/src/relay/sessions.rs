@@ -1,29 +1,24 @@
 //! The sessions of one thread: what an event, a timer or an order means for one of them, and the operations that follow.
 
 use std::collections::VecDeque;
-use std::net::SocketAddr;
 use std::os::fd::OwnedFd;
-use std::rc::Rc;
 use std::sync::Arc;
-use std::time::Duration;
 
-use guideway_model::plan::Refusal;
 use rustix::event::epoll::EventFlags;
-use rustix::io::Errno;
 
-use crate::account::{Account, Ledger, Sockets};
+use crate::account::Ledger;
+use crate::clock::CachedClock;
+use crate::core::expiry::Expiry;
 use crate::core::reason::CloseReason;
-use crate::core::selection::{Attempt, ConnectFailure};
-use crate::core::session::{Event, Op, Ops, Session, Side, State};
+use crate::core::session::{Event, Op, Ops, Side, State};
 use crate::core::slab::{Key, Slab};
-use crate::core::wheel::Wheel;
-use crate::lane::{First, Lane};
-use crate::relay::places::{Queue, Standing};
-use crate::relay::record::{Dial, Flight, Port, Ready, Record};
+use crate::relay::places::Queue;
+use crate::relay::record::{Flight, Ready, Record};
 use crate::relay::reserve::Reserve;
+use crate::relay::rows::Listing;
 use crate::relay::sealed;
 use crate::relay::streams::Streams;
-use crate::relay::tls::Stage;
+use crate::relay::timers::Timers;
 use crate::relay::token::Token;
 use crate::relay::transfer::Transfer;
 use crate::relay::watching::Watched;
@@ -34,9 +29,6 @@ use crate::sockets;
 /// for all of them.
 const TURN: u32 = 32;
 
-/// An attempt that failed sooner has cost its client no time.
-const AT_ONCE: Duration = Duration::from_millis(50);
-
 /// The sessions of one thread, and what they need to move.
 #[derive(Debug)]
 pub(super) struct Sessions {
@@ -44,28 +36,36 @@ pub(super) struct Sessions {
     pub(super) seat: usize,
     pub(super) epoll: Arc<OwnedFd>,
     pub(super) records: Slab<Record>,
-    pub(super) wheel: Wheel,
+    pub(super) timers: Timers,
+    pub(super) clock: CachedClock,
     pub(super) transfer: Transfer,
     pub(super) ledger: Ledger,
     /// Sessions that have used up their turn; each at most once.
     waiting: VecDeque<Key>,
-    reserve: Reserve,
+    pub(super) reserve: Reserve,
     pub(super) streams: Streams,
     pub(super) places: Queue,
     /// Sockets toward endpoints.
-    dialed: u64,
+    pub(super) dialed: u64,
 }
 
 impl Sessions {
-    pub(super) fn new(shared: &Arc<Shared>, seat: usize, epoll: Arc<OwnedFd>, has_ring: bool) -> Sessions {
-        let ledger = Ledger::new(shared);
+    pub(super) fn new(
+        shared: &Arc<Shared>,
+        seat: usize,
+        epoll: Arc<OwnedFd>,
+        clock: CachedClock,
+        has_ring: bool,
+    ) -> Sessions {
+        let ledger = Ledger::new(shared, clock.clone());
         let threshold = has_ring.then_some(shared.config.ring_after);
         Sessions {
             shared: Arc::clone(shared),
             seat,
             epoll,
             records: Slab::default(),
-            wheel: Wheel::new(ledger.now),
+            timers: Timers::new(clock.clone()),
+            clock,
             transfer: Transfer::new(shared),
             ledger,
             waiting: VecDeque::new(),
@@ -74,45 +74,6 @@ impl Sessions {
             places: Queue::default(),
             dialed: 0,
         }
-    }
-
-    /// Takes in a connection that is carried without a look inside.
-    pub(super) fn admit(&mut self, lane: &Rc<Lane>, socket: OwnedFd, client: SocketAddr) {
-        let account = self.ledger.open(&lane.tally, client);
-        let (hash, choice) = lane.choose(client, None, &self.shared, self.ledger.now);
-        let First { attempt, held, pass } = match choice {
-            Ok(first) => first,
-            Err(reason) => {
-                let refusal = lane.refusal(reason, &self.shared);
-                return self.turn_away(&account, socket, reason, refusal);
-            }
-        };
-        let (machine, ops) = Session::start(attempt);
-        let mut record = Record::new(machine, account, &lane.terms, socket);
-        (record.held, record.pass) = (held, pass);
-        record.dial = Some(Dial {
-            lane: Rc::clone(lane),
-            hash,
-            attempt,
-        });
-        self.begin(record, ops);
-    }
-
-    /// Refuses a connection that has become no session yet.
-    pub(super) fn turn_away(&mut self, account: &Account, socket: OwnedFd, reason: CloseReason, refusal: Refusal) {
-        sockets::refuse(&socket, refusal);
-        self.ledger.close(account, reason, Sockets::of_client(&socket));
-        drop(socket);
-        self.gone();
-    }
-
-    /// Takes a session in and does its first operations.
-    pub(super) fn begin(&mut self, record: Record, ops: Ops) {
-        let key = self.records.insert(record);
-        if !self.begins_in_ring(key) {
-            self.watch(key, Watched::Arrivals);
-        }
-        self.run(key, ops);
     }
 
     /// Whether there are sockets in reserve; makes them if they can be had again.
@@ -136,8 +97,11 @@ impl Sessions {
         let (machine, waits_for_turn) = (record.machine, record.queued);
         let Some(port) = record.port(side) else { return };
         port.ready.note(event);
-        if record.is_sealed(side) && event.contains(EventFlags::OUT) && !self.send_last_words(key, side) {
-            return;
+        if record.is_sealed(side)
+            && event.contains(EventFlags::OUT)
+            && let Some(reason) = record.send_last_words(side)
+        {
+            return self.close(key, reason, false);
         }
         match (machine.state(), side) {
             (State::Dialing, Side::Endpoint) => self.dialed(key, event),
@@ -173,7 +137,7 @@ impl Sessions {
 
     /// Whether a session waits for its turn.
     pub(super) fn has_waiting(&self) -> bool {
-        !self.waiting.is_empty() || self.has_streams_waiting()
+        !self.waiting.is_empty() || self.streams.has_waiting(&self.records)
     }
 
     /// Ends every session.
@@ -190,7 +154,7 @@ impl Sessions {
             return;
         };
         if record.carried.is_some() {
-            self.depart(key, Some(event));
+            self.streams.depart(&mut self.records, key, Some(event));
         } else if let Some(reason) = record.leaving() {
             self.close(key, reason, true);
         } else {
@@ -217,11 +181,11 @@ impl Sessions {
                     self.wait_for_turn(key);
                     continue;
                 }
-                Op::Greet => self.greet(key),
+                Op::Greet => self.preread(key, |preread| preread.advance()),
                 Op::Receive { from } => {
                     let received = self.transfer.receive(record, from, &mut self.ledger);
                     if let Flight::Scratch(bytes) = record.flights[from.index()] {
-                        self.consider(key, bytes);
+                        self.streams.consider(&mut self.records, key, bytes);
                     }
                     received
                 }
@@ -285,195 +249,18 @@ impl Sessions {
         }
     }
 
-    /// Begins an attempt.
-    pub(super) fn connect(&mut self, key: Key, attempt: Attempt) -> Option<Event> {
-        let record = self.records.get_mut(key)?;
-        let dial = record.dial.as_mut()?;
-        dial.attempt = attempt;
-        let hash = dial.hash;
-        let reach = dial.lane.endpoint(attempt, &self.shared)?;
-        let address = reach.tally.address;
-        if record.account.tries == 0 {
-            record.account.place = dial.lane.place(hash, self.ledger.generation);
-        }
-        // Told when it began to wait.
-        if record
-            .place
-            .as_ref()
-            .is_some_and(|place| place.is_for(reach.limit.as_ref()))
-        {
-            record.account.dialed = self.ledger.now;
-        } else {
-            self.ledger.dialing(&mut record.account, reach.tally, attempt);
-        }
-        record.terms = reach.terms;
-        let tuning = record.terms.tuning;
-        let is_for_ring = record.client.watched == Watched::Not;
-        self.time_dial(key);
-        match self.place(key, reach.limit.as_ref()) {
-            Standing::Placed => {}
-            Standing::Waiting => return None,
-            Standing::Refused => return self.no_place(key),
-        }
-        let source = self.shared.sources.choose(address, hash, attempt.sources_tried);
-        let token = Token::Session(key, Side::Endpoint);
-        let port = self.reserve.socket(address).and_then(|socket| {
-            tuning.tune(&socket)?;
-            sockets::prepare(&socket, source)?;
-            let mut port = Port::endpoint(socket);
-            if !is_for_ring {
-                sockets::connect(&port.socket, address)?;
-                port.watch(&self.epoll, token, Watched::Room)?;
-            }
-            Ok(port)
-        });
-        match port {
-            Ok(port) => {
-                let record = self.records.get_mut(key)?;
-                record.endpoint = Some(port);
-                self.dialed += 1;
-                self.ledger.port_taken(&record.account);
-                None
-            }
-            Err(errno) => self.dial_failed(key, errno),
-        }
-    }
-
-    /// The endpoint's socket has something to say while it is dialed.
-    fn dialed(&mut self, key: Key, event: EventFlags) {
-        let Some(record) = self.records.get_mut(key) else {
-            return;
-        };
-        if record.is_sealed(Side::Endpoint) {
-            let event = self.secure(key);
-            return self.tell_if(key, event);
-        }
-        let Some(port) = &mut record.endpoint else { return };
-        let lost = event.intersects(EventFlags::ERR | EventFlags::HUP);
-        let event = match lost.then(|| sockets::take_error(&port.socket)).flatten() {
-            Some(errno) => self.dial_met(key, errno),
-            None if event.contains(EventFlags::OUT) => self.reached(key),
-            None => return,
-        };
-        self.after_dial(key, event);
-    }
-
-    /// The socket of an attempt has told of an error.
-    pub(super) fn dial_met(&mut self, key: Key, errno: Errno) -> Option<Event> {
-        if !matches!(errno, Errno::CONNRESET | Errno::PIPE) {
-            return self.dial_failed(key, errno);
-        }
-        // Accepted, and reset since (before, it would be a refusal): what it sent first is still relayed.
-        let port = self.records.get_mut(key)?.endpoint.as_mut()?;
-        port.ready.set(Ready::BROKEN);
-        port.ready.set(Ready::READABLE);
-        self.reached(key)
-    }
-
-    /// Goes on with what has come of an attempt.
-    pub(super) fn after_dial(&mut self, key: Key, event: Option<Event>) {
-        self.tell_if(key, event);
-        if let Some(port) = self.records.get(key).and_then(|record| record.endpoint.as_ref()) {
-            sockets::acknowledge(&port.socket);
-        }
-    }
-
     pub(super) fn tell_if(&mut self, key: Key, event: Option<Event>) {
         if let Some(event) = event {
             self.tell(key, event);
         }
     }
 
-    /// An endpoint accepted, and where TLS goes on to it, the handshake is done.
-    pub(super) fn connected(&mut self, key: Key) -> Option<Event> {
-        let now = self.ledger.now;
-        let record = self.records.get_mut(key)?;
-        record.dial = None;
-        if let (Some(held), Some(endpoint)) = (&mut record.held, &record.account.endpoint) {
-            held.settle(endpoint.address, record.account.tries > 1, now);
-        }
-        if let Some(tls) = &mut record.tls {
-            tls.stage = Stage::Settled;
-        }
-        let sockets = Sockets {
-            client: &record.client.socket,
-            endpoint: record.endpoint.as_ref().map(|port| &port.socket),
-            hello: record.tls.as_ref().and_then(|tls| tls.hello.as_ref()),
-            peer: record.conveyed_peer(),
-            identity: record.tls.as_ref().and_then(|tls| tls.identity.as_ref()),
-        };
-        self.ledger.connected(&mut record.account, sockets);
-        // What was taken ahead, to be linked to a connect.
-        if let (Flight::Kept(first), 0) = (
-            &record.flights[Side::Client.index()],
-            record.account.bytes[Side::Client.index()],
-        ) {
-            record.account.look(Side::Client, &first.bytes);
-            self.ledger
-                .relayed(&mut record.account, Side::Client, first.bytes.len());
-        }
-        // TLS with the endpoint has it before it already.
-        if record.terms.proxy.is_some() && !record.is_sealed(Side::Endpoint) {
-            self.lead(key);
-        }
-        let record = self.records.get_mut(key)?;
-        let greeted = matches!(record.flights[Side::Client.index()], Flight::Kept(_));
-        self.tell_opened(key);
-        self.time_relay(key);
-        self.consider(key, 0);
-        Some(Event::Connected { greeted })
-    }
-
-    /// An attempt failed: what to try next.
-    pub(super) fn dial_failed(&mut self, key: Key, errno: Errno) -> Option<Event> {
-        let endpoint = self.records.get(key)?.account.endpoint.as_ref()?.address;
-        self.attempt_failed(key, sockets::connect_failure(errno, endpoint), Some(errno))
-    }
-
-    /// An attempt failed, whoever says so: what to try next.
-    pub(super) fn attempt_failed(&mut self, key: Key, failure: ConnectFailure, errno: Option<Errno>) -> Option<Event> {
-        let record = self.records.get_mut(key)?;
-        record.renew();
-        record.place = None;
-        let dial = record.dial.as_ref()?;
-        if let Some(suspect) = dial.lane.suspect(dial.attempt, failure) {
-            self.shared.suspect(suspect);
-        }
-        // That there is no way is often known at once, as where the machine has no IPv6.
-        let at_once = self.ledger.now.since(record.account.dialed) < AT_ONCE;
-        let is_slow = match failure {
-            ConnectFailure::Refused => false,
-            // It costs CPU instead.
-            ConnectFailure::HandshakeFailed => true,
-            _ => !at_once,
-        };
-        let next = dial.lane.next(
-            dial.hash,
-            dial.attempt,
-            (failure, is_slow),
-            &self.shared,
-            self.shared.config.try_limits(),
-        );
-        if record.endpoint.take().is_some() {
-            self.dialed -= 1;
-            self.ledger.port_freed(&record.account);
-        }
-        if let Some(tls) = &mut record.tls {
-            tls.streams[Side::Endpoint.index()] = None;
-        }
-        self.ledger.dial_failed(&mut record.account, failure, errno);
-        Some(Event::ConnectFailed {
-            next,
-            reason: failure.reason(),
-        })
-    }
-
     pub(super) fn close(&mut self, key: Key, reason: CloseReason, reset: bool) {
-        if !reset && self.lingers(key, reason) {
+        if !reset && self.records.get_mut(key).is_some_and(|record| record.lingers(reason)) {
             return;
         }
-        self.tell_closed(key, reason);
-        self.wheel.disarm(&mut self.records, key.index);
+        self.listing().tell_closed(key, reason);
+        self.timers.disarm(&mut self.records, key);
         let Some(record) = self.records.remove(key) else { return };
         if let Some(held) = record.unrouted() {
             self.shared.buffers.give(held);
@@ -499,6 +286,90 @@ impl Sessions {
 
     pub(super) fn gone(&self) {
         self.shared.session_over();
+    }
+
+    /// Has events tell all of the endpoint, and this much at least of the client. Ends the session if they cannot.
+    pub(super) fn watch(&mut self, key: Key, client: Watched) {
+        let Some(record) = self.records.get_mut(key) else {
+            return;
+        };
+        for (side, wanted) in [(Side::Client, client), (Side::Endpoint, Watched::Room)] {
+            if let Some(port) = record.port(side)
+                && port.watch(&self.epoll, Token::Session(key, side), wanted).is_err()
+            {
+                return self.tell(key, Event::Killed(CloseReason::Overload));
+            }
+        }
+    }
+
+    /// The client's socket is full, or may become so where nobody waits for a send: from here on events tell when it has
+    /// room. Without it every session would begin with an event that says what goes without saying.
+    pub(super) fn watch_room(&mut self, key: Key) {
+        self.watch(key, Watched::Room);
+    }
+
+    pub(super) fn listing(&self) -> Listing<'_> {
+        Listing {
+            records: &self.records,
+            shared: &self.shared,
+            seat: self.seat,
+            now: self.clock.now(),
+        }
+    }
+
+    /// Handles every session whose timer may have run out.
+    pub(super) fn expire(&mut self) {
+        while let Some(key) = self.timers.take_due(&mut self.records) {
+            self.look(key);
+        }
+    }
+
+    #[inline(never)]
+    fn look(&mut self, key: Key) {
+        let now = self.clock.now();
+        let Some(record) = self.records.get_mut(key) else {
+            return;
+        };
+        if record.carried.is_some() && !record.receives_both() {
+            self.streams.depart(&mut self.records, key, None);
+            return self.timers.rearm(&mut self.records, key, now);
+        }
+        if record.is_stalled(now) {
+            return self.tell(key, Event::Killed(CloseReason::WriteStall));
+        }
+        let expiry = record
+            .machine
+            .expiry(&record.terms.timeouts, &record.account.moments(), now);
+        match expiry {
+            Expiry::Later(deadline) => {
+                record.listen(now);
+                self.ledger.looked_at(&mut record.account);
+                let deadline = record
+                    .stall
+                    .as_ref()
+                    .map_or(deadline, |watch| watch.next_look().min(deadline));
+                self.timers.rearm(&mut self.records, key, deadline);
+            }
+            Expiry::Greeting => {
+                let event = self.preread(key, |preread| preread.expire());
+                self.tell_if(key, event);
+            }
+            Expiry::Idle => {
+                if record.hears_keepalive() {
+                    self.ledger.idle_but_alive(&record.account);
+                    let listener = &record.account.listener.names.listener;
+                    self.shared.idle_warnings.warn(listener, record.terms.timeouts.idle);
+                }
+                self.tell(key, Event::Idle);
+            }
+            Expiry::FirstByte => self.tell(key, Event::Killed(CloseReason::FirstByteTimeout)),
+            Expiry::Duration => self.tell(key, Event::Killed(CloseReason::MaxDuration)),
+            Expiry::Connect => {
+                if let Some(event) = self.dial_timed_out(key) {
+                    self.tell(key, event);
+                }
+            }
+        }
     }
 }
 

@@ -22,11 +22,14 @@ use rustix::io::Errno;
 use self::departure::Departure;
 use crate::core::session::{Event, Half, Side, State};
 use crate::core::slab::Key;
+use crate::core::slab::Slab;
 use crate::relay::record::{Port, Ready, Record};
 use crate::relay::sessions::Sessions;
 use crate::relay::token::Token;
 use crate::relay::watching::Watched;
 use crate::ring::{Completion, Connecting, Ring};
+use crate::shared::Shared;
+use crate::sockets;
 
 /// Events of a round that make it worth while to hand things over together: a message alone costs less by system calls.
 const CROWD: usize = 4;
@@ -41,7 +44,7 @@ pub(super) struct Streams {
     /// So many things happened in this round that others are likely to leave together with a message.
     crowded: bool,
     /// The clients that are taken in at this moment have come in a rush.
-    rushed: bool,
+    pub(super) rushed: bool,
     /// Of those, so many are to begin with readiness events nevertheless.
     passed_over: u16,
     /// Which wait of the thread is the last.
@@ -125,6 +128,114 @@ impl Streams {
         }
     }
 
+    /// Whether the thread has to wait in the ring.
+    pub(super) fn waits_in_ring(&self) -> bool {
+        self.count > 0
+    }
+
+    /// Whether [`RingRelay::hand_over`] may have something to do.
+    pub(super) fn concerns_ring(&self) -> bool {
+        !self.departing.is_empty() || !self.newcomers.is_empty()
+    }
+
+    /// A round begins in which so many sockets are ready.
+    pub(super) fn begin_round(&mut self, events: usize) {
+        self.crowded = self.is_crowd(events);
+    }
+
+    /// Whether so many things at once are worth the ring.
+    pub(super) fn is_crowd(&self, count: usize) -> bool {
+        self.threshold.is_some() && count >= CROWD || self.is_all_for_ring()
+    }
+
+    /// Whether the ring is to have whatever it can carry, crowd or not.
+    pub(super) fn is_all_for_ring(&self) -> bool {
+        self.threshold == Some(0)
+    }
+
+    /// Gives the ring those of its buffers that nobody looks at any more.
+    pub(super) fn give_back_spent(&mut self, ring: &mut Ring) {
+        ring.give_back_streams(&mut self.spent);
+    }
+
+    /// Makes a newcomer of a session that begins, if it is to begin in the ring.
+    pub(super) fn begins_in_ring(&mut self, records: &mut Slab<Record>, key: Key, shared: &Shared) -> bool {
+        if !self.rushed {
+            return false;
+        }
+        if self.passed_over > 0 && !self.is_all_for_ring() {
+            self.passed_over -= 1;
+            shared.metrics.ring_clients_passed_over.increment(1);
+            return false;
+        }
+        if let Some(record) = records.get_mut(key) {
+            // Who has waited in a crowd has likely spoken.
+            record.client.ready.set(Ready::READABLE);
+            record.inclination.is_native = true;
+        }
+        self.enlist(records, key);
+        true
+    }
+
+    /// Puts a session among the newcomers.
+    pub(super) fn enlist(&mut self, records: &mut Slab<Record>, key: Key) {
+        if let Some(record) = records.get_mut(key)
+            && !std::mem::replace(&mut record.inclination.asked, true)
+        {
+            self.newcomers.push_back(key);
+        }
+    }
+
+    /// Whether there is something to do for the ring's sessions before anything new comes.
+    pub(super) fn has_waiting(&self, records: &Slab<Record>) -> bool {
+        let is_back = |key: &Key| {
+            let carried = records.get(*key).and_then(|record| record.carried.as_ref());
+            carried.is_none_or(|carried| carried.armed == [false, false])
+        };
+        !(self.early.is_empty() && self.ends.is_empty() && self.starved.is_empty() && self.newcomers.is_empty())
+            || self.departing.iter().any(is_back)
+    }
+
+    /// A session has received a message, or is connected: it may be one for the ring.
+    pub(super) fn consider(&mut self, records: &mut Slab<Record>, key: Key, bytes: usize) {
+        let Some(threshold) = self.threshold else {
+            return;
+        };
+        if !self.crowded {
+            return;
+        }
+        let Some(record) = records.get_mut(key) else {
+            return;
+        };
+        let inclination = &mut record.inclination;
+        if bytes >= Ring::MESSAGE_BYTES as usize {
+            inclination.messages = 0;
+            return;
+        }
+        inclination.messages = inclination.messages.saturating_add(1);
+        let wanted = threshold.saturating_mul(1 << inclination.reluctance);
+        if inclination.messages >= wanted {
+            self.enlist(records, key);
+        }
+    }
+
+    /// Asks again for what comes from a side.
+    fn receive_on(&mut self, records: &mut Slab<Record>, key: Key, side: Side, ring: &mut Ring) {
+        let Some(record) = records.get_mut(key) else {
+            return;
+        };
+        let word = Token::Session(key, side).encode();
+        let Some(carried) = record.carried.as_deref().filter(|carried| carried.departing.is_none()) else {
+            return;
+        };
+        debug_assert!(!carried.armed[side.index()], "one receive at a time");
+        let asked = record.port(side).map(|port| ring.receive_stream(&port.socket, word));
+        match (asked, &mut record.carried) {
+            (Some(Ok(())), Some(carried)) => carried.armed[side.index()] = true,
+            _ => self.starved.push((key, side)),
+        }
+    }
+
     /// The ring has got an operation for these sides of a session.
     fn enter<'a>(&mut self, record: &'a mut Record, armed: [bool; 2]) -> &'a mut Carried {
         self.count += 1;
@@ -144,117 +255,30 @@ impl Streams {
     }
 }
 
-impl Sessions {
-    /// Whether the thread has to wait in the ring.
-    pub(super) fn waits_in_ring(&self) -> bool {
-        self.streams.count > 0
-    }
+/// Moves the bytes of the sessions that are in the ring, for as long as the worker lends it.
+pub(super) struct RingRelay<'a> {
+    pub(super) sessions: &'a mut Sessions,
+    pub(super) ring: &'a mut Ring,
+}
 
-    /// Whether [`Sessions::hand_over`] may have something to do.
-    pub(super) fn concerns_ring(&self) -> bool {
-        !self.streams.departing.is_empty() || !self.streams.newcomers.is_empty()
-    }
-
-    /// A round begins in which so many sockets are ready.
-    pub(super) fn begin_round(&mut self, events: usize) {
-        self.streams.crowded = self.is_crowd(events);
-    }
-
-    /// Whether so many things at once are worth the ring.
-    pub(super) fn is_crowd(&self, count: usize) -> bool {
-        self.streams.threshold.is_some() && count >= CROWD || self.is_all_for_ring()
-    }
-
-    /// Whether the ring is to have whatever it can carry, crowd or not.
-    pub(super) fn is_all_for_ring(&self) -> bool {
-        self.streams.threshold == Some(0)
-    }
-
-    /// Has clients taken in that have come in a rush: their sessions begin in the ring.
-    pub(super) fn in_rush<T>(&mut self, take_in: impl FnOnce(&mut Sessions) -> T) -> T {
-        self.streams.rushed = true;
-        let taken = take_in(self);
-        self.streams.rushed = false;
-        taken
-    }
-
-    /// Makes a newcomer of a session that begins, if it is to begin in the ring.
-    pub(super) fn begins_in_ring(&mut self, key: Key) -> bool {
-        if !self.streams.rushed {
-            return false;
-        }
-        if self.streams.passed_over > 0 && !self.is_all_for_ring() {
-            self.streams.passed_over -= 1;
-            self.shared.metrics.ring_clients_passed_over.increment(1);
-            return false;
-        }
-        if let Some(record) = self.records.get_mut(key) {
-            // Who has waited in a crowd has likely spoken.
-            record.client.ready.set(Ready::READABLE);
-            record.inclination.is_native = true;
-        }
-        self.enlist(key);
-        true
-    }
-
-    /// Puts a session among the newcomers.
-    fn enlist(&mut self, key: Key) {
-        if let Some(record) = self.records.get_mut(key)
-            && !std::mem::replace(&mut record.inclination.asked, true)
-        {
-            self.streams.newcomers.push_back(key);
-        }
-    }
-
-    /// Whether there is something to do for the ring's sessions before anything new comes.
-    pub(super) fn has_streams_waiting(&self) -> bool {
-        let streams = &self.streams;
-        let is_back = |key: &Key| {
-            let carried = self.records.get(*key).and_then(|record| record.carried.as_ref());
-            carried.is_none_or(|carried| carried.armed == [false, false])
-        };
-        !(streams.early.is_empty()
-            && streams.ends.is_empty()
-            && streams.starved.is_empty()
-            && streams.newcomers.is_empty())
-            || streams.departing.iter().any(is_back)
-    }
-
-    /// A session has received a message, or is connected: it may be one for the ring.
-    pub(super) fn consider(&mut self, key: Key, bytes: usize) {
-        let Some(threshold) = self.streams.threshold else {
-            return;
-        };
-        if !self.streams.crowded {
-            return;
-        }
-        let Some(record) = self.records.get_mut(key) else {
-            return;
-        };
-        let inclination = &mut record.inclination;
-        if bytes >= Ring::MESSAGE_BYTES as usize {
-            inclination.messages = 0;
-            return;
-        }
-        inclination.messages = inclination.messages.saturating_add(1);
-        let wanted = threshold.saturating_mul(1 << inclination.reluctance);
-        if inclination.messages >= wanted {
-            self.enlist(key);
-        }
-    }
-
+impl RingRelay<'_> {
     /// Hands to the ring what was decided in this round. The next wait has to be in the ring.
     #[inline(never)]
-    pub(super) fn hand_over(&mut self, ring: &mut Ring) {
-        while let Some(key) = self.streams.newcomers.pop_front() {
-            self.take_up(key, ring);
+    pub(super) fn hand_over(&mut self) {
+        while let Some(key) = self.sessions.streams.newcomers.pop_front() {
+            self.take_up(key);
         }
-        self.streams.show();
-        for place in 0..self.streams.departing.len() {
-            let Some(key) = self.streams.departing.get(place).copied() else {
+        self.sessions.streams.show();
+        for place in 0..self.sessions.streams.departing.len() {
+            let Some(key) = self.sessions.streams.departing.get(place).copied() else {
                 return;
             };
-            let Some(carried) = self.records.get_mut(key).and_then(|record| record.carried.as_mut()) else {
+            let Some(carried) = self
+                .sessions
+                .records
+                .get_mut(key)
+                .and_then(|record| record.carried.as_mut())
+            else {
                 continue;
             };
             let Some(departure) = &mut carried.departing else {
@@ -264,118 +288,97 @@ impl Sessions {
                 continue;
             }
             // What it holds grows until then.
-            ring.make_room(2);
+            self.ring.make_room(2);
             let armed = Side::BOTH.into_iter().filter(|side| carried.armed[side.index()]);
             departure.cancelled = armed
-                .map(|side| ring.cancel(Token::Session(key, side).encode()))
+                .map(|side| self.ring.cancel(Token::Session(key, side).encode()))
                 .all(|asked| asked.is_ok());
         }
     }
 
     /// Takes what the ring says of connections after a wait, in which everything handed over before was done.
     #[inline(never)]
-    pub(super) fn carry(&mut self, ring: &mut Ring, completions: &mut Vec<Completion>) {
-        self.streams.round = self.streams.round.wrapping_add(1);
+    pub(super) fn carry(&mut self, completions: &mut Vec<Completion>) {
+        self.sessions.streams.round = self.sessions.streams.round.wrapping_add(1);
         for completion in &*completions {
             if let Token::Relayed(number) = Token::decode(completion.word) {
-                self.not_sent(ring, number, completion.result);
+                self.not_sent(number, completion.result);
             }
         }
-        let Streams { sends, spent, .. } = &mut self.streams;
+        let Streams { sends, spent, .. } = &mut self.sessions.streams;
         spent.extend(sends.drain(..).map(|sending| sending.buffer));
-        self.give_back_spent(ring);
-        for (key, side) in std::mem::take(&mut self.streams.starved) {
-            self.receive_on(key, side, ring);
+        self.sessions.streams.give_back_spent(self.ring);
+        for (key, side) in std::mem::take(&mut self.sessions.streams.starved) {
+            self.sessions
+                .streams
+                .receive_on(&mut self.sessions.records, key, side, self.ring);
         }
-        for _ in 0..self.streams.early.len() {
-            if let Some(message) = self.streams.early.pop_front() {
-                self.pass_on(message, ring);
+        for _ in 0..self.sessions.streams.early.len() {
+            if let Some(message) = self.sessions.streams.early.pop_front() {
+                self.pass_on(message);
             }
         }
         for completion in completions.drain(..) {
             if let Token::Session(key, side) = Token::decode(completion.word) {
-                self.received(key, side, completion, ring);
+                self.received(key, side, completion);
             }
         }
-        for _ in 0..self.streams.ends.len() {
-            if let Some((key, side)) = self.streams.ends.pop_front() {
+        for _ in 0..self.sessions.streams.ends.len() {
+            if let Some((key, side)) = self.sessions.streams.ends.pop_front() {
                 self.pass_end(key, side);
             }
         }
         self.let_go();
-        self.streams.show();
-    }
-
-    /// Gives the ring those of its buffers that nobody looks at any more.
-    pub(super) fn give_back_spent(&mut self, ring: &mut Ring) {
-        ring.give_back_streams(&mut self.streams.spent);
+        self.sessions.streams.show();
     }
 
     /// Gives a session to the ring, if it is still one for it.
-    fn take_up(&mut self, key: Key, ring: &mut Ring) {
-        let Some(record) = self.records.get_mut(key) else {
+    fn take_up(&mut self, key: Key) {
+        let Some(record) = self.sessions.records.get_mut(key) else {
             return;
         };
         debug_assert!(record.carried.is_none(), "nobody enlists a session that the ring has");
         record.inclination.asked = false;
         record.inclination.messages = 0;
         if record.is_to_be_dialed() {
-            let event = self.dial(key, ring);
-            return self.tell_if(key, event);
+            let event = self.dial(key);
+            return self.sessions.tell_if(key, event);
         }
         // The ring receives whether or not the other side has room.
-        let carries = record.is_plain() && ring.room() >= 2 && !self.shared.buffers.is_spent();
+        let carries = record.is_plain() && self.ring.room() >= 2 && !self.sessions.shared.buffers.is_spent();
         let (true, Some(endpoint)) = (carries, &mut record.endpoint) else {
-            return self.watch(key, Watched::Arrivals);
+            return self.sessions.watch(key, Watched::Arrivals);
         };
         let mut armed = [false; 2];
         for (side, port) in [(Side::Client, &mut record.client), (Side::Endpoint, endpoint)] {
             // Readiness events would only be in the way.
-            let deleted = port.unwatch(&self.epoll);
-            let asked = ring.receive_stream(&port.socket, Token::Session(key, side).encode());
+            let deleted = port.unwatch(&self.sessions.epoll);
+            let asked = self
+                .ring
+                .receive_stream(&port.socket, Token::Session(key, side).encode());
             armed[side.index()] = deleted.is_ok() && asked.is_ok();
         }
         debug_assert_eq!(armed, [true, true], "there is room, and the sockets are open");
-        self.streams.enter(record, armed);
-    }
-
-    /// Asks again for what comes from a side.
-    fn receive_on(&mut self, key: Key, side: Side, ring: &mut Ring) {
-        let Some(record) = self.records.get_mut(key) else {
-            return;
-        };
-        let word = Token::Session(key, side).encode();
-        let Some(carried) = record.carried.as_deref().filter(|carried| carried.departing.is_none()) else {
-            return;
-        };
-        debug_assert!(!carried.armed[side.index()], "one receive at a time");
-        let asked = record.port(side).map(|port| ring.receive_stream(&port.socket, word));
-        match (asked, &mut record.carried) {
-            (Some(Ok(())), Some(carried)) => carried.armed[side.index()] = true,
-            _ => self.streams.starved.push((key, side)),
-        }
+        self.sessions.streams.enter(record, armed);
     }
 
     /// An operation of the ring has something to say of a side.
-    fn received(&mut self, key: Key, from: Side, completion: Completion, ring: &mut Ring) {
+    fn received(&mut self, key: Key, from: Side, completion: Completion) {
         if let Some(buffer) = completion.buffer {
             let length = completion.result.unwrap_or(0);
-            self.pass_on(
-                Message {
-                    key,
-                    from,
-                    buffer,
-                    length,
-                },
-                ring,
-            );
+            self.pass_on(Message {
+                key,
+                from,
+                buffer,
+                length,
+            });
         }
-        let Some(record) = self.records.get_mut(key) else {
+        let Some(record) = self.sessions.records.get_mut(key) else {
             return;
         };
         let Some(carried) = &mut record.carried else { return };
         if let Some(connecting) = carried.connecting.take() {
-            ring.end_connect(connecting);
+            self.ring.end_connect(connecting);
             return self.dialed_in_ring(key, completion);
         }
         if completion.more {
@@ -383,42 +386,46 @@ impl Sessions {
             let fills = completion.result.is_ok_and(|length| length >= Ring::MESSAGE_BYTES);
             *full = if fills { full.saturating_add(1) } else { 0 };
             if *full >= BULK_RUN {
-                self.depart(key, None);
+                self.sessions.streams.depart(&mut self.sessions.records, key, None);
             }
             return;
         }
         carried.armed[from.index()] = false;
         match completion.result {
             Err(Errno::NOBUFS) => {
-                self.shared.metrics.ring_buffers_exhausted.increment(1);
-                self.streams.starved.push((key, from));
+                self.sessions.shared.metrics.ring_buffers_exhausted.increment(1);
+                self.sessions.streams.starved.push((key, from));
             }
             // Ended by itself after a message: it is asked for again.
-            Ok(1..) => self.streams.starved.push((key, from)),
+            Ok(1..) => self.sessions.streams.starved.push((key, from)),
             Err(Errno::CANCELED) => {}
-            Ok(0) => self.streams.ends.push_back((key, from)),
+            Ok(0) => self.sessions.streams.ends.push_back((key, from)),
             // A failure, which a receive does not find again.
             Err(_) => {
                 if let Some(port) = record.port(from) {
                     port.ready.set(Ready::BROKEN);
                 }
-                self.depart(key, None);
+                self.sessions.streams.depart(&mut self.sessions.records, key, None);
             }
         }
     }
 
     /// Hands a message over for the other side, or keeps it for later.
-    fn pass_on(&mut self, message: Message, ring: &mut Ring) {
+    fn pass_on(&mut self, message: Message) {
         let Message {
             key,
             from,
             buffer,
             length,
         } = message;
-        let round = self.streams.round;
-        let record = self.records.get_mut(key).filter(|record| record.carried.is_some());
+        let round = self.sessions.streams.round;
+        let record = self
+            .sessions
+            .records
+            .get_mut(key)
+            .filter(|record| record.carried.is_some());
         let Some(record) = record else {
-            self.streams.spent.push(buffer);
+            self.sessions.streams.spent.push(buffer);
             return;
         };
         let Some(carried) = &mut record.carried else { return };
@@ -426,49 +433,49 @@ impl Sessions {
         if let Some(departure) = &mut carried.departing
             && is_next
         {
-            record.account.look(from, ring.stream(buffer, length));
-            self.ledger.relayed(&mut record.account, from, length as usize);
-            departure.held[from.index()].extend_from_slice(ring.stream(buffer, length));
-            self.streams.spent.push(buffer);
+            record.account.look(from, self.ring.stream(buffer, length));
+            self.sessions.ledger.relayed(&mut record.account, from, length as usize);
+            departure.held[from.index()].extend_from_slice(self.ring.stream(buffer, length));
+            self.sessions.streams.spent.push(buffer);
             return;
         }
         carried.busy[from.index()] = round;
-        let number = u32::try_from(self.streams.sends.len()).unwrap_or(u32::MAX);
+        let number = u32::try_from(self.sessions.streams.sends.len()).unwrap_or(u32::MAX);
         let word = Token::Relayed(number).encode();
         let is_first = record.account.bytes[from.index()] == 0 && record.account.led.is_none();
         let sent = record.port(from.other()).filter(|_| is_next).map(|port| {
             port.before_send(length as usize, is_first);
-            ring.send_stream(&port.socket, buffer, length, word)
+            self.ring.send_stream(&port.socket, buffer, length, word)
         });
         match sent {
             Some(Ok(())) => {
-                record.account.look(from, ring.stream(buffer, length));
-                self.ledger.relayed(&mut record.account, from, length as usize);
-                self.streams.sends.push(message);
+                record.account.look(from, self.ring.stream(buffer, length));
+                self.sessions.ledger.relayed(&mut record.account, from, length as usize);
+                self.sessions.streams.sends.push(message);
             }
-            Some(Err(_)) | None => self.streams.early.push_back(message),
+            Some(Err(_)) | None => self.sessions.streams.early.push_back(message),
         }
     }
 
     /// Passes the end of a side on, or keeps it until its messages have left. A session that departs finds it again.
     fn pass_end(&mut self, key: Key, side: Side) {
-        let Some(record) = self.records.get_mut(key) else {
+        let Some(record) = self.sessions.records.get_mut(key) else {
             return;
         };
         let Some(carried) = record.carried.as_ref().filter(|carried| carried.departing.is_none()) else {
             return;
         };
-        if carried.busy[side.index()] == self.streams.round {
-            return self.streams.ends.push_back((key, side));
+        if carried.busy[side.index()] == self.sessions.streams.round {
+            return self.sessions.streams.ends.push_back((key, side));
         }
-        self.ledger.ended(&mut record.account, side);
+        self.sessions.ledger.ended(&mut record.account, side);
         let ops = record.machine.on(Event::Ended { side });
         if record.machine.state() == State::Closed {
-            self.leave(key);
+            self.sessions.streams.leave(&mut self.sessions.records, key);
         } else {
-            self.time_stay(key);
+            self.sessions.timers.time_stay(&mut self.sessions.records, key);
         }
-        self.run(key, ops);
+        self.sessions.run(key, ops);
     }
 }
 

@@ -123,7 +123,7 @@ fn connects_beyond_the_room_of_the_ring_are_made_by_system_calls() {
         let alarm = Alarm::new(&epoll).expect("alarm");
         let service = service::Service::of(&plan, plan.listeners[0].socket, None, &seated).expect("a service");
         let mut thread = RelayThread::new(seated, 0, Arc::new(epoll), alarm);
-        assert!(thread.flows.ring().is_some(), "the kernel has io_uring");
+        assert!(thread.ring.is_some(), "the kernel has io_uring");
         thread.sessions.in_rush(|sessions| {
             for (socket, client) in accepted {
                 assert_eq!(sessions.shared.session_begins(), crate::shared::Admission::Granted);

@@ -3,48 +3,68 @@
 use std::num::NonZeroU32;
 use std::time::Duration;
 
+use crate::clock::CachedClock;
 use crate::core::expiry::{Expiry, Phase};
-use crate::core::reason::CloseReason;
-use crate::core::session::{Event, Side};
+use crate::core::session::Side;
 use crate::core::slab::Key;
+use crate::core::slab::Slab;
 use crate::core::stall::{Queue, StallWatch};
 use crate::core::time::Micros;
+use crate::core::wheel::Wheel;
 use crate::relay::record::{Heard, Record};
-use crate::relay::sessions::Sessions;
 use crate::sockets::insight;
 
 /// How long a session stays in the ring while nothing there would tell of the reset of a side.
 const STAY: Duration = Duration::from_millis(50);
 
-impl Sessions {
-    /// When [`Sessions::expire`] has something to do.
-    pub(super) fn next_deadline(&self) -> Option<Micros> {
-        self.wheel.next_deadline()
+/// One timer for each of a worker's TCP sessions.
+#[derive(Debug)]
+pub(super) struct Timers {
+    wheel: Wheel,
+    clock: CachedClock,
+}
+
+impl Timers {
+    pub(super) fn new(clock: CachedClock) -> Timers {
+        Timers {
+            wheel: Wheel::new(clock.now()),
+            clock,
+        }
     }
 
-    /// Looks at every session whose timer may have run out.
-    pub(super) fn expire(&mut self) {
-        while let Some(index) = self.wheel.take(&mut self.records, self.ledger.now) {
-            if let Some(key) = self.records.key(index) {
-                self.look(key);
+    /// The next session whose timer may have run out.
+    pub(super) fn take_due(&mut self, records: &mut Slab<Record>) -> Option<Key> {
+        loop {
+            let index = self.wheel.take(records, self.clock.now())?;
+            if let Some(key) = records.key(index) {
+                return Some(key);
             }
         }
     }
 
+    pub(super) fn disarm(&mut self, records: &mut Slab<Record>, key: Key) {
+        self.wheel.disarm(records, key.index);
+    }
+
+    /// When the next timer fires.
+    pub(super) fn next_deadline(&self) -> Option<Micros> {
+        self.wheel.next_deadline()
+    }
+
     /// The timer of a session whose client says where it wants to go.
-    pub(super) fn time_greeting(&mut self, key: Key) {
-        self.time(key, Phase::Greeting);
+    pub(super) fn time_greeting(&mut self, records: &mut Slab<Record>, key: Key) {
+        self.time(records, key, Phase::Greeting);
     }
 
     /// The timer of a session that dials: it fires when the attempt, or the session, has taken too long.
-    pub(super) fn time_dial(&mut self, key: Key) {
-        self.time(key, Phase::Dialing);
+    pub(super) fn time_dial(&mut self, records: &mut Slab<Record>, key: Key) {
+        self.time(records, key, Phase::Dialing);
     }
 
     /// The timer of a session whose endpoint has accepted.
-    pub(super) fn time_relay(&mut self, key: Key) {
-        let now = self.ledger.now;
-        let Some(record) = self.records.get_mut(key) else {
+    pub(super) fn time_relay(&mut self, records: &mut Slab<Record>, key: Key) {
+        let now = self.clock.now();
+        let Some(record) = records.get_mut(key) else {
             return;
         };
         let timeouts = &record.terms.timeouts;
@@ -55,75 +75,30 @@ impl Sessions {
         let deadline = record.look_at(Phase::Relaying, now);
         // The wheel may be early but never late, and it is armed for the end of the dialing.
         if deadline < armed {
-            self.rearm(key, deadline);
+            self.rearm(records, key, deadline);
         }
     }
 
     /// The timer of a session in the ring that dials, or of which one side has ended: if it still does so then, it departs.
-    pub(super) fn time_stay(&mut self, key: Key) {
-        let now = self.ledger.now;
-        let Some(record) = self.records.get(key) else { return };
+    pub(super) fn time_stay(&mut self, records: &mut Slab<Record>, key: Key) {
+        let now = self.clock.now();
+        let Some(record) = records.get(key) else { return };
         let deadline = record.look_at(record.machine.phase(), now);
-        self.rearm(key, deadline.min(now.after(STAY)));
+        self.rearm(records, key, deadline.min(now.after(STAY)));
     }
 
-    fn time(&mut self, key: Key, phase: Phase) {
-        let now = self.ledger.now;
-        let Some(record) = self.records.get_mut(key) else {
+    fn time(&mut self, records: &mut Slab<Record>, key: Key, phase: Phase) {
+        let now = self.clock.now();
+        let Some(record) = records.get_mut(key) else {
             return;
         };
         let deadline = record.look_at(phase, now);
-        self.rearm(key, deadline);
+        self.rearm(records, key, deadline);
     }
 
-    fn rearm(&mut self, key: Key, deadline: Micros) {
-        self.wheel.disarm(&mut self.records, key.index);
-        self.wheel.arm(&mut self.records, key.index, deadline);
-    }
-
-    #[inline(never)]
-    fn look(&mut self, key: Key) {
-        let now = self.ledger.now;
-        let Some(record) = self.records.get_mut(key) else {
-            return;
-        };
-        if record.carried.is_some() && !record.receives_both() {
-            self.depart(key, None);
-            return self.rearm(key, now);
-        }
-        if record.is_stalled(now) {
-            return self.tell(key, Event::Killed(CloseReason::WriteStall));
-        }
-        let expiry = record
-            .machine
-            .expiry(&record.terms.timeouts, &record.account.moments(), now);
-        match expiry {
-            Expiry::Later(deadline) => {
-                record.listen(now);
-                self.ledger.looked_at(&mut record.account);
-                let deadline = record
-                    .stall
-                    .as_ref()
-                    .map_or(deadline, |watch| watch.next_look().min(deadline));
-                self.wheel.arm(&mut self.records, key.index, deadline);
-            }
-            Expiry::Greeting => self.greeting_expired(key),
-            Expiry::Idle => {
-                if record.hears_keepalive() {
-                    self.ledger.idle_but_alive(&record.account);
-                    let listener = &record.account.listener.names.listener;
-                    self.shared.idle_warnings.warn(listener, record.terms.timeouts.idle);
-                }
-                self.tell(key, Event::Idle);
-            }
-            Expiry::FirstByte => self.tell(key, Event::Killed(CloseReason::FirstByteTimeout)),
-            Expiry::Duration => self.tell(key, Event::Killed(CloseReason::MaxDuration)),
-            Expiry::Connect => {
-                if let Some(event) = self.dial_timed_out(key) {
-                    self.tell(key, event);
-                }
-            }
-        }
+    pub(super) fn rearm(&mut self, records: &mut Slab<Record>, key: Key, deadline: Micros) {
+        self.wheel.disarm(records, key.index);
+        self.wheel.arm(records, key.index, deadline);
     }
 }
 
@@ -139,7 +114,7 @@ impl Record {
     }
 
     /// Whether a side has not taken what is queued for it for too long.
-    fn is_stalled(&mut self, now: Micros) -> bool {
+    pub(super) fn is_stalled(&mut self, now: Micros) -> bool {
         let Some(patience) = self.terms.timeouts.write_stall else {
             return false;
         };
@@ -166,7 +141,7 @@ impl Record {
 
     /// Half way to the idle timeout, notes how many segments the client has sent: if they have become more by then,
     /// though no byte has moved, the client sends keepalive probes.
-    fn listen(&mut self, now: Micros) {
+    pub(super) fn listen(&mut self, now: Micros) {
         let moments = self.account.moments();
         let silence = silence(moments.touched);
         let due = self.endpoint.is_some()
@@ -182,7 +157,7 @@ impl Record {
     }
 
     /// Whether the client has sent segments without data in this silence.
-    fn hears_keepalive(&self) -> bool {
+    pub(super) fn hears_keepalive(&self) -> bool {
         let silence = silence(self.account.touched);
         self.heard
             .filter(|heard| heard.silence == silence)

@@ -5,7 +5,7 @@ use crate::core::slab::Key;
 
 /// What an event is about.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Token {
+pub(crate) enum Token {
     /// A socket of a session.
     Session(Key, Side),
     /// A listening socket: its place in the thread's list.
@@ -30,7 +30,7 @@ const KIND_BITS: u32 = 3;
 const PLACE_MASK: u64 = (1 << (32 - KIND_BITS)) - 1;
 
 impl Token {
-    pub(super) fn encode(self) -> u64 {
+    pub(crate) fn encode(self) -> u64 {
         let (kind, place, generation) = match self {
             Token::Session(key, Side::Client) => (0, key.index, key.generation),
             Token::Session(key, Side::Endpoint) => (1, key.index, key.generation),
@@ -45,7 +45,7 @@ impl Token {
         u64::from(generation) << 32 | (u64::from(place) & PLACE_MASK) << KIND_BITS | kind
     }
 
-    pub(super) fn decode(word: u64) -> Token {
+    pub(crate) fn decode(word: u64) -> Token {
         let place = ((word >> KIND_BITS) & PLACE_MASK) as u32;
         let key = Key {
             index: place,

@@ -33,6 +33,7 @@ use rustix::event::epoll::EventFlags;
 use rustix::io::Errno;
 use rustix::net::SendFlags;
 
+use crate::clock::CachedClock;
 use crate::core::flow::{Event, Expiry, Step};
 use crate::core::flow_id::FlowId;
 use crate::core::flow_table::FlowTable;
@@ -51,7 +52,7 @@ use crate::relay::udp::outbox::{Outbox, Reply};
 use crate::relay::udp::record::Record;
 use crate::relay::udp::returning::Returned;
 use crate::relay::udp::stale::StaleSweep;
-use crate::ring::Ring;
+use crate::ring::reactor::Reactor;
 use crate::shared::Shared;
 use crate::sockets;
 use crate::udp::dispatch::{self, Dispatch, Envelope, Post, Report};
@@ -75,13 +76,13 @@ pub(super) struct Flows {
     records: Slab<Record>,
     table: FlowTable,
     wheel: Wheel,
+    clock: CachedClock,
     ledger: FlowLedger,
     intake: Intake,
     outbox: Outbox,
     dispatch: Dispatch,
     unresolved: Unresolved,
-    /// Where an io_uring carries the datagrams.
-    carrier: Option<Carrier>,
+    carrier: Carrier,
     /// What a batch has for flows, in the order in which it came.
     pieces: Vec<Piece>,
     /// Datagrams for one flow, and the post that is made of them.
@@ -130,9 +131,9 @@ impl Arrival {
 }
 
 impl Flows {
-    /// Flows of a thread, whose datagrams `ring` carries if there is one, system calls otherwise.
-    pub(super) fn new(shared: &Arc<Shared>, epoll: Arc<OwnedFd>, seat: usize, ring: Option<Ring>) -> Flows {
-        let ledger = FlowLedger::new(shared);
+    /// Methods that move datagrams borrow the worker's `ring`, and use system calls where there is none.
+    pub(super) fn new(shared: &Arc<Shared>, epoll: Arc<OwnedFd>, seat: usize, clock: CachedClock) -> Flows {
+        let ledger = FlowLedger::new(shared, clock.clone());
         Flows {
             shared: Arc::clone(shared),
             epoll,
@@ -142,13 +143,14 @@ impl Flows {
             doors: Slab::default(),
             records: Slab::default(),
             table: FlowTable::default(),
-            wheel: Wheel::new(ledger.now),
+            wheel: Wheel::new(clock.now()),
+            clock,
             ledger,
             intake: Intake::new(),
             outbox: Outbox::new(),
             dispatch: Dispatch::new(),
             unresolved: Unresolved::default(),
-            carrier: ring.map(|ring| Carrier::new(ring, shared.metrics.ring_buffers_exhausted.clone())),
+            carrier: Carrier::default(),
             pieces: Vec::with_capacity(BATCH),
             gathered: Vec::new(),
             post: Post::default(),
@@ -163,7 +165,7 @@ impl Flows {
 
     /// Sockets of its flows.
     pub(super) fn descriptors(&self) -> u64 {
-        let parting = self.carrier.as_ref().map_or(0, Carrier::sockets);
+        let parting = self.carrier.sockets();
         (self.records.len() + parting) as u64 * OF_FLOW
     }
 
@@ -174,21 +176,20 @@ impl Flows {
     }
 
     /// Gives back the memory of buffers, and to the ring those of its own. Only between rounds.
-    pub(super) fn release(&mut self) {
+    pub(super) fn release(&mut self, ring: &mut Option<Reactor>) {
         self.intake.release();
         self.outbox.release();
-        self.settle(true);
+        self.settle(ring, true);
     }
 
     /// A round of events begins.
-    pub(super) fn begin_round(&mut self, now: Micros) {
-        self.ledger.now = now;
+    pub(super) fn begin_round(&mut self) {
         self.round = self.round.wrapping_add(1);
     }
 
     /// A door has datagrams.
     #[inline(never)]
-    pub(super) fn receive(&mut self, place: u32) {
+    pub(super) fn receive(&mut self, ring: &mut Option<Reactor>, place: u32) {
         let Some(key) = self.doors.key(place) else { return };
         for _ in 0..BATCHES {
             let Some(door) = self.doors.get(key) else { return };
@@ -204,17 +205,20 @@ impl Flows {
                     continue;
                 };
                 let dialled = SocketAddr::new(received.dialled.unwrap_or(address), port);
-                self.take_in(Arrival {
-                    door: key,
-                    id: FlowId::new(received.client, dialled),
-                    place: received.place,
-                    segment: received.segment,
-                    handed: false,
-                    returned: false,
-                    guard: None,
-                });
+                self.take_in(
+                    ring,
+                    Arrival {
+                        door: key,
+                        id: FlowId::new(received.client, dialled),
+                        place: received.place,
+                        segment: received.segment,
+                        handed: false,
+                        returned: false,
+                        guard: None,
+                    },
+                );
             }
-            self.forward(None);
+            self.forward(ring, None);
             if count < BATCH {
                 return;
             }
@@ -222,7 +226,7 @@ impl Flows {
     }
 
     /// Other threads have received datagrams of this one's flows.
-    pub(super) fn take_handed(&mut self) {
+    pub(super) fn take_handed(&mut self, ring: &mut Option<Reactor>) {
         while let Some(handed) = self.shared.udp.rings[self.seat].pop() {
             let dialled = handed.id.dialled();
             let found = (0..self.doors.slots()).find(|index| {
@@ -233,30 +237,33 @@ impl Flows {
             let Some(door) = found.and_then(|index| self.doors.key(index)) else {
                 continue;
             };
-            self.take_in(Arrival {
-                door,
-                id: handed.id,
-                place: 0..handed.bytes.len(),
-                segment: handed.segment,
-                handed: true,
-                returned: false,
-                guard: None,
-            });
-            self.forward(Some(&handed.bytes));
+            self.take_in(
+                ring,
+                Arrival {
+                    door,
+                    id: handed.id,
+                    place: 0..handed.bytes.len(),
+                    segment: handed.segment,
+                    handed: true,
+                    returned: false,
+                    guard: None,
+                },
+            );
+            self.forward(ring, Some(&handed.bytes));
         }
     }
 
     /// The socket of a flow is ready for something.
     #[inline(never)]
-    pub(super) fn reply(&mut self, key: Key, event: EventFlags) {
-        self.take_replies(key, event);
+    pub(super) fn reply(&mut self, ring: &mut Option<Reactor>, key: Key, event: EventFlags) {
+        self.take_replies(ring, key, event);
         if let Some(record) = self.records.get_mut(key) {
             self.returned.extend(record.returned());
         }
     }
 
-    fn take_replies(&mut self, key: Key, event: EventFlags) {
-        let now = self.ledger.now;
+    fn take_replies(&mut self, ring: &mut Option<Reactor>, key: Key, event: EventFlags) {
+        let now = self.clock.now();
         let Some(record) = self.records.get_mut(key) else {
             return;
         };
@@ -277,7 +284,7 @@ impl Flows {
         record.round = self.round;
         for count in 0..turn {
             if self.outbox.is_full() {
-                self.send_replies();
+                self.send_replies(ring);
             }
             let Some(record) = self.records.get_mut(key) else {
                 return;
@@ -309,24 +316,24 @@ impl Flows {
                 });
             }
             if step == Step::DeliverLast {
-                self.close(key, CloseReason::RepliesDone);
+                self.close(ring, key, CloseReason::RepliesDone);
                 return;
             }
         }
     }
 
     /// A round of events ends.
-    pub(super) fn end_round(&mut self) {
-        self.send_elsewhere();
-        self.send_replies();
-        self.expire();
-        self.sweep();
+    pub(super) fn end_round(&mut self, ring: &mut Option<Reactor>) {
+        self.send_elsewhere(ring);
+        self.send_replies(ring);
+        self.expire(ring);
+        self.sweep(ring);
         self.sweep_stale();
-        self.settle_rest();
+        self.settle_rest(ring);
         if self
             .ledger
             .flush_deadline()
-            .is_some_and(|deadline| deadline <= self.ledger.now)
+            .is_some_and(|deadline| deadline <= self.clock.now())
         {
             self.ledger.flush();
         }
@@ -343,18 +350,18 @@ impl Flows {
     }
 
     /// Whether there is something to do at once.
-    pub(super) fn has_waiting(&self) -> bool {
-        self.sweep.is_some() || !self.returned.is_empty() || self.has_pending()
+    pub(super) fn has_waiting(&self, ring: Option<&Reactor>) -> bool {
+        self.sweep.is_some() || !self.returned.is_empty() || self.has_pending(ring)
     }
 
     /// Whether nothing can happen until the next order.
-    pub(super) fn is_idle(&self) -> bool {
-        self.doors.is_empty() && self.descriptors() == 0 && !self.has_waiting() && self.next_deadline().is_none()
+    pub(super) fn is_idle(&self, ring: Option<&Reactor>) -> bool {
+        self.doors.is_empty() && self.descriptors() == 0 && !self.has_waiting(ring) && self.next_deadline().is_none()
     }
 
     /// Whether completions are yet to be looked at.
-    pub(super) fn has_pending(&self) -> bool {
-        self.carrier.as_ref().is_some_and(Carrier::has_pending)
+    pub(super) fn has_pending(&self, ring: Option<&Reactor>) -> bool {
+        self.has_ended_receives() || ring.is_some_and(|reactor| !reactor.pending.is_empty())
     }
 
     /// Whether flows are yet to be looked at after a change of plan.
@@ -363,15 +370,15 @@ impl Flows {
     }
 
     /// Where what doors have received lies.
-    fn received(&self) -> &[u8] {
-        match &self.carrier {
-            Some(carrier) => carrier.bytes(),
+    fn received<'a>(&'a self, ring: Option<&'a Reactor>) -> &'a [u8] {
+        match ring {
+            Some(reactor) => reactor.ring.bytes(),
             None => self.intake.bytes(),
         }
     }
 
-    fn take_in(&mut self, mut arrival: Arrival) {
-        if let Some(flow) = self.meet(&mut arrival) {
+    fn take_in(&mut self, ring: &mut Option<Reactor>, mut arrival: Arrival) {
+        if let Some(flow) = self.meet(ring, &mut arrival) {
             self.pieces.push(Piece {
                 flow: Some(flow),
                 place: arrival.place,
@@ -381,7 +388,7 @@ impl Flows {
     }
 
     /// Sends the pieces to their flows' endpoints; they lie in `handed`, or else in the intake.
-    fn forward(&mut self, handed: Option<&[u8]>) {
+    fn forward(&mut self, ring: &mut Option<Reactor>, handed: Option<&[u8]>) {
         for index in 0..self.pieces.len() {
             let Some(flow) = self.pieces[index].flow else { continue };
             self.gathered.clear();
@@ -392,12 +399,12 @@ impl Flows {
                         .extend(dispatch::datagrams(piece.place.clone(), piece.segment));
                 }
             }
-            self.keep(flow, handed);
+            self.keep(ring, flow, handed);
             if self.records.get(flow).is_some_and(|record| record.heading.is_some()) {
-                self.forward_headed(flow, handed);
+                self.forward_headed(ring, flow, handed);
                 continue;
             }
-            if handed.is_none() && self.carrier.is_some() {
+            if handed.is_none() && ring.is_some() {
                 let singly = self
                     .records
                     .get(flow)
@@ -408,7 +415,7 @@ impl Flows {
                 };
                 self.post.clear();
                 self.post.push(0, envelope, self.gathered.iter().cloned());
-                self.post_to_ring(None, |_, _| Some(flow));
+                self.post_to_ring(ring, None, |_, _| Some(flow));
                 continue;
             }
             let bytes = handed.unwrap_or_else(|| self.intake.bytes());
@@ -439,14 +446,14 @@ impl Flows {
     }
 
     /// Sends what the outbox holds.
-    fn send_replies(&mut self) {
+    fn send_replies(&mut self, ring: &mut Option<Reactor>) {
         self.shed_unresolved();
         while let Some(key) = self.outbox.next_door() {
             self.post.clear();
             self.outbox
                 .fill(key, self.doors.get(key).is_some_and(Door::is_wildcard), &mut self.post);
-            if self.carrier.is_some() {
-                self.post_to_ring(Some(key), |flows, tag| flows.outbox.flow(tag));
+            if ring.is_some() {
+                self.post_to_ring(ring, Some(key), |flows, tag| flows.outbox.flow(tag));
                 continue;
             }
             // Without its door a reply has nowhere to leave from: the listener is gone.
@@ -467,18 +474,18 @@ impl Flows {
     }
 
     /// Looks at every flow whose timer may have run out.
-    fn expire(&mut self) {
-        while let Some(index) = self.wheel.take(&mut self.records, self.ledger.now) {
+    fn expire(&mut self, ring: &mut Option<Reactor>) {
+        while let Some(index) = self.wheel.take(&mut self.records, self.clock.now()) {
             let Some(key) = self.records.key(index) else { continue };
             let Some(record) = self.records.get(key) else { continue };
-            match record.flow.expiry(self.ledger.now) {
+            match record.flow.expiry(self.clock.now()) {
                 Expiry::Later(_) => {
                     self.pin_proven(key);
-                    let look = self.records.get(key).map(|record| record.next_look(self.ledger.now));
+                    let look = self.records.get(key).map(|record| record.next_look(self.clock.now()));
                     self.wheel
-                        .arm(&mut self.records, index, look.unwrap_or(self.ledger.now));
+                        .arm(&mut self.records, index, look.unwrap_or(self.clock.now()));
                 }
-                Expiry::Idle => self.close(key, CloseReason::IdleTimeout),
+                Expiry::Idle => self.close(ring, key, CloseReason::IdleTimeout),
             }
         }
     }

@@ -5,11 +5,7 @@ use std::os::fd::OwnedFd;
 use rustix::event::epoll::{self, EventData, EventFlags};
 use rustix::io::Errno;
 
-use crate::core::reason::CloseReason;
-use crate::core::session::{Event, Side};
-use crate::core::slab::Key;
 use crate::relay::record::Port;
-use crate::relay::sessions::Sessions;
 use crate::relay::token::Token;
 
 const ARRIVALS: EventFlags = EventFlags::IN
@@ -51,27 +47,5 @@ impl Port {
             Watched::Not => Ok(()),
             Watched::Arrivals | Watched::Room => epoll::delete(epoll, &self.socket),
         }
-    }
-}
-
-impl Sessions {
-    /// Has events tell all of the endpoint, and this much at least of the client. Ends the session if they cannot.
-    pub(super) fn watch(&mut self, key: Key, client: Watched) {
-        let Some(record) = self.records.get_mut(key) else {
-            return;
-        };
-        for (side, wanted) in [(Side::Client, client), (Side::Endpoint, Watched::Room)] {
-            if let Some(port) = record.port(side)
-                && port.watch(&self.epoll, Token::Session(key, side), wanted).is_err()
-            {
-                return self.tell(key, Event::Killed(CloseReason::Overload));
-            }
-        }
-    }
-
-    /// The client's socket is full, or may become so where nobody waits for a send: from here on events tell when it has
-    /// room. Without it every session would begin with an event that says what goes without saying.
-    pub(super) fn watch_room(&mut self, key: Key) {
-        self.watch(key, Watched::Room);
     }
 }

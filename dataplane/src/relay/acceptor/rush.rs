@@ -48,7 +48,7 @@ impl Rush {
     }
 
     fn goes_on(&self, sessions: &Sessions) -> bool {
-        let is_recent = |crowded| sessions.ledger.now.since(crowded) < CALM || sessions.is_all_for_ring();
+        let is_recent = |crowded| sessions.clock.now().since(crowded) < CALM || sessions.streams.is_all_for_ring();
         self.crowded.is_some_and(is_recent)
     }
 }
@@ -65,12 +65,12 @@ impl Acceptors {
     pub(super) fn consider(&mut self, place: u32, count: usize, sessions: &Sessions) {
         if let Some(Some(acceptor)) = self.places.get_mut(place as usize)
             && acceptor.rush.is_none()
-            && sessions.is_crowd(count)
+            && sessions.streams.is_crowd(count)
             && has_descriptors(&self.shared)
         {
             acceptor.rush = Some(Rush {
                 stage: Stage::Wanted,
-                crowded: Some(sessions.ledger.now),
+                crowded: Some(sessions.clock.now()),
                 waiting: VecDeque::new(),
             });
             self.rushed.push(place);
@@ -195,10 +195,10 @@ impl Acceptors {
                     self.shared.metrics.ring_accepts_recalled.increment(1);
                 }
             }
-            Some(rush) if sessions.is_crowd(due) => rush.crowded = rush.crowded.and(Some(sessions.ledger.now)),
+            Some(rush) if sessions.streams.is_crowd(due) => rush.crowded = rush.crowded.and(Some(sessions.clock.now())),
             Some(_) | None => {}
         }
-        self.pause_after(place, taken, sessions.ledger.now);
+        self.pause_after(place, taken, sessions.clock.now());
     }
 }
 

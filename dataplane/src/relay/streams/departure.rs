@@ -4,9 +4,10 @@ use rustix::io::Errno;
 
 use crate::core::session::{Event, Side};
 use crate::core::slab::Key;
+use crate::core::slab::Slab;
 use crate::relay::record::{Flight, Ready, Record};
-use crate::relay::sessions::Sessions;
-use crate::ring::Ring;
+use crate::relay::streams::RingRelay;
+use crate::relay::streams::Streams;
 use crate::shared::Shared;
 
 /// A session that was sent back so many times has to exchange 2^this times as many messages before it is carried again.
@@ -28,10 +29,10 @@ pub(super) struct Departure {
     pub(super) held: [Vec<u8>; 2],
 }
 
-impl Sessions {
+impl Streams {
     /// Ends the ring's part in a session, which then is told of `then`.
-    pub(in crate::relay) fn depart(&mut self, key: Key, then: Option<Event>) {
-        let Some(record) = self.records.get_mut(key) else {
+    pub(in crate::relay) fn depart(&mut self, records: &mut Slab<Record>, key: Key, then: Option<Event>) {
+        let Some(record) = records.get_mut(key) else {
             return;
         };
         let Some(carried) = &mut record.carried else { return };
@@ -42,28 +43,38 @@ impl Sessions {
                     then,
                     ..Departure::default()
                 });
-                self.streams.departing.push(key);
+                self.departing.push(key);
                 if std::mem::take(&mut record.inclination.is_native) {
-                    self.streams.passed_over = (self.streams.passed_over + PASSED_OVER).min(MOST_PASSED_OVER);
+                    self.passed_over = (self.passed_over + PASSED_OVER).min(MOST_PASSED_OVER);
                 }
             }
         }
     }
 
+    /// The ring has nothing of a session any more; gives its departure, if it was on its way back.
+    pub(super) fn leave(&mut self, records: &mut Slab<Record>, key: Key) -> Option<Departure> {
+        let carried = records.get_mut(key)?.carried.take()?;
+        self.count -= 1;
+        self.starved.retain(|(other, _)| *other != key);
+        carried.departing
+    }
+}
+
+impl RingRelay<'_> {
     /// A message has not left, or only in part.
-    pub(super) fn not_sent(&mut self, ring: &Ring, number: u32, result: Result<u32, Errno>) {
-        let Some(sending) = self.streams.sends.get(number as usize).copied() else {
+    pub(super) fn not_sent(&mut self, number: u32, result: Result<u32, Errno>) {
+        let Some(sending) = self.sessions.streams.sends.get(number as usize).copied() else {
             return;
         };
-        let Some(record) = self.records.get_mut(sending.key) else {
+        let Some(record) = self.sessions.records.get_mut(sending.key) else {
             return;
         };
-        let bytes = ring.stream(sending.buffer, sending.length);
+        let bytes = self.ring.stream(sending.buffer, sending.length);
         let half = sending.from.index();
         match result {
             Ok(_) | Err(Errno::AGAIN) => {
                 let rest = bytes.get(result.unwrap_or(0) as usize..).unwrap_or_default();
-                self.shared.buffers.take(rest.len());
+                self.sessions.shared.buffers.take(rest.len());
                 record.flights[half] = Flight::keep(Box::from(rest));
             }
             // The receiver is lost. It may have said something before, and a receive tells of it.
@@ -78,15 +89,21 @@ impl Sessions {
             from: sending.from,
             bulk: false,
         });
-        self.depart(sending.key, None);
+        self.sessions
+            .streams
+            .depart(&mut self.sessions.records, sending.key, None);
     }
 
     /// Gives sessions back to readiness events whose receives have ended and whose messages have left.
     pub(super) fn let_go(&mut self) {
-        let round = self.streams.round;
-        let mut departing = std::mem::take(&mut self.streams.departing);
+        let round = self.sessions.streams.round;
+        let mut departing = std::mem::take(&mut self.sessions.streams.departing);
         departing.retain(|key| {
-            let carried = self.records.get(*key).and_then(|record| record.carried.as_ref());
+            let carried = self
+                .sessions
+                .records
+                .get(*key)
+                .and_then(|record| record.carried.as_ref());
             let Some(carried) = carried else { return false };
             let is_back = carried.armed == [false, false] && carried.busy.iter().all(|busy| *busy != round);
             if is_back {
@@ -95,27 +112,23 @@ impl Sessions {
             !is_back
         });
         // Those that came meanwhile are behind.
-        departing.append(&mut self.streams.departing);
-        self.streams.departing = departing;
-    }
-
-    /// The ring has nothing of a session any more; gives its departure, if it was on its way back.
-    pub(super) fn leave(&mut self, key: Key) -> Option<Departure> {
-        let carried = self.records.get_mut(key)?.carried.take()?;
-        self.streams.count -= 1;
-        self.streams.starved.retain(|(other, _)| *other != key);
-        carried.departing
+        departing.append(&mut self.sessions.streams.departing);
+        self.sessions.streams.departing = departing;
     }
 
     fn come_back(&mut self, key: Key) {
-        let departure = self.leave(key).unwrap_or_default();
-        let Some(record) = self.records.get_mut(key) else {
+        let departure = self
+            .sessions
+            .streams
+            .leave(&mut self.sessions.records, key)
+            .unwrap_or_default();
+        let Some(record) = self.sessions.records.get_mut(key) else {
             return;
         };
         let reluctance = &mut record.inclination.reluctance;
         *reluctance = (*reluctance + 1).min(MOST_RELUCTANT);
         for (side, held) in Side::BOTH.into_iter().zip(departure.held) {
-            record.hold(side, held, &self.shared);
+            record.hold(side, held, &self.sessions.shared);
         }
         for side in Side::BOTH {
             if let Some(port) = record.port(side) {
@@ -123,15 +136,15 @@ impl Sessions {
                 port.ready.set(Ready::WRITABLE);
             }
         }
-        self.watch_room(key);
+        self.sessions.watch_room(key);
         for side in Side::BOTH {
-            if let Some(record) = self.records.get(key) {
+            if let Some(record) = self.sessions.records.get(key) {
                 let ops = record.machine.outstanding(side);
-                self.run(key, ops);
+                self.sessions.run(key, ops);
             }
         }
         if let Some(event) = departure.then {
-            self.tell(key, event);
+            self.sessions.tell(key, event);
         }
     }
 }

@@ -8,20 +8,21 @@ use rustix::io::Errno;
 use crate::core::session::{Event, Side, State};
 use crate::core::slab::Key;
 use crate::relay::record::{Flight, Ready, Record};
-use crate::relay::sessions::Sessions;
+use crate::relay::rows::first;
+use crate::relay::streams::RingRelay;
 use crate::relay::token::Token;
 use crate::relay::transfer::{Pulled, pull};
 use crate::relay::watching::Watched;
 use crate::ring::{Completion, Ring};
 use crate::sockets;
 
-impl Sessions {
+impl RingRelay<'_> {
     /// Connects the socket of an attempt: in the ring, or by a system call if that has no room.
-    pub(super) fn dial(&mut self, key: Key, ring: &mut Ring) -> Option<Event> {
+    pub(super) fn dial(&mut self, key: Key) -> Option<Event> {
         if self.hear_first(key)? == Pulled::Lost {
             return Some(Event::Reset { side: Side::Client });
         }
-        let record = self.records.get_mut(key)?;
+        let record = self.sessions.records.get_mut(key)?;
         let is_plain = record.may_send_with_connect();
         let (port, address) = (record.endpoint.as_mut()?, record.account.endpoint.as_ref()?.address);
         let first: &[u8] = match &record.flights[Side::Client.index()] {
@@ -30,29 +31,29 @@ impl Sessions {
         };
         port.before_send(first.len(), true);
         let [sent, word] = Side::BOTH.map(|side| Token::Session(key, side).encode());
-        if let Ok(connecting) = ring.connect(&port.socket, (address, word), (first, sent)) {
-            self.streams.enter(record, [false, true]).connecting = Some(connecting);
-            self.time_stay(key);
+        if let Ok(connecting) = self.ring.connect(&port.socket, (address, word), (first, sent)) {
+            self.sessions.streams.enter(record, [false, true]).connecting = Some(connecting);
+            self.sessions.timers.time_stay(&mut self.sessions.records, key);
             return None;
         }
-        self.shared.metrics.ring_connects_declined.increment(1);
+        self.sessions.shared.metrics.ring_connects_declined.increment(1);
         let dialed = sockets::connect(&port.socket, address);
-        self.watch(key, Watched::Arrivals);
-        self.dial_failed(key, dialed.err()?)
+        self.sessions.watch(key, Watched::Arrivals);
+        self.sessions.dial_failed(key, dialed.err()?)
     }
 
     /// Keeps what the client has said, unless there is something already. It counts when the endpoint has accepted.
     fn hear_first(&mut self, key: Key) -> Option<Pulled> {
-        let record = self.records.get_mut(key)?;
+        let record = self.sessions.records.get_mut(key)?;
         let is_plain = record.may_send_with_connect();
         let flight = &mut record.flights[Side::Client.index()];
         if !matches!(flight, Flight::Empty) || !is_plain {
             return Some(Pulled::Nothing);
         }
-        let scratch = &mut self.transfer.scratch[..Ring::FIRST_BYTES];
+        let scratch = &mut self.sessions.transfer.scratch[..Ring::FIRST_BYTES];
         let pulled = pull(&mut record.client, scratch);
         if let Pulled::Bytes(bytes) = pulled {
-            self.shared.buffers.take(bytes);
+            self.sessions.shared.buffers.take(bytes);
             *flight = Flight::keep(Box::from(&scratch[..bytes]));
         }
         Some(pulled)
@@ -60,32 +61,36 @@ impl Sessions {
 
     /// The connect has completed, or the send that was linked to it.
     pub(super) fn dialed_in_ring(&mut self, key: Key, completion: Completion) {
-        let departure = self.leave(key).unwrap_or_default();
+        let departure = self
+            .sessions
+            .streams
+            .leave(&mut self.sessions.records, key)
+            .unwrap_or_default();
         match completion.result {
             // The kernel dials on.
             Err(Errno::CANCELED | Errno::INPROGRESS | Errno::ALREADY | Errno::AGAIN) => {
-                self.watch(key, Watched::Arrivals)
+                self.sessions.watch(key, Watched::Arrivals)
             }
             result => {
-                self.enlist(key);
+                self.sessions.streams.enlist(&mut self.sessions.records, key);
                 let event = self.conclude(key, result);
-                self.after_dial(key, event);
+                self.sessions.after_dial(key, event);
             }
         }
-        self.tell_if(key, departure.then);
+        self.sessions.tell_if(key, departure.then);
     }
 
     /// What has come of an attempt, after which so many bytes were sent.
     fn conclude(&mut self, key: Key, result: Result<u32, Errno>) -> Option<Event> {
-        let record = self.records.get_mut(key)?;
+        let record = self.sessions.records.get_mut(key)?;
         let port = record.endpoint.as_mut()?;
         port.ready.set(Ready::WRITABLE);
         match (result, &mut record.flights[Side::Client.index()]) {
             (Ok(sent), Flight::Kept(kept)) => kept.sent = sent as usize,
             (Ok(_), _) => record.client.ready.set(Ready::READABLE),
-            (Err(errno), _) => return self.dial_met(key, errno),
+            (Err(errno), _) => return self.sessions.dial_met(key, errno),
         }
-        self.reached(key)
+        self.sessions.reached(key)
     }
 }
 

@@ -40,7 +40,7 @@ impl Flows {
             return Ok(Some(guard));
         }
         let client = arrival.id.client();
-        let pass = lane.lane.admit(client, None, &self.shared, self.ledger.now)?;
+        let pass = lane.lane.admit(client, None, &self.shared, self.clock.now())?;
         let Some(guard) = lane.lane.guard(&self.shared) else {
             return Ok(None);
         };

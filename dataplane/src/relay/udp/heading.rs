@@ -13,6 +13,7 @@ use crate::core::session::Side;
 use crate::core::slab::Key;
 use crate::relay::heading::session_name;
 use crate::relay::rows::local_id;
+use crate::ring::reactor::Reactor;
 use crate::udp::dispatch::Envelope;
 
 /// What goes before datagrams of a flow.
@@ -58,10 +59,10 @@ impl Flows {
 
     /// Sends the datagrams that are gathered for a flow with a header; `handed` are the bytes that they lie in, if those are
     /// not the ones received last.
-    pub(super) fn forward_headed(&mut self, flow: Key, handed: Option<&[u8]>) {
+    pub(super) fn forward_headed(&mut self, ring: &mut Option<Reactor>, flow: Key, handed: Option<&[u8]>) {
         let mut bytes = std::mem::take(&mut self.headed);
         bytes.clear();
-        let received = handed.unwrap_or_else(|| self.received());
+        let received = handed.unwrap_or_else(|| self.received(ring.as_ref()));
         let heading = self.records.get(flow).and_then(|record| record.heading.as_deref());
         let mut places = Vec::with_capacity(self.gathered.len());
         for (number, place) in self.gathered.iter().enumerate() {

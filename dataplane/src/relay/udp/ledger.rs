@@ -10,6 +10,7 @@ use rustix::io::Errno;
 
 use crate::access_log::Batch;
 use crate::access_log::line::{Closing, Line};
+use crate::clock::CachedClock;
 use crate::clock::Clock;
 use crate::core::drops::DropReason;
 use crate::core::ejection::Event;
@@ -35,8 +36,7 @@ const FLUSH_INTERVAL: Duration = Duration::from_millis(250);
 /// Counts the flows of one relay thread and writes their lines.
 #[derive(Debug)]
 pub(super) struct FlowLedger {
-    /// The thread's time: when its present round began.
-    pub(super) now: Micros,
+    clock: CachedClock,
     /// Generation of the plan that the thread has.
     pub(super) generation: u32,
     tallies: Tallies,
@@ -48,9 +48,9 @@ pub(super) struct FlowLedger {
 }
 
 impl FlowLedger {
-    pub(super) fn new(shared: &Arc<Shared>) -> FlowLedger {
+    pub(super) fn new(shared: &Arc<Shared>, clock: CachedClock) -> FlowLedger {
         FlowLedger {
-            now: shared.clock.now(),
+            clock,
             generation: 0,
             tallies: Tallies::new(shared),
             datagrams: DatagramTallies::new(&shared.symptoms),
@@ -126,7 +126,7 @@ impl FlowLedger {
 
     /// A flow is over; its socket is about to be closed.
     pub(super) fn closed(&mut self, record: &Record, reason: CloseReason) {
-        let lasted = self.now.since(record.opened);
+        let lasted = self.clock.now().since(record.opened);
         self.tallies.closed(&record.lane.lane.tally, reason, lasted);
         self.tallies.of(&record.lane.lane.tally, Basis::Sessions);
         self.tallies.served(&record.lane.lane.tally, -1);
@@ -181,7 +181,7 @@ impl FlowLedger {
     /// The endpoint, or a router before it, refused a datagram of a flow.
     pub(super) fn refused(&mut self, lane: &FlowLane, endpoint: &Rc<EndpointTally>, flow: &mut Flow) {
         let is_first = flow.datagrams()[1] == 0 && flow.state() == (State::Answering { errors: 0 });
-        flow.on(flow::Event::Error, self.now);
+        flow.on(flow::Event::Error, self.clock.now());
         if is_first {
             self.met(endpoint, Event::NotAccepted);
         }
@@ -195,7 +195,7 @@ impl FlowLedger {
     /// A flow has met something at its endpoint; said once for each answer or refusal that is its first.
     pub(super) fn met(&self, endpoint: &EndpointTally, event: Event) {
         if let Some(conduct) = &endpoint.conduct {
-            self.ejections.tell(conduct, event, self.now);
+            self.ejections.tell(conduct, event, self.clock.now());
         }
     }
 
@@ -209,7 +209,7 @@ impl FlowLedger {
 
     /// Hands counters and lines on.
     pub(super) fn flush(&mut self) {
-        self.flushed = self.now;
+        self.flushed = self.clock.now();
         self.tallies.flush();
         self.datagrams.flush();
         if let Some(log) = &mut self.log {

@@ -23,6 +23,7 @@ use crate::metrics::tally::EndpointTally;
 use crate::relay::token::Token;
 use crate::relay::udp::door::FlowLane;
 use crate::relay::udp::record::{Pin, Record};
+use crate::ring::reactor::Reactor;
 use crate::shared::Admission;
 use crate::sockets;
 use crate::udp::directory::Owner;
@@ -46,17 +47,17 @@ struct Chosen {
 
 impl Flows {
     /// The flow that datagrams belong to, found or opened; `None` if they went another way.
-    pub(super) fn meet(&mut self, arrival: &mut Arrival) -> Option<Key> {
+    pub(super) fn meet(&mut self, ring: &mut Option<Reactor>, arrival: &mut Arrival) -> Option<Key> {
         let hash = arrival.id.hash(self.shared.udp.seed);
         let Some(key) = self.find(arrival.id, hash) else {
-            return self.meet_new(arrival, hash, None);
+            return self.meet_new(ring, arrival, hash, None);
         };
         let record = self.records.get(key)?;
         let current = record.door == arrival.door && self.is_current(record);
-        if !current && !self.refresh(key, arrival.door) {
-            return self.meet_new(arrival, hash, None);
+        if !current && !self.refresh(ring, key, arrival.door) {
+            return self.meet_new(ring, arrival, hash, None);
         }
-        let now = self.ledger.now;
+        let now = self.clock.now();
         if self.records.get(key)?.flow.quiet(now) >= QUIET {
             self.retire_if_stale(key);
         }
@@ -66,7 +67,7 @@ impl Flows {
             return None;
         }
         match record.flow.on(Event::Datagrams(arrival.datagrams()), now) {
-            Step::Choose(choice) => self.choose_anew(arrival, key, choice),
+            Step::Choose(choice) => self.choose_anew(ring, arrival, key, choice),
             Step::Nothing | Step::Forward | Step::Deliver | Step::DeliverLast | Step::Close(_) => {
                 self.take(arrival, key)
             }
@@ -86,7 +87,7 @@ impl Flows {
     }
 
     /// Ends a flow.
-    pub(in crate::relay) fn close(&mut self, key: Key, reason: CloseReason) {
+    pub(in crate::relay) fn close(&mut self, ring: &mut Option<Reactor>, key: Key, reason: CloseReason) {
         self.tell_closed(key, reason);
         self.wheel.disarm(&mut self.records, key.index);
         let Some(record) = self.records.remove(key) else { return };
@@ -97,11 +98,17 @@ impl Flows {
             self.unpin(&record);
         }
         self.forget(&record);
-        self.part(key, record);
+        self.part(ring, key, record);
     }
 
     /// Opens a flow for datagrams of which this thread knows none, unless another thread does.
-    fn meet_new(&mut self, arrival: &mut Arrival, hash: u64, chosen: Option<Chosen>) -> Option<Key> {
+    fn meet_new(
+        &mut self,
+        ring: &mut Option<Reactor>,
+        arrival: &mut Arrival,
+        hash: u64,
+        chosen: Option<Chosen>,
+    ) -> Option<Key> {
         let lane = Rc::clone(&self.doors.get(arrival.door)?.lane);
         if arrival.guard.is_none() && !self.serves(arrival, &lane) {
             return None;
@@ -109,12 +116,12 @@ impl Flows {
         match self.shared.udp.directory.claim(arrival.id, hash, self.seat) {
             Owner::Asker => {}
             Owner::Other(seat) => {
-                self.hand_over(arrival, &lane, seat);
+                self.hand_over(ring, arrival, &lane, seat);
                 return None;
             }
         }
         let opened = self.admit(arrival, &lane).and_then(|guard| {
-            let opened = self.open(arrival, Rc::clone(&lane), hash, chosen, guard);
+            let opened = self.open(ring, arrival, Rc::clone(&lane), hash, chosen, guard);
             if opened.is_err() {
                 lane.census.leave(arrival.id.client().ip(), lane.limits.client);
                 self.shared.flow_over();
@@ -133,7 +140,7 @@ impl Flows {
     }
 
     /// Gives datagrams to the thread that has their flow.
-    fn hand_over(&mut self, arrival: &Arrival, lane: &FlowLane, seat: usize) {
+    fn hand_over(&mut self, ring: &mut Option<Reactor>, arrival: &Arrival, lane: &FlowLane, seat: usize) {
         let datagrams = arrival.datagrams();
         // What was handed over is not handed on: two threads that each think the other has a flow would never end.
         if arrival.handed {
@@ -144,7 +151,7 @@ impl Flows {
         let handed = listener.map(|listener| Handed {
             listener,
             id: arrival.id,
-            bytes: self.received()[arrival.place.clone()].into(),
+            bytes: self.received(ring.as_ref())[arrival.place.clone()].into(),
             segment: arrival.segment,
         });
         let ring = self.shared.udp.rings.get(seat);
@@ -176,13 +183,14 @@ impl Flows {
 
     fn open(
         &mut self,
+        ring: &mut Option<Reactor>,
         arrival: &Arrival,
         lane: Rc<FlowLane>,
         hash: u64,
         chosen: Option<Chosen>,
         guard: Option<Box<FlowGuard>>,
     ) -> Result<Key, CloseReason> {
-        let now = self.ledger.now;
+        let now = self.clock.now();
         let chosen = match chosen {
             Some(chosen) => chosen,
             None => {
@@ -240,14 +248,14 @@ impl Flows {
         if let Some(record) = self.records.get(key) {
             self.ledger.opened(record);
         }
-        self.listen_to(key);
+        self.listen_to(ring, key);
         Ok(key)
     }
 
     /// Hears what a flow's endpoint answers.
-    fn listen_to(&mut self, key: Key) {
-        if self.carrier.is_some() {
-            self.arm_flow(key);
+    fn listen_to(&mut self, ring: &mut Option<Reactor>, key: Key) {
+        if ring.is_some() {
+            self.arm_flow(ring, key);
         } else if let Some(record) = self.records.get(key) {
             let token = EventData::new_u64(Token::Flow(key).encode());
             if let Err(errno) = epoll::add(&*self.epoll, &record.socket, token, EventFlags::IN) {
@@ -296,10 +304,16 @@ impl Flows {
     }
 
     /// A flow lost its endpoint and its client has sent more: closes it and opens another.
-    fn choose_anew(&mut self, arrival: &mut Arrival, key: Key, choice: Choice) -> Option<Key> {
+    fn choose_anew(
+        &mut self,
+        ring: &mut Option<Reactor>,
+        arrival: &mut Arrival,
+        key: Key,
+        choice: Choice,
+    ) -> Option<Key> {
         let record = self.records.get(key)?;
         let (lane, hash) = (&record.lane.lane, record.hash);
-        let (choice_hash, first) = lane.rechoose(arrival.id.client(), &self.shared, self.ledger.now);
+        let (choice_hash, first) = lane.rechoose(arrival.id.client(), &self.shared, self.clock.now());
         let is_refused = matches!(choice, Choice::Next);
         let next = match choice {
             Choice::Anew => None,
@@ -332,8 +346,8 @@ impl Flows {
         let address = |attempt: Attempt| -> Option<SocketAddr> { selection::address(lane.pool()?, attempt.entry) };
         if chosen.as_ref().and_then(|first| address(first.attempt)) == Some(record.endpoint.address) {
             let record = self.records.get_mut(key)?;
-            record.flow.on(Event::Kept, self.ledger.now);
-            record.flow.on(Event::Datagrams(arrival.datagrams()), self.ledger.now);
+            record.flow.on(Event::Kept, self.clock.now());
+            record.flow.on(Event::Datagrams(arrival.datagrams()), self.clock.now());
             let (pinned, is_unanswered) = (record.pinned(), record.flow.is_unanswered());
             self.pin_again(key, pinned);
             if is_refused && is_unanswered {
@@ -343,12 +357,12 @@ impl Flows {
             return self.take(arrival, key);
         }
         arrival.guard = self.records.get_mut(key)?.guard.take();
-        self.close(key, CloseReason::EndpointGone);
+        self.close(ring, key, CloseReason::EndpointGone);
         let chosen = chosen.map(|first| Chosen {
             hash: choice_hash,
             first,
         });
-        self.meet_new(arrival, hash, chosen)
+        self.meet_new(ring, arrival, hash, chosen)
     }
 
     fn forget(&self, record: &Record) {

@@ -27,7 +27,7 @@ impl Flows {
         };
         if why == Why::Redispatch {
             record.pin = Pin::Later;
-            let look = record.next_look(self.ledger.now);
+            let look = record.next_look(self.clock.now());
             self.wheel.disarm(&mut self.records, key.index);
             self.wheel.arm(&mut self.records, key.index, look);
         } else {
@@ -57,7 +57,7 @@ impl Flows {
 
     /// Looks again at a flow that was redispatched, if it has lived for long enough.
     pub(super) fn pin_proven(&mut self, key: Key) {
-        let now = self.ledger.now;
+        let now = self.clock.now();
         let due = self
             .records
             .get(key)

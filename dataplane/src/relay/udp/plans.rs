@@ -16,6 +16,7 @@ use crate::relay::service::listener;
 use crate::relay::token::Token;
 use crate::relay::udp::door::{Door, FlowLane};
 use crate::relay::udp::send_queue::SendQueue;
+use crate::ring::reactor::Reactor;
 use crate::sockets;
 
 /// Flows looked at in one round after a change of plan.
@@ -24,7 +25,7 @@ const SWEEP: u32 = 256;
 impl Flows {
     /// Takes a plan over: each door learns where its datagrams go now, and those without a listener are closed. Flows
     /// learn of it with their next datagram, and the quiet ones a few each round.
-    pub(in crate::relay) fn adopt(&mut self, change: &PlanChange) {
+    pub(in crate::relay) fn adopt(&mut self, ring: &mut Option<Reactor>, change: &PlanChange) {
         let plan = &change.plan;
         self.ledger.generation = u32::try_from(plan.generation).unwrap_or(u32::MAX);
         let mut changed = false;
@@ -42,7 +43,7 @@ impl Flows {
                 }
                 None => {
                     changed = true;
-                    self.disarm_door(key);
+                    self.disarm_door(ring, key);
                     drop(self.doors.remove(key));
                 }
             }
@@ -54,7 +55,7 @@ impl Flows {
     }
 
     /// Receives on these sockets from here on.
-    pub(in crate::relay) fn listen(&mut self, key: SocketKey, sockets: Vec<OwnedFd>) {
+    pub(in crate::relay) fn listen(&mut self, ring: &mut Option<Reactor>, key: SocketKey, sockets: Vec<OwnedFd>) {
         let Some(plan) = &self.plan else { return };
         let Some(listener) = listener(plan, key) else { return };
         let lane = FlowLane::of(&self.shared, key, listener, plan.seed, None);
@@ -67,8 +68,8 @@ impl Flows {
                 socket,
                 lane: Rc::clone(&lane),
             });
-            if self.carrier.is_some() {
-                self.arm_door(door);
+            if ring.is_some() {
+                self.arm_door(ring, door);
                 continue;
             }
             let token = EventData::new_u64(Token::Door(door.index).encode());
@@ -88,20 +89,20 @@ impl Flows {
     }
 
     /// Ends every flow and closes every door.
-    pub(in crate::relay) fn finish(&mut self) {
-        self.send_replies();
+    pub(in crate::relay) fn finish(&mut self, ring: &mut Option<Reactor>) {
+        self.send_replies(ring);
         for index in 0..self.records.slots() {
             if let Some(key) = self.records.key(index) {
-                self.close(key, CloseReason::NodeShutdown);
+                self.close(ring, key, CloseReason::NodeShutdown);
             }
         }
-        self.part_all();
+        self.part_all(ring);
         self.doors = Default::default();
         self.ledger.flush();
     }
 
     /// Looks at some of the flows after a change of plan.
-    pub(super) fn sweep(&mut self) {
+    pub(super) fn sweep(&mut self, ring: &mut Option<Reactor>) {
         let Some(start) = self.sweep else { return };
         let slots = self.records.slots();
         let end = slots.min(start.saturating_add(SWEEP));
@@ -109,15 +110,15 @@ impl Flows {
             let Some(key) = self.records.key(index) else { continue };
             let Some(record) = self.records.get(key) else { continue };
             if !self.is_current(record) {
-                self.refresh(key, record.door);
+                self.refresh(ring, key, record.door);
             }
         }
         self.sweep = (end < slots).then_some(end);
     }
 
     /// Tells a flow what its listener is now, at the door where it was met; `false` if that ended it.
-    pub(super) fn refresh(&mut self, key: Key, met: Key) -> bool {
-        let now = self.ledger.now;
+    pub(super) fn refresh(&mut self, ring: &mut Option<Reactor>, key: Key, met: Key) -> bool {
+        let now = self.clock.now();
         let Some(record) = self.records.get_mut(key) else {
             return false;
         };
@@ -128,7 +129,7 @@ impl Flows {
             .filter(|lane| lane.succeeds(&record.lane));
         let Some(lane) = lane else {
             if let Step::Close(reason) = record.flow.on(Event::Unserved, now) {
-                self.close(key, reason);
+                self.close(ring, key, reason);
             }
             return false;
         };
@@ -136,7 +137,7 @@ impl Flows {
         // Under both plans: either may be the one in which a drain's deadline has passed.
         record.retire_if_stale(&self.shared, now);
         if !record.take_lane(lane, &self.shared, now) {
-            self.close(key, CloseReason::AclDenied);
+            self.close(ring, key, CloseReason::AclDenied);
             return false;
         }
         record.retire_if_stale(&self.shared, now);

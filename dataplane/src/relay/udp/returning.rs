@@ -8,6 +8,7 @@ use crate::core::flow_id::FlowId;
 use crate::core::slab::Key;
 use crate::core::unanswered::Last;
 use crate::relay::udp::record::Record;
+use crate::ring::reactor::Reactor;
 
 /// Datagrams of a flow at most that are kept for this: a resolver asks for two kinds of address at once.
 const KEPT: u64 = 4;
@@ -43,7 +44,7 @@ impl Record {
 impl Flows {
     /// Keeps what is gathered for a flow and about to be sent, if it may have to be sent elsewhere. The bytes lie in `handed`,
     /// or else where what doors receive does.
-    pub(super) fn keep(&mut self, flow: Key, handed: Option<&[u8]>) {
+    pub(super) fn keep(&mut self, ring: &mut Option<Reactor>, flow: Key, handed: Option<&[u8]>) {
         let Some(record) = self.records.get_mut(flow) else {
             return;
         };
@@ -56,38 +57,41 @@ impl Flows {
             record.kept = Last::default();
             return;
         }
-        let bytes = handed.unwrap_or_else(|| match &self.carrier {
-            Some(carrier) => carrier.bytes(),
+        let bytes = handed.unwrap_or_else(|| match ring.as_ref() {
+            Some(reactor) => reactor.ring.bytes(),
             None => self.intake.bytes(),
         });
         for place in &self.gathered {
             record.kept = self
                 .unanswered
-                .keep(&bytes[place.clone()], record.kept, self.ledger.now);
+                .keep(&bytes[place.clone()], record.kept, self.clock.now());
         }
         // One before it has been refused since it came in: this one will be, too.
         self.returned.extend(record.returned());
     }
 
     /// Sends to the next endpoints what was refused in this round.
-    pub(super) fn send_elsewhere(&mut self) {
+    pub(super) fn send_elsewhere(&mut self, ring: &mut Option<Reactor>) {
         for returned in std::mem::take(&mut self.returned) {
-            let kept = self.unanswered.of(returned.last, self.ledger.now);
+            let kept = self.unanswered.of(returned.last, self.clock.now());
             if let Some(door) = self.doors.get(returned.door).filter(|_| kept.is_empty()) {
                 // A refusal is of one datagram, which was written over.
                 self.ledger.dropped(&door.lane, DropReason::Refused, 1);
             }
             for datagram in kept {
-                self.take_in(Arrival {
-                    door: returned.door,
-                    id: returned.id,
-                    place: 0..datagram.len(),
-                    segment: None,
-                    handed: true,
-                    returned: true,
-                    guard: None,
-                });
-                self.forward(Some(&datagram));
+                self.take_in(
+                    ring,
+                    Arrival {
+                        door: returned.door,
+                        id: returned.id,
+                        place: 0..datagram.len(),
+                        segment: None,
+                        handed: true,
+                        returned: true,
+                        guard: None,
+                    },
+                );
+                self.forward(ring, Some(&datagram));
             }
         }
     }

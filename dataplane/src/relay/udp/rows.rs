@@ -44,8 +44,8 @@ impl Flows {
             sni: None,
             alpn: None,
             state: SessionState::Established,
-            age: self.ledger.now.since(record.opened),
-            idle: self.ledger.now.since(record.flow.touched()),
+            age: self.clock.now().since(record.opened),
+            idle: self.clock.now().since(record.flow.touched()),
             bytes: record.bytes,
             packets: record.flow.datagrams(),
         })

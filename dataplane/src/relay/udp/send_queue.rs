@@ -64,7 +64,7 @@ impl Flows {
             };
             let datagrams = dispatch::count(reply.place.len(), reply.segment);
             let bytes = reply.place.len() + datagrams * OVERHEAD_BYTES;
-            if door.send_queue.add(&door.socket, bytes, self.ledger.now) {
+            if door.send_queue.add(&door.socket, bytes, self.clock.now()) {
                 self.unresolved.refresh(&self.shared.clock);
             }
             let is_shed = door.send_queue.congested_at.is_some() && self.unresolved.contains(reply.id.client().ip());

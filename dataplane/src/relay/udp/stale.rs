@@ -38,14 +38,14 @@ impl Flows {
             return;
         };
         let pinned = record.pinned();
-        if record.retire_if_stale(&self.shared, self.ledger.now) {
+        if record.retire_if_stale(&self.shared, self.clock.now()) {
             self.pin_again(key, pinned);
         }
     }
 
     /// Goes on with the sweep, or schedules one. It starts when every entry that was last used before the conflict is quiet.
     pub(super) fn sweep_stale(&mut self) {
-        let now = self.ledger.now;
+        let now = self.clock.now();
         if let Some((_, start)) = self.stale_sweep.next.filter(|(due, _)| *due <= now) {
             let slots = self.records.slots();
             let end = slots.min(start.saturating_add(SWEEP));
