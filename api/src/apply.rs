@@ -9,9 +9,10 @@ use guideway_model::{Command, Kind, Object, State};
 use serde_json::Value;
 use uuid::Uuid;
 
-use crate::attribution::{layout, now, set, take_sent, too_large};
+use crate::attribution::{layout, set, take_sent, too_large};
 use crate::body::Payload;
 use crate::candidate::{self, Preconditions};
+use crate::clock::now;
 use crate::ownership::{self, Apply, Config, Manager, Managers};
 use crate::patch::{TRIES, without_status};
 use crate::permission;

@@ -2,26 +2,18 @@
 
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
-use std::time::{SystemTime, UNIX_EPOCH};
 
-use axum::http::HeaderMap;
-use axum::http::header::USER_AGENT;
 use guideway_model::command::Part;
-use guideway_model::meta::Timestamp;
 use guideway_model::{Kind, Object, schema};
 use serde_json::{Map, Value};
 
+use crate::clock::now;
 use crate::metrics;
 use crate::ownership::{Layout, Manager, Managers, TooLarge};
-use crate::query::Parameters;
+use crate::query::writer;
 use crate::resource::api_version;
 use crate::status::Status;
 use crate::target::Target;
-
-/// Longest name of a manager, in characters.
-const MANAGER_MOST: usize = 128;
-/// Name of a writer that gives none.
-const UNNAMED: &str = "unknown";
 
 static LAYOUTS: LazyLock<BTreeMap<Kind, Layout>> = LazyLock::new(|| {
     let compile = |kind: Kind| {
@@ -36,44 +28,6 @@ static NO_FIELDS: LazyLock<Layout> = LazyLock::new(|| Layout::compile(&Value::Nu
 /// How objects of a kind merge; the same in each of its versions.
 pub(crate) fn layout(kind: Kind) -> &'static Layout {
     LAYOUTS.get(&kind).unwrap_or(&NO_FIELDS)
-}
-
-/// The wall clock. It is only shown: which write was later is told by versions.
-pub(crate) fn now() -> Timestamp {
-    let elapsed = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    Timestamp {
-        unix_seconds: i64::try_from(elapsed.as_secs()).unwrap_or(i64::MAX),
-    }
-}
-
-/// `fieldManager`, if it was given and is fit to be shown.
-pub(crate) fn field_manager(parameters: &Parameters) -> Result<Option<String>, Status> {
-    let Some(name) = parameters.get("fieldManager") else {
-        return Ok(None);
-    };
-    if name.chars().count() > MANAGER_MOST || name.chars().any(char::is_control) {
-        return Err(Status::bad_request(format!(
-            "fieldManager: must have at most {MANAGER_MOST} characters and no control characters"
-        )));
-    }
-    Ok(Some(name.to_owned()))
-}
-
-/// `fieldManager`, or the program in `User-Agent`.
-pub(crate) fn writer(parameters: &Parameters, headers: &HeaderMap) -> Result<String, Status> {
-    if let Some(name) = field_manager(parameters)? {
-        return Ok(name);
-    }
-    let agent = headers
-        .get(USER_AGENT)
-        .map(|agent| String::from_utf8_lossy(agent.as_bytes()));
-    let agent = agent.unwrap_or_default();
-    let program = agent.split('/').next().unwrap_or_default().chars();
-    let name: String = program
-        .filter(|character| !character.is_control())
-        .take(MANAGER_MOST)
-        .collect();
-    Ok(if name.is_empty() { UNNAMED.to_owned() } else { name })
 }
 
 /// Takes `metadata.managedFields` off a body: what the client says of them, if it says anything.

@@ -15,7 +15,7 @@ use guideway_model::{NodeId, State};
 use serde_json::{Value, json};
 
 use crate::answer;
-use crate::attribution::now;
+use crate::clock::now;
 use crate::list::list_metadata;
 use crate::ports::{AuditLine, AuditQuery, AuditTest};
 use crate::query::Parameters;
@@ -23,10 +23,10 @@ use crate::resource::api_version;
 use crate::selection::Selection;
 use crate::selector::FieldTerm;
 use crate::server::Server;
-use crate::sessions::not_answered;
 use crate::status::Status;
 use crate::target::Target;
 use crate::words::node_name;
+use crate::words::not_answered;
 
 use merge::{Mark, merge};
 

@@ -7,8 +7,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use guideway_identity::UserIdentity;
 use guideway_model::authority::User;
 
-use crate::serve::Connection;
-use crate::sign_in::Credential;
+use crate::serve::connections::Connection;
+use crate::sign_in::credential::Credential;
 
 /// The other end of a connection, as far as the connection tells.
 #[derive(Clone, Debug)]

@@ -15,6 +15,7 @@ use crate::answer;
 use crate::apply::Request;
 use crate::body::Payload;
 use crate::candidate;
+use crate::failure::object_of;
 use crate::failure::{not_committed, refused};
 use crate::metrics;
 use crate::patch::TRIES;
@@ -26,7 +27,7 @@ use crate::reviews::{Received, complete, received};
 use crate::server::Server;
 use crate::status::Status;
 use crate::target::Target;
-use crate::write::{Planned, object_of, stored};
+use crate::write::{Planned, stored};
 
 /// Objects in one set; a longer one is refused with 422. Each is worked on by every node while other writes wait.
 const OBJECTS: usize = 1000;

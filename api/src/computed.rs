@@ -1,6 +1,6 @@
 //! Requests on resources that are computed when they are asked for.
 
-mod looks;
+pub(crate) mod looks;
 mod watch;
 
 use std::sync::Arc;
@@ -17,16 +17,14 @@ use crate::delete::DeleteOptions;
 use crate::list::list_metadata;
 use crate::query::Parameters;
 use crate::resource::{Computed, Verb};
-use crate::serve::ShutdownSignal;
 use crate::server::Server;
+use crate::shutdown::ShutdownSignal;
 use crate::status::Status;
 use crate::target::Target;
 use crate::{
     access_reviews, audit_records, change_sets, custom_resources, endpoint_health, events, nodes, pins, pools, reviews,
     sessions,
 };
-
-pub(crate) use looks::Looks;
 
 /// The version of what has no past: a watch from there begins anew.
 const UNVERSIONED: &str = "0";

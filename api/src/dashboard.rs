@@ -16,18 +16,19 @@ use guideway_model::{Command, Object};
 use serde_json::{Value, json};
 
 use crate::answer;
-use crate::attribution::now;
 use crate::audit::{Event, Record};
+use crate::auth_failure::Refused;
 use crate::caller::{Caller, Peer};
+use crate::clock::now;
 use crate::doorman;
 use crate::failure::not_committed;
+use crate::failure::object_of;
 use crate::metrics;
 use crate::server::Server;
 use crate::sign_in::cookie::{self, Cookie};
+use crate::sign_in::credential::Credential;
 use crate::sign_in::origin::{self, Origin};
-use crate::sign_in::{self, Credential, Refused};
 use crate::status::Status;
-use crate::write::object_of;
 
 /// Where.
 pub(crate) const PATH: &str = "/sign-in";
@@ -60,7 +61,9 @@ async fn begin(server: &Server, caller: Caller, secure: bool) -> Result<Response
     let _permit = server.admit_request(&caller)?;
     let slot = server.audit.admit().await?;
     let state = server.cluster.watch().borrow().state.clone();
-    let record = caller.token().and_then(|id| sign_in::record(&state, id));
+    let record = caller
+        .token()
+        .and_then(|id| crate::sign_in::credential::record(&state, id));
     let token = record.ok_or_else(Status::unauthorized)?;
     let cookie = match &caller.credential {
         // The day of a pass began when the token was shown.
@@ -149,7 +152,7 @@ async fn end(server: &Server, caller: &Arc<Caller>) -> Result<(), Status> {
     let _permit = server.admit_request(caller)?;
     let mut slot = server.audit.admit().await?;
     let state = server.cluster.watch().borrow().state.clone();
-    let Some(token) = sign_in::record(&state, &cookie.token) else {
+    let Some(token) = crate::sign_in::credential::record(&state, &cookie.token) else {
         return Ok(());
     };
     let before = token.metadata.resource_version;
@@ -188,7 +191,7 @@ fn renewed(server: &Server, caller: &Caller) -> Option<(Cookie, bool)> {
         return None;
     };
     let state = server.cluster.watch().borrow().state.clone();
-    let token = sign_in::record(&state, &cookie.token)?;
+    let token = crate::sign_in::credential::record(&state, &cookie.token)?;
     Some((cookie.renewed(token, now(), &server.limits), *secure))
 }
 
@@ -239,3 +242,9 @@ fn private(mut response: Response<Body>) -> Response<Body> {
         .insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));
     response
 }
+
+/// The same as people type it.
+pub(crate) const BARE_PATH: &str = "/ui";
+
+/// Where they are.
+pub(crate) const UI_PATH: &str = "/ui/";

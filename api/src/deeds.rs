@@ -11,7 +11,6 @@ use guideway_model::session::{SessionId, SessionRow};
 use guideway_model::{Kind, NodeId, Object, State};
 
 use crate::caller::Caller;
-use crate::nodes;
 use crate::resource::{Source, Verb, api_version};
 use crate::server::Server;
 use crate::target::Target;
@@ -139,6 +138,6 @@ fn about_node(state: &State, is_meant: impl Fn(NodeId, &str) -> bool) -> Option<
         kind: "Node".to_owned(),
         namespace: String::new(),
         name: record.facts.name.clone(),
-        uid: nodes::uid(id),
+        uid: crate::words::uid(id),
     })
 }

@@ -12,23 +12,26 @@ use axum::middleware::Next;
 use axum::response::IntoResponse;
 
 use crate::audit::{Event, Record};
+use crate::auth_failure::Refused;
 use crate::caller::{Caller, Peer};
 use crate::dashboard;
 use crate::metrics;
 use crate::permission;
 use crate::server::Server;
-use crate::sign_in::{self, Refused};
-use crate::ui;
+use crate::sign_in;
 
 /// Paths that anyone may get. The files of the dashboard hold no secret, and it must be loaded to sign in with it.
-const ANONYMOUS: [&str; 5] = ["/healthz", "/livez", "/readyz", "/version", ui::BARE_PATH];
+const ANONYMOUS: [&str; 5] = ["/healthz", "/livez", "/readyz", "/version", crate::dashboard::BARE_PATH];
 /// Where who asks is found out by the handlers themselves: signing in is for those who are not.
 const SIGN_IN: [&str; 2] = [dashboard::PATH, dashboard::PASS_PATH];
 
 /// Lets a request through with its [`Caller`], or answers it.
 pub(crate) async fn admit(State(server): State<Arc<Server>>, request: Request, next: Next) -> Response<Body> {
     let path = request.uri().path();
-    if ANONYMOUS.contains(&path.trim_end_matches('/')) || path.starts_with(ui::PATH) || SIGN_IN.contains(&path) {
+    if ANONYMOUS.contains(&path.trim_end_matches('/'))
+        || path.starts_with(crate::dashboard::UI_PATH)
+        || SIGN_IN.contains(&path)
+    {
         return next.run(request).await;
     }
     let (mut head, body) = request.into_parts();

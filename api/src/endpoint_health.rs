@@ -20,10 +20,10 @@ use crate::query::Parameters;
 use crate::resource::api_version;
 use crate::selection::Selection;
 use crate::server::Server;
-use crate::sessions::not_answered;
 use crate::status::Status;
 use crate::target::Target;
 use crate::words::node_name;
+use crate::words::not_answered;
 
 /// Fields that they can be selected by.
 const FIELDS: &[&str] = &[

@@ -21,9 +21,9 @@ use crate::nodes;
 use crate::query::Parameters;
 use crate::selection::Selection;
 use crate::server::Server;
-use crate::sessions::not_answered;
 use crate::status::Status;
 use crate::target::Target;
+use crate::words::not_answered;
 
 /// Fields that events can be selected by: those that kubectl asks for.
 const FIELDS: &[&str] = &[
@@ -195,7 +195,7 @@ fn about_node(node: NodeId, name: &str) -> About {
         kind: "Node".to_owned(),
         namespace: String::new(),
         name: name.to_owned(),
-        uid: nodes::uid(node),
+        uid: crate::words::uid(node),
     }
 }
 

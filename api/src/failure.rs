@@ -2,6 +2,7 @@
 
 use guideway_model::object::ObjectKey;
 use guideway_model::outcome::Refusal;
+use guideway_model::{Object, Outcome};
 
 use crate::ports::{ProposeFailure, ReadFailure};
 use crate::resource::Resource;
@@ -86,6 +87,17 @@ fn conflict(key: &ObjectKey, expected: Option<u64>, actual: u64) -> Status {
         _ => "Precondition failed: the object is another one of the same name (its uid differs)".to_owned(),
     };
     Status::conflict(&Resource::stored(key.kind), &key.name, &why)
+}
+
+/// The object in an outcome, or the refusal as a `Status`.
+pub(crate) fn object_of(outcome: Outcome) -> Result<Object, Status> {
+    match outcome {
+        Outcome::Object(object) => Ok(*object),
+        Outcome::Refused(refusal) => Err(refused(refusal)),
+        other @ (Outcome::Done | Outcome::NodeId(_) | Outcome::Together(_)) => Err(Status::internal(format!(
+            "a write of an object ended with {other:?}; read the object to see what it did"
+        ))),
+    }
 }
 
 #[cfg(test)]

@@ -2,9 +2,10 @@
 
 use axum::http::HeaderMap;
 use axum::http::header::ACCEPT;
+use serde_json::json;
 
 use crate::status::Status;
-use crate::view::Form;
+use crate::table;
 
 /// The first form in `Accept` that is made here; 406 if none is. Clients list what they like best first.
 pub(crate) fn form(headers: &HeaderMap) -> Result<Form, Status> {
@@ -53,6 +54,18 @@ fn is_zero_quality(parameter: &str) -> bool {
     parameter
         .strip_prefix("q=")
         .is_some_and(|quality| quality.parse() == Ok(0.0_f32))
+}
+
+/// A form of objects.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum Form {
+    /// As they are.
+    #[default]
+    Object,
+    /// `PartialObjectMetadata`
+    Metadata,
+    /// `Table`, in this version of `meta.k8s.io`.
+    Table(&'static str),
 }
 
 #[cfg(test)]

@@ -5,9 +5,9 @@ use std::net::IpAddr;
 
 use axum::body::Body;
 use axum::http::{Response, StatusCode};
-use guideway_model::meta::{ObjectMeta, Timestamp, Uid};
+use guideway_model::State;
+use guideway_model::meta::{ObjectMeta, Timestamp};
 use guideway_model::node::{BindAddress, BindResult, NodeView};
-use guideway_model::{NodeId, State};
 use serde_json::{Map, Value, json};
 
 use crate::answer;
@@ -16,6 +16,7 @@ use crate::query::Parameters;
 use crate::server::Server;
 use crate::status::Status;
 use crate::target::Target;
+use crate::words::uid;
 
 /// Answers `GET` on one node.
 pub(crate) async fn get(server: &Server, target: &Target) -> Result<Response<Body>, Status> {
@@ -43,11 +44,6 @@ pub(crate) async fn find(server: &Server, target: &Target, parameters: &Paramete
         warnings: Vec::new(),
         next: None,
     })
-}
-
-/// Identity of the `Node` of a member: its number is never given twice.
-pub(crate) fn uid(id: NodeId) -> Uid {
-    Uid(format!("node-{id}"))
 }
 
 fn metadata(node: &NodeView) -> ObjectMeta {

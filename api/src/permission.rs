@@ -55,17 +55,6 @@ fn check_in(state: &State, target: &Target, verb: &str, name: &str) -> Result<()
     Err(refusal(&target.resource, name, &target.caller, &attributes))
 }
 
-/// Whether a caller may do everything to every resource, as `cluster-admin` may.
-pub(crate) fn is_administrator(server: &Server, caller: &Caller) -> bool {
-    let state = server.cluster.watch().borrow().state.clone();
-    let everything = ResourceAttributes {
-        group: "*",
-        resource: "*",
-        ..ResourceAttributes::default()
-    };
-    authorize(&state, &caller.user, &Attributes::resource("*", everything)).allowed
-}
-
 /// Whether a caller may get the routes of a namespace whose listeners share ports with those of others.
 pub(crate) fn sees_routes(state: &State, caller: &Caller, namespace: &str) -> bool {
     let info = Kind::TlsRoute.info();

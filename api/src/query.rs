@@ -3,11 +3,11 @@
 use std::time::Duration;
 
 use axum::extract::Query;
+use axum::http::header::USER_AGENT;
 use axum::http::{HeaderMap, Uri};
 use guideway_model::meta::ObjectMeta;
 use guideway_model::object::FieldValidation;
 
-use crate::attribution;
 use crate::selector::Selector;
 use crate::status::Status;
 
@@ -252,8 +252,8 @@ impl Parameters {
         Ok(WriteParameters {
             dry_run: self.dry_run()?,
             fields,
-            writer: attribution::writer(self, headers)?,
-            field_manager: attribution::field_manager(self)?,
+            writer: crate::query::writer(self, headers)?,
+            field_manager: crate::query::field_manager(self)?,
             force: self.flag("force")?,
         })
     }
@@ -309,6 +309,42 @@ impl Parameters {
             })
             .transpose()
     }
+}
+
+/// Longest name of a manager, in characters.
+pub(crate) const MANAGER_MOST: usize = 128;
+
+/// Name of a writer that gives none.
+pub(crate) const UNNAMED: &str = "unknown";
+
+/// `fieldManager`, if it was given and is fit to be shown.
+pub(crate) fn field_manager(parameters: &Parameters) -> Result<Option<String>, Status> {
+    let Some(name) = parameters.get("fieldManager") else {
+        return Ok(None);
+    };
+    if name.chars().count() > MANAGER_MOST || name.chars().any(char::is_control) {
+        return Err(Status::bad_request(format!(
+            "fieldManager: must have at most {MANAGER_MOST} characters and no control characters"
+        )));
+    }
+    Ok(Some(name.to_owned()))
+}
+
+/// `fieldManager`, or the program in `User-Agent`.
+pub(crate) fn writer(parameters: &Parameters, headers: &HeaderMap) -> Result<String, Status> {
+    if let Some(name) = field_manager(parameters)? {
+        return Ok(name);
+    }
+    let agent = headers
+        .get(USER_AGENT)
+        .map(|agent| String::from_utf8_lossy(agent.as_bytes()));
+    let agent = agent.unwrap_or_default();
+    let program = agent.split('/').next().unwrap_or_default().chars();
+    let name: String = program
+        .filter(|character| !character.is_control())
+        .take(MANAGER_MOST)
+        .collect();
+    Ok(if name.is_empty() { UNNAMED.to_owned() } else { name })
 }
 
 #[cfg(test)]

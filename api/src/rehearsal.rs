@@ -8,11 +8,11 @@ use guideway_model::{Command, Object, Outcome, Proposal, State};
 
 use crate::blocking::blocking;
 use crate::caller::Caller;
+use crate::failure::object_of;
 use crate::ports::{SessionImpact, TriedChange};
 use crate::server::Server;
 use crate::status::Status;
 use crate::words::node_name;
-use crate::write::object_of;
 
 /// Commands of one change that nodes are asked to measure; of larger ones only the tables are compared.
 const COMMANDS: usize = 256;

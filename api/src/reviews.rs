@@ -16,10 +16,11 @@ use guideway_model::{Object, State};
 use serde_json::{Value, json};
 
 use crate::answer;
-use crate::attribution::{now, take_sent};
+use crate::attribution::take_sent;
 use crate::blocking::blocking;
 use crate::body::Payload;
 use crate::candidate;
+use crate::clock::now;
 use crate::failure::refused;
 use crate::permission;
 use crate::query::{Freshness, WriteParameters};

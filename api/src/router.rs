@@ -13,39 +13,20 @@ use axum::routing::{any, get, post};
 use axum::{Extension, Router};
 use bytes::Bytes;
 use futures_util::stream;
-use guideway_identity::CookieKey;
 use serde_json::Value;
 
-use crate::audit::{AuditLog, Event, Record};
+use crate::audit::{Event, Record};
 use crate::caller::Caller;
 use crate::failure::not_read;
-use crate::limits::Limits;
 use crate::ports::{Cluster, ReadinessCheck};
 use crate::query::Parameters;
+use crate::server::Options;
 use crate::server::Server;
 use crate::status::Status;
 use crate::{answer, dashboard, discovery, doorman, health, metrics, openapi, request, ui};
 
 /// Where a backup is taken.
 const BACKUP: &str = "/backup";
-
-/// What the composition root decides about the API.
-#[derive(Clone)]
-pub struct Options {
-    /// Version of the binary, such as `0.1.0`.
-    pub version: String,
-    /// Bounds.
-    pub limits: Limits,
-    /// Where writes, closes, drains, failed sign-ins and refusals are written down.
-    pub audit: AuditLog,
-    /// What the dashboard's cookies are signed with: the same on every node.
-    pub cookie_key: CookieKey,
-    /// Text of `/metrics`, in the exposition format of Prometheus.
-    pub metrics: MetricsText,
-}
-
-/// Gives the metrics of the process as text; `None` serves no `/metrics`.
-pub type MetricsText = Option<Arc<dyn Fn() -> String + Send + Sync>>;
 
 type Shared = State<Arc<Server>>;
 
@@ -81,8 +62,8 @@ pub fn router(cluster: Arc<dyn Cluster>, options: Options) -> Router {
                 .delete(dashboard::sign_out),
         )
         .route(dashboard::PASS_PATH, post(dashboard::give_pass))
-        .route(ui::BARE_PATH, get(ui::lead))
-        .route(ui::PATH, get(ui::page))
+        .route(crate::dashboard::BARE_PATH, get(ui::lead))
+        .route(crate::dashboard::UI_PATH, get(ui::page))
         .route("/ui/{*name}", get(ui::file))
         .route("/metrics", get(metrics_text))
         .route(BACKUP, get(backup))

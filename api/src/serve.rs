@@ -4,7 +4,7 @@
 //! request it is at; those that still run after the grace are aborted, which is safe because a connection owns nothing
 //! but its requests, and a request that is dropped leaves the cluster to finish or refuse what was proposed.
 
-mod connections;
+pub(crate) mod connections;
 mod doorstep;
 mod stall;
 
@@ -27,13 +27,14 @@ use tokio::task::JoinSet;
 use tokio_rustls::server::TlsStream;
 use tracing::{debug, warn};
 
+use self::connections::Connection;
 use crate::audit::{AuditLog, Event, Record};
 use crate::caller::{Caller, Peer};
 use crate::limits::Limits;
 use crate::metrics::{self, ConnectionCount, SignInFault};
+use crate::shutdown::ShutdownSignal;
 use crate::tls::{Retirements, ServerTls, is_about_certificate};
 use connections::Connections;
-pub(crate) use connections::{Connection, InUse};
 use doorstep::Doorstep;
 use stall::StallGuard;
 
@@ -49,31 +50,6 @@ const MAX_STREAMS: u32 = 256;
 const PING_INTERVAL: Duration = Duration::from_secs(30);
 /// First byte of a TLS handshake (RFC 8446, section 5.1); no HTTP request begins with it.
 const TLS_HANDSHAKE: u8 = 0x16;
-
-/// Tells requests that the server stops; watches end on it.
-#[derive(Clone, Debug)]
-pub(crate) struct ShutdownSignal(watch::Receiver<bool>);
-
-impl ShutdownSignal {
-    /// Completes when the server stops.
-    pub(crate) async fn raised(&mut self) {
-        // A closed channel means that the server is gone, which is the same.
-        let _closed = self.0.wait_for(|raised| *raised).await.is_err();
-    }
-
-    /// Whether the server stops.
-    pub(crate) fn is_raised(&self) -> bool {
-        *self.0.borrow()
-    }
-}
-
-/// Completes when the server stops; never for a request that came without the signal.
-pub(crate) async fn stopped(signal: &mut Option<ShutdownSignal>) {
-    match signal {
-        Some(signal) => signal.raised().await,
-        None => std::future::pending().await,
-    }
-}
 
 /// How connections are made.
 #[derive(Clone, Debug)]

@@ -2,23 +2,23 @@
 
 use std::sync::Arc;
 
+use axum::response::IntoResponse;
 use guideway_identity::CookieKey;
 use guideway_model::State;
+use guideway_model::authority::{Attributes, ResourceAttributes, authorize};
 use guideway_model::object::ObjectKey;
 use tokio::sync::{Mutex, MutexGuard};
 
 use crate::audit::AuditLog;
 use crate::caller::Caller;
-use crate::computed::Looks;
+use crate::computed::looks::Looks;
 use crate::failure::not_read;
 use crate::limits::{Exhausted, FairQueue, FairShare, Limits, Permit, Turn};
 use crate::metrics::{self, Bound};
-use crate::permission;
 use crate::ports::Cluster;
 use crate::query::Freshness;
-use crate::router::{MetricsText, Options};
 use crate::sessions::census::Census;
-use crate::sign_in::SignInLimit;
+use crate::sign_in::limit::SignInLimit;
 use crate::status::Status;
 
 /// Locks that spread the objects being patched; two objects may share one, which costs only time.
@@ -109,7 +109,7 @@ impl Server {
     fn admit(&self, slots: &FairShare, caller: &Caller, bound: Bound, what: &str) -> Result<Permit, Status> {
         let user = caller.account();
         let connection = caller.connection.as_ref().map(|connection| connection.in_use());
-        let permit = slots.acquire(user, connection, || permission::is_administrator(self, caller));
+        let permit = slots.acquire(user, connection, || is_administrator(self, caller));
         permit.map_err(|exhausted| {
             metrics::refused(bound);
             Status::too_many_requests(match exhausted {
@@ -169,4 +169,33 @@ impl Server {
             }
         }
     }
+}
+
+/// What the composition root decides about the API.
+#[derive(Clone)]
+pub struct Options {
+    /// Version of the binary, such as `0.1.0`.
+    pub version: String,
+    /// Bounds.
+    pub limits: Limits,
+    /// Where writes, closes, drains, failed sign-ins and refusals are written down.
+    pub audit: AuditLog,
+    /// What the dashboard's cookies are signed with: the same on every node.
+    pub cookie_key: CookieKey,
+    /// Text of `/metrics`, in the exposition format of Prometheus.
+    pub metrics: MetricsText,
+}
+
+/// Gives the metrics of the process as text; `None` serves no `/metrics`.
+pub type MetricsText = Option<Arc<dyn Fn() -> String + Send + Sync>>;
+
+/// Whether a caller may do everything to every resource, as `cluster-admin` may.
+fn is_administrator(server: &Server, caller: &Caller) -> bool {
+    let state = server.cluster.watch().borrow().state.clone();
+    let everything = ResourceAttributes {
+        group: "*",
+        resource: "*",
+        ..ResourceAttributes::default()
+    };
+    authorize(&state, &caller.user, &Attributes::resource("*", everything)).allowed
 }

@@ -30,15 +30,13 @@ use crate::server::Server;
 use crate::status::Status;
 use crate::target::Target;
 use crate::words::node_name;
+use crate::words::{MISSING, not_answered};
 
 use query::Wanted;
 pub(crate) use watch::watch;
 
 /// Sessions that one `deletecollection` closes at most; the answer says when there are more.
 const CLOSED_AT_ONCE: usize = 1_000_000;
-
-/// What it means for a list that a node did not answer.
-const MISSING: &str = "their sessions are missing";
 
 /// Answers `GET` on one session.
 pub(crate) async fn get(server: &Server, target: &Target) -> Result<Response<Body>, Status> {
@@ -200,12 +198,6 @@ fn silent(state: &State, node: NodeId) -> Status {
         "node {}, which carries the session, did not answer in time; it is safe to try again",
         node_name(state, node)
     ))
-}
-
-/// What a list says of nodes that did not answer.
-pub(crate) fn not_answered(state: &State, nodes: &[NodeId], consequence: &str) -> Option<String> {
-    let names: Vec<String> = nodes.iter().map(|node| node_name(state, *node)).collect();
-    (!names.is_empty()).then(|| format!("no answer from {}: {consequence}", names.join(", ")))
 }
 
 fn count(number: usize, what: &str) -> String {

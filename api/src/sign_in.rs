@@ -1,37 +1,23 @@
 //! Finds out who sent a request: by the certificate of the connection, a bearer token, or the cookie of the dashboard.
 
 pub(crate) mod cookie;
-mod credential;
+pub(crate) mod credential;
 mod impersonation;
-mod limit;
+pub(crate) mod limit;
 pub(crate) mod origin;
-
-use std::net::IpAddr;
 
 use axum::http::{HeaderMap, Method, Uri};
 use guideway_model::State;
 
-use crate::attribution::now;
 use crate::caller::{Caller, Peer};
-use crate::metrics::{self, SignInFault};
+use crate::clock::now;
+use crate::metrics::SignInFault;
 use crate::server::Server;
-use crate::status::Status;
 
+use self::credential::Credential;
+use crate::auth_failure::Refused;
 use cookie::Cookie;
-pub(crate) use credential::{Credential, record};
-pub(crate) use limit::SignInLimit;
 use origin::{Origin, PAGE};
-
-/// Why nobody was signed in.
-#[derive(Debug)]
-pub(crate) struct Refused {
-    /// Class, for the metric.
-    pub(crate) fault: SignInFault,
-    /// For the audit log; the client is not told which of its parts is wrong.
-    pub(crate) why: String,
-    /// For the client.
-    pub(crate) status: Status,
-}
 
 /// Who sends a request with this head through a connection of this peer.
 ///
@@ -158,59 +144,4 @@ fn nothing() -> Refused {
         SignInFault::Nothing,
         "no certificate, no token and no cookie".to_owned(),
     )
-}
-
-/// The address whose failures are counted together: IPv6 clients have a whole /64 to themselves.
-pub(crate) fn counted_address(address: IpAddr) -> IpAddr {
-    match address.to_canonical() {
-        IpAddr::V6(v6) => {
-            let [a, b, c, d, ..] = v6.segments();
-            IpAddr::from([a, b, c, d, 0, 0, 0, 0])
-        }
-        v4 @ IpAddr::V4(_) => v4,
-    }
-}
-
-impl Refused {
-    /// Nobody is known.
-    pub(crate) fn unauthorized(fault: SignInFault, why: String) -> Refused {
-        Refused {
-            fault,
-            why,
-            status: Status::unauthorized(),
-        }
-    }
-
-    /// Someone may not act as someone else.
-    pub(crate) fn forbidden(status: Status) -> Refused {
-        Refused {
-            fault: SignInFault::Impersonation,
-            why: status.message().to_owned(),
-            status,
-        }
-    }
-
-    /// A page of someone else's has a browser ask.
-    pub(crate) fn foreign() -> Refused {
-        Refused::cross_site("a page of another origin asks; only pages of this node may".to_owned())
-    }
-
-    /// A browser's own credentials do not open this.
-    fn cross_site(why: String) -> Refused {
-        Refused {
-            fault: SignInFault::CrossSite,
-            status: Status::forbidden(format!("forbidden: {why}")),
-            why,
-        }
-    }
-
-    /// Too many failures from this address.
-    pub(crate) fn limited(status: Status) -> Refused {
-        metrics::refused(metrics::Bound::SignIns);
-        Refused {
-            fault: SignInFault::Limited,
-            why: "too many failed sign-ins from this address".to_owned(),
-            status,
-        }
-    }
 }

@@ -14,13 +14,9 @@ use bytes::Bytes;
 
 use crate::caller::Peer;
 use crate::dashboard;
+use crate::dashboard::UI_PATH;
 use crate::server::Server;
 use crate::status::Status;
-
-/// Where they are.
-pub(crate) const PATH: &str = "/ui/";
-/// The same as people type it.
-pub(crate) const BARE_PATH: &str = "/ui";
 
 const INDEX: &str = "index.html";
 /// Names below it change with their contents, so that browsers may keep them for good.
@@ -28,7 +24,7 @@ const LASTING: &str = "assets/";
 
 /// One file of the dashboard.
 struct File {
-    /// Path below [`PATH`].
+    /// Path below [`UI_PATH`].
     name: &'static str,
     content_type: &'static str,
     bytes: &'static [u8],
@@ -53,7 +49,7 @@ pub fn has_dashboard() -> bool {
 
 /// Leads to the page.
 pub(crate) async fn lead() -> Response<Body> {
-    let location = [(LOCATION, HeaderValue::from_static(PATH))];
+    let location = [(LOCATION, HeaderValue::from_static(UI_PATH))];
     (StatusCode::PERMANENT_REDIRECT, location).into_response()
 }
 
@@ -76,7 +72,7 @@ pub(crate) async fn page(State(server): State<Arc<Server>>, request: Request) ->
 pub(crate) async fn file(Path(name): Path<String>, headers: HeaderMap) -> Response<Body> {
     let Some(file) = find(&name) else {
         return Status::no_such_path(format!(
-            "the dashboard has no file {name:?}; it begins at {PATH}, and an open page of another version is to be reloaded"
+            "the dashboard has no file {name:?}; it begins at {UI_PATH}, and an open page of another version is to be reloaded"
         ))
         .into_response();
     };

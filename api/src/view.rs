@@ -5,6 +5,7 @@ use axum::http::HeaderMap;
 use serde_json::{Map, Value, json};
 
 use crate::negotiate;
+use crate::negotiate::Form;
 use crate::query::Parameters;
 use crate::resource::api_version;
 use crate::status::Status;
@@ -16,18 +17,6 @@ use crate::target::Target;
 pub(crate) struct View {
     form: Form,
     include: Include,
-}
-
-/// A form of objects.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) enum Form {
-    /// As they are.
-    #[default]
-    Object,
-    /// `PartialObjectMetadata`
-    Metadata,
-    /// `Table`, in this version of `meta.k8s.io`.
-    Table(&'static str),
 }
 
 /// `includeObject`: what a row of a table has besides its cells.

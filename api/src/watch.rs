@@ -25,8 +25,8 @@ use crate::metrics::WatchCount;
 use crate::permission::Right;
 use crate::query::{Freshness, WatchParameters, WatchStart};
 use crate::selector::Selector;
-use crate::serve::{ShutdownSignal, stopped};
 use crate::server::Server;
+use crate::shutdown::{ShutdownSignal, stopped};
 use crate::status::Status;
 use crate::target::Target;
 

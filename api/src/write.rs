@@ -7,7 +7,7 @@ use axum::http::{Response, StatusCode};
 use guideway_model::command::Part;
 use guideway_model::meta::{ObjectMeta, Uid};
 use guideway_model::object::ObjectKey;
-use guideway_model::{Command, Kind, Object, Outcome, State};
+use guideway_model::{Command, Kind, Object, State};
 use serde_json::Value;
 use uuid::Uuid;
 
@@ -17,7 +17,8 @@ use crate::audit::{Event, Record};
 use crate::body::Payload;
 use crate::candidate::{self, Preconditions, metadata_text};
 use crate::deeds;
-use crate::failure::{not_committed, refused};
+use crate::failure::not_committed;
+use crate::failure::object_of;
 use crate::patch::TRIES;
 use crate::permission;
 use crate::query::{Freshness, WriteParameters};
@@ -290,17 +291,6 @@ fn is_same_configuration(old: &ObjectMeta, new: &ObjectMeta) -> bool {
     (old.generation, &old.labels, &old.finalizers, &old.owner_references)
         == (new.generation, &new.labels, &new.finalizers, &new.owner_references)
         && annotations(old).eq(annotations(new))
-}
-
-/// The object in an outcome, or the refusal as a `Status`.
-pub(crate) fn object_of(outcome: Outcome) -> Result<Object, Status> {
-    match outcome {
-        Outcome::Object(object) => Ok(*object),
-        Outcome::Refused(refusal) => Err(refused(refusal)),
-        other @ (Outcome::Done | Outcome::NodeId(_) | Outcome::Together(_)) => Err(Status::internal(format!(
-            "a write of an object ended with {other:?}; read the object to see what it did"
-        ))),
-    }
 }
 
 /// A stored object, or 404.

@@ -1,97 +1,28 @@
 //! What this node answers when another calls it.
 
 use std::sync::atomic::Ordering;
-use std::time::Duration;
 
 use bytes::Bytes;
 use guideway_identity::{Joiner, Validity};
+use guideway_model::Outcome;
 use guideway_model::command::Command;
 use guideway_model::digest::Digest;
 use guideway_model::errand::Act;
-use guideway_model::node::{Incarnation, NodeFacts};
-use guideway_model::{NodeId, Outcome, Refusal};
 use openraft::raft::{AppendEntriesRequest, TransferLeaderRequest, VoteRequest};
 use rustls_pki_types::UnixTime;
+use serde::Serialize;
 use serde::de::DeserializeOwned;
-use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 
-use crate::credentials::Names;
-use crate::credentials::keyring::StoredAuthorities;
 use crate::engine::{Engine, Running, blocking};
-use crate::errands::Visitor;
 use crate::identity::Identity;
-use crate::latency::DiskLatency;
+use crate::messages::{JoinQuestion, Place, Pong};
 use crate::metrics;
 use crate::raft_types::Types;
-use crate::space::SpaceReport;
 use crate::transport::snapshot::{Frames, Preamble};
 use crate::transport::{Answer, Call, Levels, Service, append};
+use crate::trust::Visitor;
 use crate::trust::{Caller, Roster};
-
-/// How long members may take to agree on a place for a new one.
-pub(crate) const JOIN_TIMEOUT: Duration = Duration::from_secs(30);
-
-/// What a node says that is alive.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Pong {
-    /// This start of it.
-    pub(crate) incarnation: Incarnation,
-    /// Its disk.
-    pub(crate) space: SpaceReport,
-    /// Whether it is about to stop, so that leadership must not be handed to it.
-    pub(crate) resigned: bool,
-    /// The latency of its log. Guideway 0.1.0 does not send it.
-    #[serde(default)]
-    pub(crate) disk: DiskLatency,
-    /// Why its Raft does not run, if it does not.
-    #[serde(default)]
-    pub(crate) problem: Option<String>,
-    /// The step of key rotation that its keyring follows; 0 if none.
-    #[serde(default)]
-    pub(crate) key_step: u64,
-}
-
-/// What a node says that was asked for a place in the cluster.
-#[derive(Clone, PartialEq, Serialize, Deserialize)]
-pub(crate) enum Place {
-    /// There is one.
-    Given {
-        /// The number of the new node.
-        node: NodeId,
-        /// Identity of the cluster.
-        cluster: String,
-        /// Certificate of the new node, followed by the authority's, in PEM.
-        certificate: String,
-        /// Certificate of the cluster's authority, in PEM.
-        authority: String,
-        /// Its key, in PEM: the new node signs its own certificates from then on.
-        authority_key: String,
-        /// The keys with which Secrets are sealed, as their file has them.
-        sealing_key: String,
-        /// The CAs, if they have been rotated.
-        #[serde(default, skip_serializing_if = "Option::is_none")]
-        keyring: Option<Box<StoredAuthorities>>,
-        /// Members.
-        roster: Roster,
-    },
-    /// The cluster decided against it.
-    Refused(Refusal),
-    /// The cluster could not decide.
-    Undecided(String),
-}
-
-/// What a node says of itself that asks for a place.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub(crate) struct JoinQuestion {
-    /// As it is replicated.
-    pub(crate) facts: NodeFacts,
-    /// For its certificate.
-    pub(crate) names: Names,
-}
-
-/// What a node answers a command beside it: what came of it, or why nothing did.
-pub(crate) type Beside<T> = Result<T, String>;
 
 impl Service for Engine {
     fn cluster(&self) -> &str {
@@ -253,7 +184,7 @@ impl Engine {
     async fn receive(&self, running: Running, mut frames: Frames) -> Result<Answer, Answer> {
         let bad = |error: std::io::Error| Answer::bad_request(error.to_string());
         let failed = |error: std::io::Error| Answer::unavailable(error.to_string());
-        let crashed = |error: crate::StartError| Answer::unavailable(error.to_string());
+        let crashed = |error: crate::config::error::StartError| Answer::unavailable(error.to_string());
         let preamble: Preamble = read(&frames.next().await.map_err(bad)?)?;
         let snapshots = running.snapshots.clone();
         let mut writer = blocking(move || snapshots.begin())

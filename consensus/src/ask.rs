@@ -9,9 +9,6 @@ use crate::engine::Engine;
 use crate::metrics;
 use crate::transport::{ANSWER_LIMIT, Answer, Call, CallError, QUESTION_LIMIT};
 
-/// Questions that a node answers at once; more wait, and those who ask lose patience by themselves.
-pub(crate) const AT_ONCE: usize = 16;
-
 /// Why a question has no answer.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum AskError {

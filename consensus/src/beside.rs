@@ -135,7 +135,7 @@ impl Beside {
     pub async fn finalize(&self, dry_run: bool) -> Result<Finalized, BesideError> {
         match self
             .peers
-            .call::<_, answer::Beside<_>>(&self.target, Call::Finalize, &dry_run, PATIENCE)
+            .call::<_, crate::messages::Beside<_>>(&self.target, Call::Finalize, &dry_run, PATIENCE)
             .await
         {
             Ok(answer) => answer.map_err(BesideError::Failed),
@@ -154,7 +154,7 @@ impl Beside {
         let timeout = 2 * key_rotation::TIMEOUT + PATIENCE;
         match self
             .peers
-            .call::<_, answer::Beside<_>>(&self.target, Call::RotateKeys, &extent, timeout)
+            .call::<_, crate::messages::Beside<_>>(&self.target, Call::RotateKeys, &extent, timeout)
             .await
         {
             Ok(answer) => answer.map_err(BesideError::Failed),
@@ -184,7 +184,7 @@ impl Beside {
 
     async fn ask<T: DeserializeOwned>(&self, call: Call, question: &impl Serialize) -> Result<T, BesideError> {
         let answer = self.peers.call(&self.target, call, question, PATIENCE).await;
-        let answer: answer::Beside<T> = answer.map_err(|error| self.silent(&error))?;
+        let answer: crate::messages::Beside<T> = answer.map_err(|error| self.silent(&error))?;
         answer.map_err(BesideError::Failed)
     }
 

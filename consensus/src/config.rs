@@ -1,5 +1,8 @@
 //! What a node is started with.
 
+pub(crate) mod audit;
+pub(crate) mod error;
+
 use std::fmt;
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -11,8 +14,8 @@ use futures_util::future::BoxFuture;
 use guideway_model::Proposal;
 use guideway_model::node::{Incarnation, NodeFacts, NodeFigures};
 
+use crate::config::audit::Ledger;
 use crate::credentials::Names;
-use crate::errands::Ledger;
 
 /// Hands an entry of the log to the state.
 pub type Entries = Arc<dyn Fn(Proposal) -> Proposal + Send + Sync>;

@@ -1,5 +1,6 @@
 //! What the parts of a node share: who it is, the state it publishes, the others, and Raft while it runs.
 
+use std::io;
 use std::path::PathBuf;
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -8,25 +9,26 @@ use std::time::{Duration, Instant};
 use guideway_model::NodeId;
 use guideway_model::meta::UnixMillis;
 use guideway_model::state::Applied;
-use openraft::async_runtime::watch::WatchReceiver;
+use openraft::RaftLogReader;
+use tokio::sync::oneshot;
 use tokio::sync::{Semaphore, mpsc, watch};
 
 use crate::clock::{self, ClusterClock};
 use crate::config::Config;
-use crate::consensus::StartError;
+use crate::config::error::StartError;
 use crate::credentials::Credentials;
 use crate::credentials::keyring::Keyring;
 use crate::identity::Identity;
 use crate::machine::{Machine, SnapshotPressure};
 use crate::members::Members;
-use crate::raft_types::{Raft, RaftMetrics};
+use crate::metrics;
+use crate::raft_types::RaftMetrics;
 use crate::space::Space;
 use crate::store::{LogStore, OpenError, Snapshots, Store};
 use crate::timeouts::Timeouts;
 use crate::transport::network::Network;
 use crate::transport::{Dialer, Levels, Peers};
 use crate::trust::{Roster, Trust};
-use crate::{ask, recover};
 
 /// One node.
 pub(crate) struct Engine {
@@ -54,7 +56,7 @@ pub(crate) struct Engine {
     pub(crate) resigned: AtomicBool,
     pub(crate) pressure: Arc<SnapshotPressure>,
     /// Asks the supervisor to rebuild the store for this node alone.
-    pub(crate) rebuild: mpsc::Sender<recover::Request>,
+    pub(crate) rebuild: mpsc::Sender<crate::engine::Request>,
     running: watch::Sender<Option<Running>>,
     down: Mutex<Down>,
 }
@@ -81,7 +83,7 @@ impl Engine {
         config: Config,
         credentials: Credentials,
         heard: Roster,
-    ) -> (Arc<Engine>, mpsc::Receiver<recover::Request>) {
+    ) -> (Arc<Engine>, mpsc::Receiver<crate::engine::Request>) {
         let (applied, receiver) = watch::channel(Applied::default());
         let trust = Arc::new(Trust::new(
             identity.cluster.clone(),
@@ -92,7 +94,7 @@ impl Engine {
         let dialer = Dialer::of_member(&credentials, trust.clone());
         let levels = Levels::of_node(config.facts.level, receiver.clone());
         let tuning = &config.tuning;
-        let (rebuild, requests) = recover::requests();
+        let (rebuild, requests) = crate::engine::requests();
         let engine = Arc::new(Engine {
             rebuild,
             peers: Arc::new(Peers::new(identity.cluster.clone(), Some(dialer)).checking(levels.clone())),
@@ -104,7 +106,7 @@ impl Engine {
             rotating: tokio::sync::Mutex::default(),
             members: Members::new(receiver),
             applied: Arc::new(applied),
-            questions: Semaphore::new(ask::AT_ONCE),
+            questions: Semaphore::new(crate::engine::AT_ONCE),
             space: Space::new(&config.data_dir, tuning.free_space_mark, tuning.ballast_bytes),
             timeouts: Arc::default(),
             clock: ClusterClock::default(),
@@ -203,7 +205,7 @@ impl Engine {
         let network = Network {
             peers: self.peers.clone(),
             members: self.members.clone(),
-            timeouts: self.timeouts.clone(),
+            extra_timeout: self.timeouts.extra(),
         };
         match Raft::new(self.id(), raft_config.into(), network, store.log.clone(), machine).await {
             Ok(raft) => {
@@ -291,4 +293,17 @@ impl StartError {
         let path = path.into();
         move |source| StartError::Io { path, source }
     }
+}
+
+pub(crate) type Raft = openraft::Raft<Types, Machine>;
+
+/// Questions that a node answers at once; more wait, and those who ask lose patience by themselves.
+pub(crate) const AT_ONCE: usize = 16;
+
+/// Asks the supervisor to rebuild the store; the answer says whether that was done.
+pub(crate) type Request = oneshot::Sender<Result<(), io::Error>>;
+
+/// Requests that wait: one is enough.
+pub(crate) fn requests() -> (mpsc::Sender<Request>, mpsc::Receiver<Request>) {
+    mpsc::channel(1)
 }

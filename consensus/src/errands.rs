@@ -4,39 +4,19 @@
 
 use std::future::Future;
 use std::net::IpAddr;
-use std::sync::Arc;
 
 use bytes::Bytes;
-use futures_util::future::BoxFuture;
 use guideway_model::command::Command;
 use guideway_model::errand::{Act, Errand};
 use guideway_model::{NodeId, Outcome, wire};
 
-use crate::answer::Beside;
+use crate::config::audit::WriteErrand;
 use crate::engine::Engine;
+use crate::messages::Beside;
 use crate::propose::Handed;
 use crate::transport::{Answer, Call};
 use crate::trust::Caller;
-
-/// Writes one errand down.
-pub type WriteErrand = Box<dyn FnOnce(Errand) + Send>;
-
-/// Takes a place for the line of an errand; the error says why there is none.
-pub type Ledger = Arc<dyn Fn() -> BoxFuture<'static, Result<WriteErrand, String>> + Send + Sync>;
-
-/// A [`Ledger`] that writes nothing.
-pub fn no_ledger() -> Ledger {
-    Arc::new(|| Box::pin(async { Ok(Box::new(|_| ()) as WriteErrand) }))
-}
-
-/// Whoever is at the other end of a connection, and where that is.
-#[derive(Clone, Debug)]
-pub(crate) struct Visitor {
-    /// Who.
-    pub(crate) caller: Caller,
-    /// From where.
-    pub(crate) from: IpAddr,
-}
+use crate::trust::Visitor;
 
 /// What was done, and at which index of the log if at one.
 type Done<T> = Result<(T, Option<u64>), String>;

@@ -18,17 +18,18 @@ use rustls::AlertDescription;
 use rustls_pki_types::UnixTime;
 use tokio::sync::watch;
 
-use crate::answer::{JOIN_TIMEOUT, JoinQuestion, Place};
 use crate::clock;
 use crate::config::Tuning;
 use crate::credentials::folder::{self, Folder};
 use crate::credentials::keyring::StoredAuthorities;
 use crate::credentials::{Credentials, CredentialsError, Names, certified};
+use crate::engine::Raft;
 use crate::engine::blocking;
 use crate::identity::Identity;
 use crate::machine::{Machine, SnapshotPressure};
 use crate::members::Members;
-use crate::raft_types::{Payload, Raft};
+use crate::messages::{JOIN_TIMEOUT, JoinQuestion, Place};
+use crate::raft_types::Payload;
 use crate::store::{self, Store};
 use crate::transport::network::Network;
 use crate::transport::{Call, CallError, Dialer, Levels, Peers, Target};
@@ -261,7 +262,7 @@ async fn first_entries(store: &Store, commands: Vec<Command>, peer_address: &str
     let network = Network {
         peers: Arc::new(Peers::new(String::new(), None)),
         members: Members::new(applied_here.clone()),
-        timeouts: Arc::default(),
+        extra_timeout: tokio::sync::watch::Sender::default().subscribe(),
     };
     let config = Tuning::default().raft()?;
     let raft = Raft::new(FIRST.0, config.into(), network, store.log.clone(), machine);

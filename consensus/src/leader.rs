@@ -14,10 +14,11 @@ use guideway_model::{NodeId, State};
 use openraft::ServerState;
 use openraft::async_runtime::watch::WatchReceiver;
 
-use crate::answer::Pong;
 use crate::engine::{Engine, Running};
 use crate::liveness::{self, Watchdog};
-use crate::membership::group::{Group, Handover};
+use crate::membership::group::Group;
+use crate::messages::Pong;
+use crate::propose::Handover;
 use crate::raft_types::RaftMetrics;
 use crate::silence::{Notice, Silence};
 use crate::transport::Call;

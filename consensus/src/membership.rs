@@ -9,14 +9,15 @@ use guideway_model::command::Command;
 use openraft::impls::BasicNode;
 use openraft::{ChangeMembers, ServerState};
 
-use crate::answer::Pong;
 use crate::engine::{Engine, Running};
+use crate::messages::Pong;
 use crate::propose::ProposeError;
 use crate::raft_types::RaftMetrics;
 
 pub(crate) mod group;
 
-use self::group::{Group, Handover, Step};
+use self::group::{Group, Step};
+use crate::propose::Handover;
 
 /// Why a member was not promoted or removed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

@@ -7,12 +7,10 @@ use bytes::Bytes;
 use guideway_model::command::{Command, Proposal};
 use guideway_model::meta::UnixMillis;
 use guideway_model::{NodeId, Outcome, State, wire};
-use openraft::async_runtime::watch::WatchReceiver;
 use openraft::errors::{ClientWriteError, RaftError};
 use serde::{Deserialize, Serialize};
 
 use crate::engine::{Engine, Running};
-use crate::membership::group::Handover;
 use crate::metrics;
 use crate::raft_types::Payload;
 use crate::space::Account;
@@ -304,6 +302,15 @@ fn encode(level: u32, time: UnixMillis, command: &Command) -> Vec<u8> {
             command: command.clone(),
         },
     )
+}
+
+/// Why leadership is handed over.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Handover {
+    /// This node is about to go, and anyone is better than nobody.
+    Needed,
+    /// This node could lead on.
+    Wanted,
 }
 
 #[cfg(test)]

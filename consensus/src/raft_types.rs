@@ -7,8 +7,6 @@ use guideway_model::Outcome;
 use openraft::impls::{BasicNode, leader_id_adv::LeaderId as RaftLeaderId};
 use serde::{Deserialize, Serialize};
 
-use crate::machine::Machine;
-
 openraft::declare_raft_types!(
     /// Types of the Guideway log.
     pub(crate) Types:
@@ -19,7 +17,6 @@ openraft::declare_raft_types!(
         AsyncRuntime = crate::raft_clock::ScaledRuntime,
 );
 
-pub(crate) type Raft = openraft::Raft<Types, Machine>;
 pub(crate) type Entry = openraft::type_config::alias::EntryOf<Types>;
 pub(crate) type EntryPayload = openraft::EntryPayload<Payload, u64, BasicNode>;
 pub(crate) type LeaderId = RaftLeaderId<u64, u64>;

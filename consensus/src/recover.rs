@@ -16,12 +16,11 @@ use guideway_model::state::State;
 use guideway_model::{NodeId, wire};
 use openraft::RaftLogReader;
 use openraft::impls::BasicNode;
-use openraft::storage::{RaftLogStorage, RaftLogStorageExt};
 use serde::{Deserialize, Serialize};
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::oneshot;
 
 use crate::clock;
-use crate::consensus::StartError;
+use crate::config::error::StartError;
 use crate::engine::{Engine, blocking};
 use crate::raft_types::{Entry, EntryPayload, LeaderId, LogId, Membership, Payload, Vote};
 use crate::stopped::Stopped;
@@ -93,14 +92,6 @@ pub enum RecoverError {
 
 /// How long the node may take to lead what is left.
 const LEAD_TIMEOUT: Duration = Duration::from_secs(20);
-
-/// Asks the supervisor to rebuild the store; the answer says whether that was done.
-pub(crate) type Request = oneshot::Sender<Result<(), io::Error>>;
-
-/// Requests that wait: one is enough.
-pub(crate) fn requests() -> (mpsc::Sender<Request>, mpsc::Receiver<Request>) {
-    mpsc::channel(1)
-}
 
 impl Engine {
     /// What is lost.

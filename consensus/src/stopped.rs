@@ -10,7 +10,7 @@ use openraft::storage::RaftStateMachine;
 use openraft::{RaftLogReader, StorageHelper};
 use tokio::sync::watch;
 
-use crate::consensus::StartError;
+use crate::config::error::StartError;
 use crate::engine::blocking;
 use crate::identity::Identity;
 use crate::machine::{Machine, SnapshotPressure};

@@ -12,19 +12,18 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use openraft::async_runtime::watch::WatchReceiver;
 use tokio::sync::mpsc;
 
 use crate::engine::{Engine, blocking};
+use crate::metrics;
 use crate::raft_types::RaftServerMetrics;
 use crate::store::Store;
-use crate::{metrics, recover};
 
 /// First and longest pause before the store is opened again.
 const BACKOFF: [Duration; 2] = [Duration::from_millis(500), Duration::from_secs(15)];
 
 /// Runs until the node stops; the store is closed when it returns.
-pub(crate) async fn supervise(engine: Arc<Engine>, store: Store, mut rebuilds: mpsc::Receiver<recover::Request>) {
+pub(crate) async fn supervise(engine: Arc<Engine>, store: Store, mut rebuilds: mpsc::Receiver<crate::engine::Request>) {
     let mut store = store;
     loop {
         let ended = tokio::select! {
@@ -65,11 +64,11 @@ enum Ended {
     /// The store has failed; without a problem the node is to stop.
     Failed(Option<String>),
     /// The others are lost for good.
-    Rebuild(recover::Request),
+    Rebuild(crate::engine::Request),
 }
 
 /// Stops Raft, makes this node the only one, and starts Raft again.
-async fn rebuild(engine: &Arc<Engine>, store: Store, request: recover::Request) -> Option<Store> {
+async fn rebuild(engine: &Arc<Engine>, store: Store, request: crate::engine::Request) -> Option<Store> {
     tracing::warn!("the quorum is given up, as an operator asks; this node becomes the only member");
     let problem = "the cluster is being rebuilt from this node".to_owned();
     engine.close(store, Some(problem)).await;

@@ -13,9 +13,9 @@ use guideway_model::NodeId;
 use tokio::sync::watch;
 use tokio::time::MissedTickBehavior;
 
-use crate::answer::Pong;
 use crate::engine::Engine;
 use crate::latency::{DiskLatency, Headroom, Latency, Window};
+use crate::messages::Pong;
 use crate::metrics;
 use crate::raft_clock::ScaleRequest;
 
@@ -58,6 +58,11 @@ impl Timeouts {
     /// A timeout for something that waits for the log.
     pub(crate) fn for_log(&self, base: Duration) -> Duration {
         base + *self.extra.borrow()
+    }
+
+    /// What [`Timeouts::for_log`] adds.
+    pub(crate) fn extra(&self) -> watch::Receiver<Duration> {
+        self.extra.subscribe()
     }
 
     /// A timeout for a call that needs no disk.

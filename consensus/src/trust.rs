@@ -9,6 +9,7 @@
 //! reached by a leader that it does not know, from which alone it can learn of it.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
 use std::sync::Arc;
 
 use guideway_identity::{Joiner, PeerIdentity, parse_joiner, parse_peer, verify_issued};
@@ -298,4 +299,13 @@ impl Trust {
 /// What of a state this module judges by.
 pub(crate) fn membership(state: &State) -> Vec<(NodeId, Vec<Digest>)> {
     state.nodes().map(|(id, record)| (id, record.keys.clone())).collect()
+}
+
+/// Whoever is at the other end of a connection, and where that is.
+#[derive(Clone, Debug)]
+pub(crate) struct Visitor {
+    /// Who.
+    pub(crate) caller: Caller,
+    /// From where.
+    pub(crate) from: IpAddr,
 }

@@ -19,8 +19,8 @@ use metrics::Counter;
 use crate::access_log::line::Line;
 use crate::access_log::output::{LogFile, Output};
 use crate::clock::Clock;
+use crate::config::error::StartError;
 use crate::config::{AccessLogConfig, AccessLogTarget};
-use crate::plane::StartError;
 
 /// Lines in a batch; a full one is handed over at once, others a few times a second.
 const BATCH: usize = 64;

@@ -167,7 +167,7 @@ impl Ledger {
         Ledger {
             clock,
             generation: 0,
-            tallies: Tallies::new(shared),
+            tallies: Tallies::new(&shared.symptoms, &shared.guards.fair_share),
             log: shared
                 .log
                 .as_ref()

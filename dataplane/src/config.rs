@@ -1,5 +1,7 @@
 //! What a data plane is started with.
 
+pub(crate) mod error;
+
 use std::net::IpAddr;
 use std::num::NonZeroUsize;
 use std::path::PathBuf;

@@ -3,6 +3,7 @@
 //! Who lives here: the thread `dataplane`, which owns the relay threads' handles. It ends at shutdown, after the relay
 //! threads, which it tells to end and joins. It is the only caller of the observer.
 
+pub(crate) mod capacity;
 mod group;
 mod walk;
 pub(crate) mod watchdog;
@@ -144,7 +145,7 @@ impl Control {
         let keys = plan.listeners.iter().map(|listener| listener.socket);
         let udp = keys.filter(|key| key.protocol == Protocol::Udp);
         if self.shared.udp.ports.bar(&udp.map(|key| key.port).collect()) {
-            self.shared.metrics.announce_ports(&self.shared);
+            capacity::announce_ports(&self.shared);
         }
     }
 

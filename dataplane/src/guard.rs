@@ -10,6 +10,7 @@
 //! of the [`table`], each with a lock. Both are touched when a session begins and when it ends, never for a byte or datagram;
 //! the [`meter`] of a client's datagrams is an atomic number too.
 
+pub(crate) mod counters;
 pub(crate) mod fair_share;
 pub(crate) mod flow;
 pub(crate) mod meter;
@@ -28,21 +29,10 @@ use crate::core::bucket::{Bucket, Full, lesser, together};
 use crate::core::reason::CloseReason;
 use crate::core::slab::Key;
 use crate::core::time::Micros;
-use crate::guard::fair_share::FairShare;
+use crate::guard::counters::masked;
 use crate::guard::meter::Meter;
-use crate::guard::place::Endpoints;
-use crate::guard::scope::{Scope, ScopeKey, Scopes};
-use crate::guard::table::SourceTable;
+use crate::guard::scope::{Scope, ScopeKey};
 use crate::shared::Shared;
-
-/// What the threads of a node count together.
-#[derive(Debug)]
-pub(crate) struct Guards {
-    pub(crate) table: SourceTable,
-    pub(crate) scopes: Scopes,
-    pub(crate) endpoints: Endpoints,
-    pub(crate) fair_share: Arc<FairShare>,
-}
 
 /// What a listener says of each client.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -101,18 +91,6 @@ struct Booked {
     hash: u64,
     place: Key,
     meter: Option<Arc<Meter>>,
-}
-
-impl Guards {
-    /// Remembers at most `sources` clients without sessions, or a few more.
-    pub(crate) fn new(sources: usize) -> Guards {
-        Guards {
-            table: SourceTable::new(sources),
-            scopes: Scopes::default(),
-            endpoints: Endpoints::default(),
-            fair_share: Arc::default(),
-        }
-    }
 }
 
 impl ClientBounds {
@@ -431,22 +409,6 @@ fn book(
         place,
         meter: None,
     })
-}
-
-/// The first address of the client that an address is; IPv4-mapped ones are IPv4.
-pub(crate) fn masked(address: IpAddr, prefix: ClientPrefix) -> IpAddr {
-    match address.to_canonical() {
-        IpAddr::V4(address) => {
-            let cut = 32_u32.saturating_sub(u32::from(prefix.v4));
-            let mask = u32::MAX.checked_shl(cut).unwrap_or(0);
-            IpAddr::V4((address.to_bits() & mask).into())
-        }
-        IpAddr::V6(address) => {
-            let cut = 128_u32.saturating_sub(u32::from(prefix.v6));
-            let mask = u128::MAX.checked_shl(cut).unwrap_or(0);
-            IpAddr::V6((address.to_bits() & mask).into())
-        }
-    }
 }
 
 #[cfg(test)]

@@ -7,6 +7,7 @@
 //!
 //! UDP flows live in the same threads: [`core::flow`] is their machine.
 
+mod abort;
 mod access_log;
 mod account;
 mod affinity;
@@ -38,9 +39,10 @@ mod tls;
 mod udp;
 mod watch;
 
+pub use crate::config::error::StartError;
 pub use crate::core::reason::CloseReason;
+pub use crate::plane::{Answer, DataPlane, Figures, Observer, ShutdownReport};
 pub use crate::watch::{SessionEvent, SessionWatch, Watched};
 pub use config::{AccessLogConfig, AccessLogTarget, Config, Driver};
 pub use descriptors::open_descriptors;
 pub use driver::Running;
-pub use plane::{Answer, DataPlane, Figures, Observer, ShutdownReport, StartError};

@@ -6,6 +6,7 @@
 //! `no_sni` or `no_sni_match`. A session of a TLS port counts as accepted when its listener is known. Where several
 //! listeners share the port, sessions that never tell count under the listener `*:` and the port.
 
+pub(crate) mod active;
 pub(crate) mod datagrams;
 pub(crate) mod handshakes;
 pub(crate) mod node;

@@ -3,9 +3,7 @@
 mod sessions;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::io;
 use std::net::SocketAddr;
-use std::path::PathBuf;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::thread::JoinHandle;
@@ -19,18 +17,19 @@ use guideway_model::node::{BindResult, SocketKey};
 use guideway_model::pin::{PinKey, Pins};
 use rustix::io::Errno;
 
+use crate::abort::AbortOnPanic;
 use crate::access_log::AccessLog;
 use crate::affinity::Affinity;
 use crate::clock::Clock;
 use crate::config::Config;
+pub use crate::config::error::StartError;
 use crate::control::Control;
-use crate::control::watchdog::AbortOnPanic;
 use crate::core::expiry::Timeouts;
 use crate::core::selection::Sources;
 use crate::core::stale;
 use crate::descriptors::{Descriptors, OF_SESSION};
 use crate::driver::{self, Running};
-use crate::guard::Guards;
+use crate::guard::counters::Guards;
 use crate::metrics::node::NodeMetrics;
 use crate::needs::Needs;
 use crate::relay;
@@ -54,47 +53,6 @@ pub trait Observer: Send + Sync {
     fn suspected(&self) {}
     /// Everything alive has been looked at for the tables of this generation: see [`DataPlane::walked`].
     fn walked(&self, _generation: u64) {}
-}
-
-/// Why a data plane did not start.
-#[derive(Debug, thiserror::Error)]
-pub enum StartError {
-    /// More source addresses than a session can count.
-    #[error("source_addresses: {count} addresses, at most 255 are allowed; remove some")]
-    TooManySources {
-        /// How many there are.
-        count: usize,
-    },
-    /// A timeout that would close every session at once.
-    #[error("{field}: must be at least 1 ms")]
-    ZeroTimeout {
-        /// The configuration field.
-        field: &'static str,
-    },
-    /// The access log cannot be opened.
-    #[error("access log {path}: {source}; check that the folder exists and that this user may write there", path = path.display())]
-    AccessLog {
-        /// The file.
-        path: PathBuf,
-        /// What the operating system said.
-        source: io::Error,
-    },
-    /// io_uring was asked for by name.
-    #[error(
-        "io_uring cannot be had: {source}; ask for \"auto\" to go without where that is so, or allow it (kernel.io_uring_disabled, seccomp filters of containers)"
-    )]
-    NoIoUring {
-        /// What the operating system said.
-        source: io::Error,
-    },
-    /// A relay thread, or what it needs, cannot be had.
-    #[error("cannot create {what}: {source}")]
-    Resource {
-        /// What was to be created.
-        what: &'static str,
-        /// What the operating system said.
-        source: io::Error,
-    },
 }
 
 /// Figures of the moment.
@@ -130,7 +88,7 @@ impl DataPlane {
     /// Starts the threads; nothing listens before a plan is applied.
     pub fn start(config: Config, observer: Arc<dyn Observer>) -> Result<DataPlane, StartError> {
         let shared = Arc::new(share(config)?);
-        shared.metrics.announce(&shared);
+        crate::control::capacity::announce(&shared);
         shared.size();
         let mut workers = Vec::new();
         for seat in 0..shared.seats.len() {

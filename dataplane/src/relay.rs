@@ -17,6 +17,7 @@ mod connect;
 mod entrance;
 mod greeting;
 mod heading;
+pub(crate) mod ids;
 mod inspection;
 mod parting;
 mod pipe;
@@ -51,9 +52,9 @@ use rustix::event::Timespec;
 use rustix::event::epoll::{self, CreateFlags, EventData, EventFlags};
 use rustix::io::Errno;
 
+use crate::abort::AbortOnPanic;
 use crate::clock::WorkerClock;
 use crate::config::Driver;
-use crate::control::watchdog::AbortOnPanic;
 use crate::core::reason::CloseReason;
 use crate::core::time::Micros;
 use crate::relay::acceptor::Acceptors;

@@ -26,7 +26,7 @@ use crate::core::selection::Sources;
 use crate::descriptors::{Descriptors, OF_FLOW, OF_SESSION};
 use crate::driver::Running;
 use crate::ejections::Ejections;
-use crate::guard::Guards;
+use crate::guard::counters::Guards;
 use crate::inspect::Inquiry;
 use crate::metrics::node::NodeMetrics;
 use crate::needs::Needs;

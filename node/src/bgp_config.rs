@@ -5,7 +5,7 @@ use std::net::{IpAddr, Ipv4Addr};
 use clap::{Args, ValueEnum};
 use guideway_model::resource::{Announce, IpAddressPool, PoolPurpose};
 
-use crate::address_commands::{self, REQUEST_TIMEOUT};
+use crate::address_commands::REQUEST_TIMEOUT;
 use crate::client::{Access, Client, RequestError};
 
 /// BFD sends every 100 ms, and gives up after three missed packets.
@@ -70,7 +70,7 @@ struct Family {
 
 pub(crate) async fn print(access: Access, args: &BgpArgs) -> Result<String, BgpError> {
     let client = Client::new(access, REQUEST_TIMEOUT);
-    let mut pools: Vec<IpAddressPool> = address_commands::objects(&client, "ipaddresspools").await?;
+    let mut pools: Vec<IpAddressPool> = crate::client::addresses::objects(&client, "ipaddresspools").await?;
     pools.retain(|pool| pool.spec.announce == Announce::Bgp && pool.spec.purpose == PoolPurpose::Listener);
     if pools.is_empty() {
         return Err(BgpError::NoPool);

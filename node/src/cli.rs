@@ -15,11 +15,11 @@ use clap_complete::Shell;
 use guideway_identity::JoinToken;
 use guideway_model::NodeId;
 
+use crate::admin_kubeconfig::ADMIN_KUBECONFIG;
 use crate::check_host::{self, CheckHostArgs};
 use crate::client::{self, Access};
 use crate::config::{self, Config, LoadError};
 use crate::demo::{self, DemoOptions};
-use crate::membership::ADMIN_KUBECONFIG;
 use crate::parts::{Parts, Product};
 use crate::{
     address_commands, apply, bgp_config, egress_policy, membership, owner, reference, run, sessions, status, tokens,

@@ -11,7 +11,10 @@ use hyper_util::rt::TokioIo;
 use serde_json::Value;
 
 mod access;
+pub(crate) mod addresses;
 mod connection;
+pub(crate) mod nodes;
+pub(crate) mod tokens;
 
 pub use access::{Access, AccessError};
 

@@ -20,7 +20,7 @@ use guideway_model::{Command, NodeId};
 use tokio::sync::watch;
 
 use crate::deeds::DeedLog;
-use crate::node::Slot;
+use crate::node::slot::Slot;
 use crate::parts::Parts;
 use crate::questions::{Answer, Asker, Question};
 use crate::readiness::Readiness;

@@ -27,9 +27,10 @@ use clap::Args;
 use guideway_consensus::InviteError;
 use guideway_identity::TokenError;
 
+use crate::admin_kubeconfig::AdminError;
 use crate::client::{AccessError, RequestError};
 use crate::config::LoadError;
-use crate::membership::{AdminError, InitError, JoinError};
+use crate::membership::{InitError, JoinError};
 use crate::signals::Stop;
 use child::Children;
 use endpoints::Endpoints;

@@ -19,7 +19,7 @@ use guideway_model::node::Role;
 use guideway_model::session::LocalSessionId;
 use tokio::sync::watch;
 
-use crate::node::Slot;
+use crate::node::slot::Slot;
 use crate::readiness::Readiness;
 use closing::{Closing, Step};
 use work::{Which, Work};

@@ -23,7 +23,7 @@ pub(crate) use self::settings::Sources;
 use crate::config::Failover;
 use crate::key_rotation;
 use crate::metrics::NodeMetrics;
-use crate::node::Slot;
+use crate::node::slot::Slot;
 
 /// How long a node that shuts down waits for other nodes to take its addresses. After that they fail over.
 const HANDOVER_DEADLINE: Duration = Duration::from_secs(1);

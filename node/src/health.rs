@@ -19,7 +19,7 @@ use guideway_model::{Command, Incarnation, State};
 use tokio::sync::watch;
 
 use crate::metrics::NodeMetrics;
-use crate::node::Slot;
+use crate::node::slot::Slot;
 use crate::own_sockets::OwnSockets;
 use crate::readiness::Readiness;
 use closing::Closer;

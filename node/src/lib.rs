@@ -4,6 +4,7 @@
 //! carries values between them; what the values mean is decided elsewhere.
 #![forbid(unsafe_code)]
 
+mod admin_kubeconfig;
 pub mod cli;
 pub mod config;
 pub mod node;

@@ -1,23 +1,22 @@
 //! How this node gets its place: `init` makes a cluster, `join` asks for a place in one, with a token that `invite` made.
 
-use std::fs::{self, OpenOptions};
+use std::fs;
 use std::io::{self, Write};
 use std::net::SocketAddr;
 use std::os::unix::fs::OpenOptionsExt;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::time::Duration;
 
-use guideway_consensus::{self as consensus, Beside, BesideError, Founding, InviteError, Joining, Keyring};
-use guideway_identity::{AuthorityError, JoinToken, KubeconfigServer, MASTERS, UserSubject, Validity, kubeconfig};
+use guideway_consensus::{self as consensus, Beside, BesideError, Founding, InviteError, Joining};
+use guideway_identity::{JoinToken, KubeconfigServer};
 use guideway_model::meta::Uid;
 use guideway_model::{Command, NodeId, Refusal};
 use rustix::rand::{GetRandomFlags, getrandom};
-use rustls_pki_types::UnixTime;
 use uuid::Uuid;
 
 use guideway_model::resource::AddressUserKind;
 
-use crate::address_commands;
+use crate::admin_kubeconfig::{ADMIN_KUBECONFIG, AdminError, administrator, write_private, write_private_bytes};
 use crate::client::{Access, AccessError, Client, RequestError};
 use crate::config::Config;
 use crate::facts;
@@ -34,25 +33,6 @@ pub(crate) enum InitError {
     /// The administrator's kubeconfig could not be made.
     #[error(transparent)]
     Admin(#[from] AdminError),
-}
-
-/// Why there is no kubeconfig for the administrator.
-#[derive(Debug, thiserror::Error)]
-pub(crate) enum AdminError {
-    /// The authority cannot be read.
-    #[error(transparent)]
-    Credentials(#[from] consensus::CredentialsError),
-    /// The certificate cannot be signed.
-    #[error("the administrator's certificate cannot be signed: {0}")]
-    Sign(#[from] AuthorityError),
-    /// The file cannot be written.
-    #[error("{path:?}: {source}")]
-    Write {
-        /// Which.
-        path: PathBuf,
-        /// Why.
-        source: io::Error,
-    },
 }
 
 /// Why there is no kubeconfig with all nodes.
@@ -108,17 +88,10 @@ pub(crate) enum JoinError {
     Admin(#[from] AdminError),
 }
 
-/// Name of the administrator's kubeconfig in the data folder.
-pub(crate) const ADMIN_KUBECONFIG: &str = "admin.kubeconfig";
-
 /// Where the API lists nodes.
 const NODES: &str = "/apis/guideway.dev/v1alpha1/nodes";
 /// How long that may take.
 const NODES_TIMEOUT: Duration = Duration::from_secs(10);
-
-/// How long the administrator's certificate is good for. It is not renewed by itself: any member's machine can make
-/// another.
-const ADMIN_LIFE: Duration = Duration::from_secs(365 * 24 * 3600);
 
 /// Creates a cluster in `data_dir`, with this node as its first.
 pub(crate) async fn init(config: &Config) -> Result<NodeId, InitError> {
@@ -200,7 +173,7 @@ pub(crate) async fn kubeconfig_of_all(config: &Config) -> Result<String, Kubecon
     let nodes = nodes["items"].as_array().map(Vec::as_slice).unwrap_or_default();
     let mut servers: Vec<KubeconfigServer> = nodes.iter().map(named).collect();
     servers.sort_by_key(|server| server.name != config.name);
-    for floating in address_commands::visible(&client).await? {
+    for floating in crate::client::addresses::visible(&client).await? {
         if let Some(address) = floating.address().filter(|_| {
             floating
                 .status
@@ -215,53 +188,6 @@ pub(crate) async fn kubeconfig_of_all(config: &Config) -> Result<String, Kubecon
         }
     }
     Ok(administrator(&config.data_dir, &servers)?)
-}
-
-/// A kubeconfig with a context for each server, for a new administrator of the cluster whose member has this data folder.
-pub(crate) fn administrator(data_dir: &Path, servers: &[KubeconfigServer]) -> Result<String, AdminError> {
-    let keyring = Keyring::read(data_dir)?;
-    let (certificate, key) = admin_certificate(&keyring)?;
-    Ok(kubeconfig(servers, "admin", &keyring.bundle_pem(), &certificate, &key))
-}
-
-/// A client certificate and key for an administrator, in PEM. They outlast a key rotation that is in progress.
-pub(crate) fn admin_certificate(keyring: &Keyring) -> Result<(String, String), AuthorityError> {
-    let admin = UserSubject {
-        user: "admin".to_owned(),
-        groups: vec![MASTERS.to_owned()],
-    };
-    keyring
-        .newest()
-        .issue_user(&admin, Validity::starting(UnixTime::now(), ADMIN_LIFE))
-}
-
-/// Writes a file that only its owner may read.
-pub(crate) fn write_private(path: &Path, text: &str) -> Result<(), AdminError> {
-    write_private_bytes(path, text.as_bytes()).map_err(|source| AdminError::Write {
-        path: path.to_owned(),
-        source,
-    })
-}
-
-/// Writes a file that only its owner may read. What was there is replaced when the new one is whole, and never followed: whoever may
-/// write into the folder may have put a link there.
-pub(crate) fn write_private_bytes(path: &Path, bytes: &[u8]) -> io::Result<()> {
-    let mut unfinished = path.as_os_str().to_owned();
-    unfinished.push(".unfinished");
-    let unfinished = Path::new(&unfinished);
-    match fs::remove_file(unfinished) {
-        Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
-        Ok(()) | Err(_) => {}
-    }
-    let mut options = OpenOptions::new();
-    let mut file = options.write(true).create_new(true).mode(0o600).open(unfinished)?;
-    let written = file.write_all(bytes).and_then(|()| file.sync_all());
-    let replaced = written.and_then(|()| fs::rename(unfinished, path));
-    if replaced.is_err() {
-        // The room that it takes is needed.
-        fs::remove_file(unfinished).ok();
-    }
-    replaced
 }
 
 fn join_error(config: &Config, member: &str, error: consensus::JoinError) -> JoinError {

@@ -11,7 +11,7 @@
 //! no while sessions drain.
 
 mod api;
-mod slot;
+pub(crate) mod slot;
 mod start;
 mod stop;
 
@@ -26,10 +26,10 @@ use guideway_model::NodeId;
 use tokio::sync::watch;
 use tokio::task::{JoinError, JoinSet};
 
+use self::slot::Slot;
 use crate::exporter::ExporterError;
 use crate::floating::Floating;
 use crate::readiness::Readiness;
-pub(crate) use slot::Slot;
 
 pub use stop::StopReport;
 

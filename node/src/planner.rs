@@ -30,7 +30,7 @@ use tokio::time::MissedTickBehavior;
 use self::courtesy::Courtesy;
 pub(crate) use self::loops::Loops;
 use crate::metrics::NodeMetrics;
-use crate::node::Slot;
+use crate::node::slot::Slot;
 use crate::own_sockets::{OwnSockets, Refused};
 use crate::parts::Parts;
 use crate::pins::PinOutlet;

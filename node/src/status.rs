@@ -4,15 +4,14 @@
 use std::time::Duration;
 
 use guideway_dataplane::Driver;
-use guideway_model::node::DriverFacts;
 use guideway_model::resource::FloatingAddress;
 use serde::Serialize;
 use serde_json::Value;
 
+use crate::client::nodes::{NodeRow, items, nodes};
 use crate::client::{Access, Client, RequestError};
 use crate::{address_commands, columns, terminal};
 
-const NODES: &str = "/apis/guideway.dev/v1alpha1/nodes";
 const GATEWAYS: &str = "/apis/gateway.networking.k8s.io/v1/gateways";
 
 /// Longer than the API waits for a quorum.
@@ -39,33 +38,6 @@ pub(crate) struct Report {
     problems: Vec<Problem>,
 }
 
-/// One member.
-#[derive(Clone, Debug, PartialEq, Serialize)]
-#[serde(rename_all = "camelCase")]
-pub(crate) struct NodeRow {
-    /// Name.
-    pub(crate) name: String,
-    id: Option<u64>,
-    /// `leader`, `follower` or `learner`.
-    pub(crate) role: String,
-    live: Option<bool>,
-    /// Where listeners without an address of their own are bound, or `all`.
-    address: String,
-    version: Option<String>,
-    /// Highest cluster level that its binary supports; `None` if the asked node is too old to say.
-    supported_level: Option<u64>,
-    /// The level in force; likewise.
-    cluster_level: Option<u64>,
-    /// `None` if the node did not answer.
-    applied_index: Option<u64>,
-    /// `None` if the node did not answer.
-    sessions: Option<u64>,
-    /// What carries its sessions, and why that one; `None` if the node did not answer.
-    driver: Option<DriverFacts>,
-    /// Phase of its Drain; `None` if there is none.
-    drain: Option<String>,
-}
-
 /// A condition of a listener that should not be so.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 struct Problem {
@@ -83,72 +55,13 @@ pub(crate) async fn fetch(access: Access) -> Result<Report, StatusError> {
     let nodes = nodes(&client).await?;
     // Local state is enough, and it is there also without a quorum, when the status is wanted most.
     let gateways = client.get(&format!("{GATEWAYS}?resourceVersion=0")).await?;
-    let addresses = address_commands::visible(&client).await?;
+    let addresses = crate::client::addresses::visible(&client).await?;
     Ok(Report {
         server: client.server().to_owned(),
         nodes,
         addresses,
         problems: items(&gateways).flat_map(problems).collect(),
     })
-}
-
-/// Every member, as the node that is asked sees it.
-pub(crate) async fn nodes(client: &Client) -> Result<Vec<NodeRow>, RequestError> {
-    let list = client.get(&format!("{NODES}?resourceVersion=0")).await?;
-    Ok(items(&list).map(NodeRow::of).collect())
-}
-
-impl NodeRow {
-    fn of(object: &Value) -> NodeRow {
-        let status = &object["status"];
-        let text = |field: &str| status[field].as_str().map(str::to_owned);
-        NodeRow {
-            name: object["metadata"]["name"].as_str().unwrap_or_default().to_owned(),
-            id: status["id"].as_u64(),
-            role: text("role").unwrap_or_default(),
-            live: status["live"].as_bool(),
-            address: text("dataAddress").unwrap_or_else(|| "all".to_owned()),
-            version: text("version"),
-            supported_level: status["supportedLevel"].as_u64(),
-            cluster_level: status["clusterLevel"].as_u64(),
-            applied_index: status["appliedIndex"].as_u64(),
-            sessions: status["sessions"].as_u64(),
-            driver: serde_json::from_value(status["driver"].clone()).ok(),
-            drain: status["drain"]["phase"].as_str().map(str::to_owned),
-        }
-    }
-
-    /// Whether it leads.
-    pub(crate) fn leads(&self) -> bool {
-        self.role == "leader"
-    }
-
-    /// Whether it votes.
-    pub(crate) fn votes(&self) -> bool {
-        self.leads() || self.role == "follower"
-    }
-
-    fn cells(&self) -> [String; 10] {
-        let number = |value: Option<u64>| value.map_or_else(|| "-".to_owned(), |number| number.to_string());
-        let text = |value: &Option<String>| value.clone().unwrap_or_else(|| "-".to_owned());
-        let live = match self.live {
-            Some(true) => "yes",
-            Some(false) => "NO",
-            None => "-",
-        };
-        [
-            self.name.clone(),
-            number(self.id),
-            self.role.clone(),
-            live.to_owned(),
-            self.address.clone(),
-            text(&self.version),
-            number(self.applied_index),
-            number(self.sessions),
-            text(&self.driver.as_ref().map(|driver| driver.name.clone())),
-            text(&self.drain),
-        ]
-    }
 }
 
 impl Report {
@@ -212,10 +125,6 @@ impl Report {
     pub(crate) fn json(&self) -> String {
         serde_json::to_string_pretty(self).unwrap_or_default() + "\n"
     }
-}
-
-fn items(list: &Value) -> impl Iterator<Item = &Value> {
-    list["items"].as_array().into_iter().flatten()
 }
 
 fn problems(gateway: &Value) -> Vec<Problem> {

@@ -1,15 +1,16 @@
 //! `guideway token`: bearer tokens of the API. The secret is drawn here and shown once; the cluster gets its hash.
 
 use std::io;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::Duration;
 
 use clap::builder::NonEmptyStringValueParser;
 use clap::{Args, Subcommand};
-use guideway_identity::{ApiToken, TokenError};
+use guideway_identity::TokenError;
 use guideway_model::meta::{Timestamp, UnixMillis};
 use hyper::StatusCode;
-use serde_json::{Value, json};
+use serde_json::Value;
 
+use crate::client::tokens::{PATH, draw, now};
 use crate::client::{Access, Client, RequestError};
 use crate::columns;
 use crate::percent::encoded;
@@ -17,9 +18,6 @@ use crate::stdout;
 
 /// How long one request may take.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
-
-/// The collection of their records.
-pub(crate) const PATH: &str = "/apis/guideway.dev/v1alpha1/apitokens";
 
 /// What is to be done with tokens.
 #[derive(Debug, Subcommand)]
@@ -80,39 +78,6 @@ pub(crate) async fn execute(access: Access, task: Task) -> Result<(), TokensErro
     Ok(())
 }
 
-/// A token, and what the cluster is told of it.
-pub(crate) struct Drawn {
-    /// What the user shows.
-    pub(crate) text: String,
-    /// The ApiToken.
-    pub(crate) record: Value,
-}
-
-/// Draws a token that ends after `life`.
-///
-/// # Errors
-/// The system gave no random bytes.
-pub(crate) fn draw(user: &str, groups: &[String], life: Duration) -> Result<Drawn, TokenError> {
-    let token = ApiToken::create()?;
-    let end = now().saturating_add(life);
-    let end = Timestamp::from(UnixMillis(u64::try_from(end.as_millis()).unwrap_or(u64::MAX)));
-    let record = json!({
-        "apiVersion": "guideway.dev/v1alpha1",
-        "kind": "ApiToken",
-        "metadata": { "name": token.id() },
-        "spec": {
-            "user": user,
-            "groups": groups,
-            "secretHash": token.digest().to_string(),
-            "expirationTimestamp": end.to_string(),
-        },
-    });
-    Ok(Drawn {
-        text: token.text(),
-        record,
-    })
-}
-
 async fn create(client: &Client, arguments: &CreateArgs) -> Result<String, TokensError> {
     let token = draw(&arguments.user, &arguments.groups, arguments.lifetime)?;
     client.post(PATH, &token.record).await?;
@@ -157,10 +122,6 @@ async fn revoke(client: &Client, ids: Vec<String>) -> Result<(), TokensError> {
     } else {
         Err(TokensError::NotFound { ids: missing })
     }
-}
-
-fn now() -> Duration {
-    SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default()
 }
 
 fn lifetime(text: &str) -> Result<Duration, String> {

@@ -7,10 +7,10 @@ use guideway_model::errand::Errand;
 use serde_json::{Map, Value};
 
 use super::spare::{LINES, LINES_IN_ALL, Whom};
-use crate::attribution::now;
 use crate::caller::Caller;
+use crate::client_address::counted_address;
+use crate::clock::now;
 use crate::resource::Verb;
-use crate::sign_in::counted_address;
 use crate::status::Status;
 use crate::target::Target;
 

@@ -12,7 +12,6 @@ use std::time::Duration;
 use serde_json::Value;
 use tokio::time::Instant;
 
-use super::find;
 use crate::limits::Permit;
 use crate::query::Parameters;
 use crate::resource::Computed;
@@ -38,13 +37,13 @@ struct Question {
 
 /// A question with its last look.
 pub(super) struct Followed {
-    source: Computed,
-    target: Target,
-    parameters: Parameters,
-    began: Instant,
-    last: tokio::sync::Mutex<Option<(Arc<Look>, Instant)>>,
+    pub(super) source: Computed,
+    pub(super) target: Target,
+    pub(super) parameters: Parameters,
+    pub(super) began: Instant,
+    pub(super) last: tokio::sync::Mutex<Option<(Arc<Look>, Instant)>>,
     /// Charged to the first user who asked.
-    _permit: Permit,
+    pub(super) _permit: Permit,
 }
 
 /// What was there at one moment.
@@ -95,34 +94,6 @@ impl Looks {
         });
         open.insert(question, Arc::downgrade(&followed));
         Ok(followed)
-    }
-}
-
-impl Followed {
-    /// The last look, or a new one if it is due, with the time of the next.
-    pub(super) async fn look(&self, server: &Server) -> Result<(Arc<Look>, Instant), Status> {
-        let mut last = self.last.lock().await;
-        let now = Instant::now();
-        if let Some((look, due)) = &*last
-            && now < *due
-        {
-            return Ok((Arc::clone(look), *due));
-        }
-        let listing = find(server, &self.target, self.source, &self.parameters).await?;
-        let mut warnings = listing.warnings;
-        if listing.next.is_some() {
-            warnings.push(format!(
-                "only the first {} are followed: select fewer",
-                listing.items.len()
-            ));
-        }
-        let named = listing.items.into_iter().map(|object| (place(&object), object));
-        let wanted = |(_, name): &(String, String)| self.target.name.as_ref().is_none_or(|wanted| wanted == name);
-        let objects = named.filter(|(place, _)| wanted(place)).collect();
-        let look = Arc::new(Look { objects, warnings });
-        let due = next_after(now, self.began, server.limits.look_interval * intervals(self.source));
-        *last = Some((Arc::clone(&look), due));
-        Ok((look, due))
     }
 }
 

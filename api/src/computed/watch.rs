@@ -15,16 +15,45 @@ use tokio::time::{Instant, sleep_until};
 use super::UNVERSIONED;
 use super::looks::{Followed, Look};
 use crate::answer;
+use crate::computed::find;
 use crate::limits::Permit;
 use crate::metrics::WatchCount;
 use crate::permission::Right;
 use crate::query::{Freshness, Parameters, WatchStart};
 use crate::resource::{Computed, Verb};
-use crate::serve::{ShutdownSignal, stopped};
 use crate::server::Server;
+use crate::shutdown::{ShutdownSignal, stopped};
 use crate::status::Status;
 use crate::target::Target;
 use crate::watch::event::Encoder;
+
+impl Followed {
+    /// The last look, or a new one if it is due, with the time of the next.
+    async fn look(&self, server: &Server) -> Result<(Arc<Look>, Instant), Status> {
+        let mut last = self.last.lock().await;
+        let now = Instant::now();
+        if let Some((look, due)) = &*last
+            && now < *due
+        {
+            return Ok((Arc::clone(look), *due));
+        }
+        let listing = find(server, &self.target, self.source, &self.parameters).await?;
+        let mut warnings = listing.warnings;
+        if listing.next.is_some() {
+            warnings.push(format!(
+                "only the first {} are followed: select fewer",
+                listing.items.len()
+            ));
+        }
+        let named = listing.items.into_iter().map(|object| (place(&object), object));
+        let wanted = |(_, name): &(String, String)| self.target.name.as_ref().is_none_or(|wanted| wanted == name);
+        let objects = named.filter(|(place, _)| wanted(place)).collect();
+        let look = Arc::new(Look { objects, warnings });
+        let due = next_after(now, self.began, server.limits.look_interval * intervals(self.source));
+        *last = Some((Arc::clone(&look), due));
+        Ok((look, due))
+    }
+}
 
 /// Answers a watch of a resource that is computed.
 pub(super) async fn watch(

@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use crate::serve::InUse;
+use crate::serve::connections::InUse;
 
 /// The slots of one limit.
 #[derive(Debug)]

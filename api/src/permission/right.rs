@@ -4,8 +4,8 @@ use guideway_model::State;
 use tokio::time::{Duration, Instant};
 
 use super::{asked_name, check_in};
-use crate::attribution::now;
 use crate::audit::{AuditLog, Event, Record};
+use crate::clock::now;
 use crate::metrics;
 use crate::query::Parameters;
 use crate::resource::Verb;

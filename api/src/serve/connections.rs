@@ -12,7 +12,7 @@ use std::time::Duration;
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
 use tokio::time::{Instant, timeout};
 
-use crate::sign_in::counted_address;
+use crate::client_address::counted_address;
 
 /// A connection this young is not closed: it may not have sent its first request yet.
 const MIN_AGE: Duration = Duration::from_secs(1);

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use crate::sign_in::counted_address;
+use crate::client_address::counted_address;
 
 /// Who stands there. It has no more entries than there are connections.
 #[derive(Debug)]

@@ -14,6 +14,7 @@ use guideway_model::{NodeId, State};
 use tokio::sync::Mutex;
 
 use crate::ports::{Cluster, FoundSessions};
+use crate::words::{MISSING, not_answered};
 
 /// A look is good for at least so long.
 const SHORTEST: Duration = Duration::from_secs(1);
@@ -171,9 +172,7 @@ impl Texts {
 
 /// What is to be said of a look that is not whole.
 pub(super) fn missing(state: &State, look: &Look) -> Vec<String> {
-    let mut warnings: Vec<String> = super::not_answered(state, &look.silent, super::MISSING)
-        .into_iter()
-        .collect();
+    let mut warnings: Vec<String> = not_answered(state, &look.silent, MISSING).into_iter().collect();
     if look.beyond > 0 {
         warnings.push(format!(
             "{} sessions beyond the first {MOST} are not counted; `kubectl get sessions` with a field selector shows them",

@@ -10,7 +10,7 @@ use guideway_model::{Plan, State};
 use serde_json::{Map, Value, json};
 
 use super::choice;
-use crate::attribution::now;
+use crate::clock::now;
 use crate::resource::api_version;
 use crate::target::Target;
 use crate::words::{node_name, protocol_name};

@@ -8,8 +8,8 @@ use guideway_model::meta::{Timestamp, Uid};
 use guideway_model::object::ObjectKey;
 use guideway_model::{Kind, Object, State, resource};
 
-use super::Refused;
 use super::cookie::Cookie;
+use crate::auth_failure::Refused;
 use crate::metrics::SignInFault;
 
 /// What has been shown and found to be right. Whether it is still good is asked again by [`Credential::user`].

@@ -4,7 +4,7 @@ use axum::http::HeaderMap;
 use guideway_model::State;
 use guideway_model::authority::{AUTHENTICATED, Attributes, ResourceAttributes, User, authorize};
 
-use super::Refused;
+use crate::auth_failure::Refused;
 use crate::status::Status;
 
 const IMPERSONATE_USER: &str = "impersonate-user";

@@ -6,7 +6,8 @@ use std::net::IpAddr;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-use super::{Refused, counted_address};
+use crate::auth_failure::Refused;
+use crate::client_address::counted_address;
 use crate::status::Status;
 
 /// Addresses that failures are remembered of; beyond it the one that failed longest ago is forgotten.

@@ -4,7 +4,7 @@ use guideway_model::meta::Timestamp;
 use serde_json::Value;
 
 use super::age::human;
-use crate::attribution::now;
+use crate::clock::now;
 
 /// Parts of a cell that are written out; the others are counted.
 const PARTS: usize = 3;

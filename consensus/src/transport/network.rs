@@ -17,6 +17,7 @@ use openraft::raft::{
 use openraft::{AnyError, OptionalSend};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+use tokio::sync::watch;
 
 use super::peers::Target;
 use super::snapshot::{self, Preamble};
@@ -25,7 +26,6 @@ use crate::members::Members;
 use crate::raft_clock;
 use crate::raft_types::{Types, Vote};
 use crate::store::StoredSnapshot;
-use crate::timeouts::Timeouts;
 
 /// How long a follower may take to store entries.
 const APPEND_TIMEOUT: Duration = Duration::from_secs(2);
@@ -43,7 +43,7 @@ type Snapshot = openraft::type_config::alias::SnapshotOf<Types, StoredSnapshot>;
 pub(crate) struct Network {
     pub(crate) peers: Arc<Peers>,
     pub(crate) members: Members,
-    pub(crate) timeouts: Arc<Timeouts>,
+    pub(crate) extra_timeout: watch::Receiver<Duration>,
 }
 
 /// Calls one member.
@@ -109,7 +109,7 @@ impl RaftNetworkV2<Types> for Client {
                 &self.target(),
                 Call::Append,
                 body,
-                self.network.timeouts.for_log(APPEND_TIMEOUT),
+                APPEND_TIMEOUT + *self.network.extra_timeout.borrow(),
             )
             .await;
         answer.map_err(rpc_error)

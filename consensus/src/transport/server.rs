@@ -28,8 +28,8 @@ use super::snapshot::Frames;
 use super::sockets::TcpStream;
 use super::tls::Doorway;
 use super::{CONNECTION_WINDOW, Call, HEADER_CLUSTER, HEADER_TO, KEEP_ALIVE, Levels, STREAM_WINDOW};
-use crate::errands::Visitor;
 use crate::metrics;
+use crate::trust::Visitor;
 use crate::trust::{Caller, Stranger};
 
 /// Connections of members at once; one more is closed.

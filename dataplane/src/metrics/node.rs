@@ -3,7 +3,6 @@
 use metrics::{Counter, Gauge};
 
 use crate::metrics as list;
-use crate::shared::Shared;
 
 /// Handles that are not about one listener or endpoint.
 #[derive(Clone, Debug)]
@@ -75,36 +74,6 @@ impl NodeMetrics {
             pins_needed: metrics::gauge!(list::PINS_NEEDED.name),
             pins_untold: metrics::gauge!(list::PIN_CHANGES_WAITING.name),
             events_missed: metrics::counter!(list::SESSION_EVENTS_MISSED.name),
-        }
-    }
-
-    /// Sets what does not change.
-    pub(crate) fn announce(&self, shared: &Shared) {
-        let gauge = |value: usize| u32::try_from(value).unwrap_or(u32::MAX);
-        self.pipes_capacity.set(gauge(shared.pipes.limit()));
-        self.buffer_bytes_capacity.set(gauge(shared.buffers.limit()));
-        let [_, entries] = shared.affinity.figures();
-        self.affinity_capacity.set(gauge(entries));
-        let [_, sources] = shared.guards.table.figures();
-        self.sources_capacity.set(gauge(sources));
-        let running = &shared.driver;
-        let driver = metrics::gauge!(
-            list::DRIVER.name,
-            "driver" => running.driver.name(), "reason" => running.reason.clone()
-        );
-        driver.set(1);
-        self.announce_ports(shared);
-    }
-
-    /// Sets how many ports flows may have; call when the ports of the listeners change.
-    pub(crate) fn announce_ports(&self, shared: &Shared) {
-        let sources = &shared.config.source_addresses;
-        let ports = shared.udp.ports.capacity();
-        let v4 = sources.iter().filter(|source| source.is_ipv4()).count();
-        for (family, sources) in [("ipv4", v4), ("ipv6", sources.len() - v4)] {
-            let capacity = ports * sources.max(1);
-            let gauge = metrics::gauge!(list::FLOW_PORTS_CAPACITY.name, "family" => family);
-            gauge.set(u32::try_from(capacity).unwrap_or(u32::MAX));
         }
     }
 

@@ -19,11 +19,10 @@ use crate::core::reason::CloseReason;
 use crate::core::selection::ConnectFailure;
 use crate::core::session::Side;
 use crate::ejections::Conduct;
-use crate::guard::fair_share::FairShare;
 use crate::metrics as list;
+use crate::metrics::active::FairShare;
 use crate::metrics::handshakes::Handshakes;
 use crate::metrics::proxy::{HeaderKind, Headers};
-use crate::shared::Shared;
 use crate::symptoms::{Board, Symptoms};
 use crate::tls::outcome::Outcome;
 
@@ -92,12 +91,12 @@ pub(crate) struct Tallies {
 
 impl Tallies {
     /// Nothing has changed yet.
-    pub(crate) fn new(shared: &Shared) -> Tallies {
+    pub(crate) fn new(board: &Arc<Board>, fair_share: &Arc<FairShare>) -> Tallies {
         Tallies {
             listeners: Vec::new(),
             endpoints: Vec::new(),
-            board: Arc::clone(&shared.symptoms),
-            fair_share: Arc::clone(&shared.guards.fair_share),
+            board: Arc::clone(board),
+            fair_share: Arc::clone(fair_share),
         }
     }
 

@@ -6,19 +6,19 @@
 use std::net::IpAddr;
 use std::num::NonZeroU64;
 
-use guideway_model::plan::{ProxyOut, ProxyVersion};
-use guideway_model::session::SessionId;
+use guideway_model::plan::ProxyOut;
 use rustix::net::SendFlags;
 
 use crate::core::hello;
 use crate::core::hello::Version as TlsVersion;
-use crate::core::proxy::{self, Addresses, ClientCertificate, Message, Secured, Transport, Version};
+use crate::core::proxy::{self, Addresses, ClientCertificate, Message, Secured, Transport};
 use crate::core::session::Side;
+use crate::relay::ids::local_id;
+use crate::relay::ids::{session_name, version};
 use crate::relay::record::{Flight, Record};
-use crate::relay::rows::{first, local_id};
+use crate::relay::rows::first;
 use crate::relay::securing::Upstream;
 use crate::relay::transfer::{Pulled, pull, retry};
-use crate::shared::Shared;
 
 /// Bytes of the client that are taken to leave together with the header.
 const TOGETHER: usize = 16 << 10;
@@ -68,25 +68,6 @@ impl Upstream<'_> {
         let mut bytes = Vec::with_capacity(256);
         write(record, self.shared.config.data_address, out, &name, &mut bytes);
         Some(bytes)
-    }
-}
-
-/// What the API calls a session.
-pub(super) fn session_name(shared: &Shared, local: guideway_model::session::LocalSessionId) -> String {
-    let (node, incarnation) = shared.config.identity;
-    let id = SessionId {
-        node,
-        incarnation,
-        local,
-    };
-    id.to_string()
-}
-
-/// The version of a header.
-pub(super) fn version(out: ProxyOut) -> Version {
-    match out.version {
-        ProxyVersion::V1 => Version::V1,
-        ProxyVersion::V2 => Version::V2,
     }
 }
 

@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use guideway_model::node::Protocol;
-use guideway_model::session::{LocalSessionId, SessionDetail, SessionRow, SessionState};
+use guideway_model::session::{SessionDetail, SessionRow, SessionState};
 
 use crate::core::hello;
 use crate::core::reason::CloseReason;
@@ -12,6 +12,7 @@ use crate::core::session::{Half, Side, State};
 use crate::core::slab::Key;
 use crate::core::slab::Slab;
 use crate::core::time::Micros;
+use crate::relay::ids::local_id;
 use crate::relay::record::Record;
 use crate::shared::Shared;
 use crate::sockets;
@@ -108,16 +109,6 @@ impl Listing<'_> {
             certificate: record.tls.as_ref().and_then(|tls| tls.identity.as_deref()).cloned(),
             rates: None,
         })
-    }
-}
-
-/// What a session is called within this start of the node.
-pub(super) fn local_id(protocol: Protocol, seat: usize, key: Key) -> LocalSessionId {
-    LocalSessionId {
-        protocol,
-        seat: u16::try_from(seat).unwrap_or(u16::MAX),
-        index: key.index,
-        generation: key.generation,
     }
 }
 

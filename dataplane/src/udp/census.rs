@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use guideway_model::node::SocketKey;
 use guideway_model::plan::ClientPrefix;
 
-use crate::guard::masked;
+use crate::guard::counters::masked;
 
 /// Parts with a lock each.
 const SHARDS: usize = 16;

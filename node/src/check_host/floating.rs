@@ -8,9 +8,9 @@ use guideway_model::resource::{Announce, FloatingAddress};
 
 use super::item::{Item, Subject, Verdict};
 use crate::address_commands;
+use crate::admin_kubeconfig::ADMIN_KUBECONFIG;
 use crate::client::{Access, Client};
 use crate::config::Config;
-use crate::membership::ADMIN_KUBECONFIG;
 
 const TIMEOUT: Duration = Duration::from_secs(3);
 
@@ -63,5 +63,5 @@ pub(super) async fn items(config: &Config) -> [Item; 2] {
 
 async fn from_node(config: &Config) -> Option<Vec<FloatingAddress>> {
     let access = Access::from_kubeconfig(&config.data_dir.join(ADMIN_KUBECONFIG), Some(&config.api_url())).ok()?;
-    address_commands::list(&Client::new(access, TIMEOUT)).await.ok()
+    crate::client::addresses::list(&Client::new(access, TIMEOUT)).await.ok()
 }

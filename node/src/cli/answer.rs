@@ -10,7 +10,7 @@ use rustls_pki_types::UnixTime;
 
 use super::exit::Failure;
 use crate::config::Config;
-use crate::{backup, membership, shell, stdout};
+use crate::{backup, shell, stdout};
 
 /// Writes to standard output. A reader that went away wants no more; that is no failure.
 pub(super) fn print(text: &str) -> Result<(), Failure> {
@@ -26,7 +26,13 @@ pub(super) fn initialised(config: &Config, file: &Path, node: NodeId) -> String 
         dir = config.data_dir.display(),
         name = config.name,
         file = shell::word(&file.display().to_string()),
-        admin = shell::word(&config.data_dir.join(membership::ADMIN_KUBECONFIG).display().to_string()),
+        admin = shell::word(
+            &config
+                .data_dir
+                .join(crate::admin_kubeconfig::ADMIN_KUBECONFIG)
+                .display()
+                .to_string()
+        ),
     )
 }
 

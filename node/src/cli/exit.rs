@@ -7,6 +7,7 @@ use guideway_consensus::{BesideError, InviteError, StartError as ConsensusStartE
 use guideway_identity::TokenError;
 
 use crate::address_commands::AddressError;
+use crate::admin_kubeconfig::AdminError;
 use crate::apply::ApplyError;
 use crate::backup::BackupCommandError;
 use crate::bgp_config::BgpError;
@@ -16,7 +17,7 @@ use crate::config::LoadError;
 use crate::demo::DemoError;
 use crate::egress_policy::PolicyError;
 use crate::exporter::ExporterError;
-use crate::membership::{AdminError, InitError, JoinError, KubeconfigError};
+use crate::membership::{InitError, JoinError, KubeconfigError};
 use crate::node::StartError;
 use crate::owner::OwnerError;
 use crate::recover::RecoverCommandError;

@@ -8,8 +8,9 @@ use guideway_consensus::{BesideError, Loss, shown_identity};
 use super::answer::{self, print};
 use super::exit::Failure;
 use super::{ConfigArg, DEFAULT_CONFIG, ServerArgs, access, handed_over, load};
+use crate::admin_kubeconfig::ADMIN_KUBECONFIG;
 use crate::config::Config;
-use crate::membership::{ADMIN_KUBECONFIG, KubeconfigError};
+use crate::membership::KubeconfigError;
 use crate::recover::{Left, RecoverCommandError};
 use crate::{backup, membership, recover};
 
@@ -123,7 +124,7 @@ pub(super) async fn execute(task: Task) -> Result<(), Failure> {
                 return print(&text);
             }
             let path = config.data_dir.join(ADMIN_KUBECONFIG);
-            let written = membership::write_private(&path, &text).map_err(KubeconfigError::from);
+            let written = crate::admin_kubeconfig::write_private(&path, &text).map_err(KubeconfigError::from);
             handed_over(&config, written)?;
             print(&format!("{} has a context for each node now\n", path.display()))
         }

@@ -8,9 +8,9 @@ use super::child::{Children, run_arguments};
 use super::folder::Folder;
 use super::layout::{LISTENER_PORT, Layout};
 use super::sign_in::SignIn;
+use crate::client::nodes::NodeRow;
 use crate::columns;
 use crate::shell::word;
-use crate::status::NodeRow;
 
 /// Everything is up.
 pub(super) fn ready(

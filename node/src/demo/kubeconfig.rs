@@ -8,7 +8,6 @@ use guideway_identity::KubeconfigServer;
 use super::DemoError;
 use super::layout::Layout;
 use crate::client::Access;
-use crate::membership;
 
 /// Writes it and says where.
 pub(super) fn write(layout: &Layout) -> Result<PathBuf, DemoError> {
@@ -23,8 +22,8 @@ pub(super) fn write(layout: &Layout) -> Result<PathBuf, DemoError> {
             url: node.api(),
         })
         .collect();
-    let text = membership::administrator(&layout.nodes[0].data_dir(), &servers)?;
-    membership::write_private(&path, &text)?;
+    let text = crate::admin_kubeconfig::administrator(&layout.nodes[0].data_dir(), &servers)?;
+    crate::admin_kubeconfig::write_private(&path, &text)?;
     Ok(path)
 }
 

@@ -6,7 +6,6 @@ use super::DemoError;
 use super::kubeconfig;
 use super::layout::Layout;
 use crate::client::Client;
-use crate::tokens;
 
 /// How long the request may take.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
@@ -29,8 +28,8 @@ pub(super) struct SignIn {
 pub(super) async fn prepare(layout: &Layout) -> Result<SignIn, DemoError> {
     let last = &layout.nodes[layout.nodes.len() - 1];
     let client = Client::new(kubeconfig::access(layout)?.at(&last.api()), REQUEST_TIMEOUT);
-    let token = tokens::draw(USER, &[GROUP.to_owned()], LIFE)?;
-    client.post(tokens::PATH, &token.record).await?;
+    let token = crate::client::tokens::draw(USER, &[GROUP.to_owned()], LIFE)?;
+    client.post(crate::client::tokens::PATH, &token.record).await?;
     Ok(SignIn {
         url: guideway_api::has_dashboard().then(|| format!("{}/ui/", last.api())),
         token: token.text,

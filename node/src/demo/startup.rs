@@ -11,10 +11,11 @@ use super::child::{self, Children};
 use super::folder::{Folder, failed};
 use super::layout::{DemoNode, Layout};
 use super::{DemoError, kubeconfig, say};
+use crate::client::nodes::NodeRow;
 use crate::client::{Access, Client, RequestError};
 use crate::config::Config;
 use crate::membership;
-use crate::status::{self, NodeRow};
+use crate::status;
 
 /// How long the whole start may take; it takes a few seconds on a machine that is not busy.
 const START_DEADLINE: Duration = Duration::from_secs(60);
@@ -179,7 +180,7 @@ async fn is_ready(access: &Access) -> Option<()> {
 /// All nodes once none is a learner any more: before that, losing one could cost the majority.
 async fn voters(access: &Access, wanted: usize) -> Option<Vec<NodeRow>> {
     let client = Client::new(access.clone(), REQUEST_TIMEOUT);
-    let nodes = status::nodes(&client).await.ok()?;
+    let nodes = crate::client::nodes::nodes(&client).await.ok()?;
     let voting = nodes.iter().filter(|node| node.votes()).count();
     (voting == wanted && nodes.iter().any(NodeRow::leads)).then_some(nodes)
 }

@@ -13,7 +13,7 @@ use guideway_vip::core::Membership;
 use guideway_vip::{Announcer, Listening, Settings};
 use tokio::sync::watch;
 
-use crate::node::Slot;
+use crate::node::slot::Slot;
 use crate::parts::Parts;
 use crate::readiness::Readiness;
 use crate::reserved::Binds;

@@ -14,7 +14,7 @@ use guideway_model::node::Protocol;
 use guideway_vip::View;
 use tokio::sync::watch;
 
-use crate::node::Slot;
+use crate::node::slot::Slot;
 
 /// When to look again for connections that were accepted while the address was leaving.
 const SECOND_LOOK: Duration = Duration::from_millis(500);

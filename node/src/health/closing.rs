@@ -12,7 +12,7 @@ use guideway_model::state::Applied;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until};
 
-use crate::node::Slot;
+use crate::node::slot::Slot;
 
 /// Pause between two looks at all sessions while some are to be closed: those that were being dialed at the first look are
 /// found by the next.

@@ -14,7 +14,7 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 use uuid::Uuid;
 
-use super::{Node, Slot, StartError, Tasks, api};
+use super::{Node, StartError, Tasks, api};
 use crate::binds::BindReporter;
 use crate::cluster::ConsensusCluster;
 use crate::config::{AccessLogTarget, AuditTarget, Config};
@@ -28,6 +28,7 @@ use crate::health::HealthTask;
 use crate::key_rotation;
 use crate::leader::LeaderTask;
 use crate::metrics::NodeMetrics;
+use crate::node::slot::Slot;
 use crate::observer::WakeUps;
 use crate::own_sockets::OwnSockets;
 use crate::parts::Parts;

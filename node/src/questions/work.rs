@@ -21,7 +21,7 @@ use tokio::time::sleep;
 use super::telling::Telling;
 use super::{Answer, Question, encode};
 use crate::deeds::DeedLog;
-use crate::node::Slot;
+use crate::node::slot::Slot;
 
 /// Time between the two looks that say what passes.
 const MEASURED: Duration = Duration::from_millis(200);

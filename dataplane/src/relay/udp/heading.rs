@@ -11,8 +11,8 @@ use super::Flows;
 use crate::core::proxy::{self, Addresses, Message, Transport, Version};
 use crate::core::session::Side;
 use crate::core::slab::Key;
-use crate::relay::heading::session_name;
-use crate::relay::rows::local_id;
+use crate::relay::ids::local_id;
+use crate::relay::ids::session_name;
 use crate::ring::reactor::Reactor;
 use crate::udp::dispatch::Envelope;
 

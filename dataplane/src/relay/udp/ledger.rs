@@ -52,7 +52,7 @@ impl FlowLedger {
         FlowLedger {
             clock,
             generation: 0,
-            tallies: Tallies::new(shared),
+            tallies: Tallies::new(&shared.symptoms, &shared.guards.fair_share),
             datagrams: DatagramTallies::new(&shared.symptoms),
             log: shared
                 .log

@@ -9,7 +9,7 @@ use guideway_model::session::{SessionDetail, SessionRow, SessionState};
 use super::Flows;
 use crate::core::reason::CloseReason;
 use crate::core::slab::Key;
-use crate::relay::rows::local_id;
+use crate::relay::ids::local_id;
 use crate::sockets;
 use crate::watch::SessionEvent;
 

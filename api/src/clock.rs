@@ -1,0 +1,13 @@
+//! The wall clock.
+
+use std::time::{SystemTime, UNIX_EPOCH};
+
+use guideway_model::meta::Timestamp;
+
+/// The wall clock. It is only shown: which write was later is told by versions.
+pub(crate) fn now() -> Timestamp {
+    let elapsed = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+    Timestamp {
+        unix_seconds: i64::try_from(elapsed.as_secs()).unwrap_or(i64::MAX),
+    }
+}

@@ -1,0 +1,45 @@
+//! Why a data plane does not start.
+
+use std::io;
+use std::path::PathBuf;
+
+/// Why a data plane did not start.
+#[derive(Debug, thiserror::Error)]
+pub enum StartError {
+    /// More source addresses than a session can count.
+    #[error("source_addresses: {count} addresses, at most 255 are allowed; remove some")]
+    TooManySources {
+        /// How many there are.
+        count: usize,
+    },
+    /// A timeout that would close every session at once.
+    #[error("{field}: must be at least 1 ms")]
+    ZeroTimeout {
+        /// The configuration field.
+        field: &'static str,
+    },
+    /// The access log cannot be opened.
+    #[error("access log {path}: {source}; check that the folder exists and that this user may write there", path = path.display())]
+    AccessLog {
+        /// The file.
+        path: PathBuf,
+        /// What the operating system said.
+        source: io::Error,
+    },
+    /// io_uring was asked for by name.
+    #[error(
+        "io_uring cannot be had: {source}; ask for \"auto\" to go without where that is so, or allow it (kernel.io_uring_disabled, seccomp filters of containers)"
+    )]
+    NoIoUring {
+        /// What the operating system said.
+        source: io::Error,
+    },
+    /// A relay thread, or what it needs, cannot be had.
+    #[error("cannot create {what}: {source}")]
+    Resource {
+        /// What was to be created.
+        what: &'static str,
+        /// What the operating system said.
+        source: io::Error,
+    },
+}

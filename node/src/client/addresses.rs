@@ -1,0 +1,34 @@
+//! Reads floating addresses and their pools.
+
+use guideway_model::resource::FloatingAddress;
+use hyper::StatusCode;
+use serde::de::DeserializeOwned;
+
+use crate::client::{self, Client, RequestError};
+
+pub(crate) const GROUP: &str = "/apis/guideway.dev/v1alpha1";
+
+/// Every floating address as the asked node knows it, which needs no quorum.
+pub(crate) async fn list(client: &Client) -> Result<Vec<FloatingAddress>, RequestError> {
+    let mut addresses: Vec<FloatingAddress> = objects(client, "floatingaddresses").await?;
+    addresses.sort_by_key(FloatingAddress::address);
+    Ok(addresses)
+}
+
+/// [`list`], but empty where the node is of an older version or the user's role does not include floating addresses.
+pub(crate) async fn visible(client: &Client) -> Result<Vec<FloatingAddress>, RequestError> {
+    match list(client).await {
+        Err(RequestError::Refused {
+            status: StatusCode::NOT_FOUND | StatusCode::FORBIDDEN,
+            ..
+        }) => Ok(Vec::new()),
+        listed => listed,
+    }
+}
+
+/// The objects of a cluster-scoped kind of Guideway's own group.
+pub(crate) async fn objects<T: DeserializeOwned>(client: &Client, plural: &str) -> Result<Vec<T>, RequestError> {
+    let url = format!("{GROUP}/{plural}?resourceVersion=0");
+    let mut list = client.get(&url).await?;
+    serde_json::from_value(list["items"].take()).map_err(|_| RequestError::NotJson { url })
+}

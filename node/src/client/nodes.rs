@@ -1,0 +1,99 @@
+//! Reads the list of nodes.
+
+use guideway_model::node::DriverFacts;
+use serde::Serialize;
+use serde_json::Value;
+
+use crate::client::{Client, RequestError};
+
+pub(crate) const NODES: &str = "/apis/guideway.dev/v1alpha1/nodes";
+
+/// One member.
+#[derive(Clone, Debug, PartialEq, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct NodeRow {
+    /// Name.
+    pub(crate) name: String,
+    pub(crate) id: Option<u64>,
+    /// `leader`, `follower` or `learner`.
+    pub(crate) role: String,
+    pub(crate) live: Option<bool>,
+    /// Where listeners without an address of their own are bound, or `all`.
+    pub(crate) address: String,
+    pub(crate) version: Option<String>,
+    /// Highest cluster level that its binary supports; `None` if the asked node is too old to say.
+    pub(crate) supported_level: Option<u64>,
+    /// The level in force; likewise.
+    pub(crate) cluster_level: Option<u64>,
+    /// `None` if the node did not answer.
+    pub(crate) applied_index: Option<u64>,
+    /// `None` if the node did not answer.
+    pub(crate) sessions: Option<u64>,
+    /// What carries its sessions, and why that one; `None` if the node did not answer.
+    pub(crate) driver: Option<DriverFacts>,
+    /// Phase of its Drain; `None` if there is none.
+    pub(crate) drain: Option<String>,
+}
+
+impl NodeRow {
+    fn of(object: &Value) -> NodeRow {
+        let status = &object["status"];
+        let text = |field: &str| status[field].as_str().map(str::to_owned);
+        NodeRow {
+            name: object["metadata"]["name"].as_str().unwrap_or_default().to_owned(),
+            id: status["id"].as_u64(),
+            role: text("role").unwrap_or_default(),
+            live: status["live"].as_bool(),
+            address: text("dataAddress").unwrap_or_else(|| "all".to_owned()),
+            version: text("version"),
+            supported_level: status["supportedLevel"].as_u64(),
+            cluster_level: status["clusterLevel"].as_u64(),
+            applied_index: status["appliedIndex"].as_u64(),
+            sessions: status["sessions"].as_u64(),
+            driver: serde_json::from_value(status["driver"].clone()).ok(),
+            drain: status["drain"]["phase"].as_str().map(str::to_owned),
+        }
+    }
+
+    /// Whether it leads.
+    pub(crate) fn leads(&self) -> bool {
+        self.role == "leader"
+    }
+
+    /// Whether it votes.
+    pub(crate) fn votes(&self) -> bool {
+        self.leads() || self.role == "follower"
+    }
+
+    fn cells(&self) -> [String; 10] {
+        let number = |value: Option<u64>| value.map_or_else(|| "-".to_owned(), |number| number.to_string());
+        let text = |value: &Option<String>| value.clone().unwrap_or_else(|| "-".to_owned());
+        let live = match self.live {
+            Some(true) => "yes",
+            Some(false) => "NO",
+            None => "-",
+        };
+        [
+            self.name.clone(),
+            number(self.id),
+            self.role.clone(),
+            live.to_owned(),
+            self.address.clone(),
+            text(&self.version),
+            number(self.applied_index),
+            number(self.sessions),
+            text(&self.driver.as_ref().map(|driver| driver.name.clone())),
+            text(&self.drain),
+        ]
+    }
+}
+
+/// Every member, as the node that is asked sees it.
+pub(crate) async fn nodes(client: &Client) -> Result<Vec<NodeRow>, RequestError> {
+    let list = client.get(&format!("{NODES}?resourceVersion=0")).await?;
+    Ok(items(&list).map(NodeRow::of).collect())
+}
+
+pub(crate) fn items(list: &Value) -> impl Iterator<Item = &Value> {
+    list["items"].as_array().into_iter().flatten()
+}

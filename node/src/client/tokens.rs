@@ -1,0 +1,47 @@
+//! Generates an API token and its ApiToken object.
+
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+use guideway_identity::{ApiToken, TokenError};
+use guideway_model::meta::{Timestamp, UnixMillis};
+use serde_json::{Value, json};
+
+/// The collection of their records.
+pub(crate) const PATH: &str = "/apis/guideway.dev/v1alpha1/apitokens";
+
+/// A token, and what the cluster is told of it.
+pub(crate) struct Drawn {
+    /// What the user shows.
+    pub(crate) text: String,
+    /// The ApiToken.
+    pub(crate) record: Value,
+}
+
+/// Draws a token that ends after `life`.
+///
+/// # Errors
+/// The system gave no random bytes.
+pub(crate) fn draw(user: &str, groups: &[String], life: Duration) -> Result<Drawn, TokenError> {
+    let token = ApiToken::create()?;
+    let end = now().saturating_add(life);
+    let end = Timestamp::from(UnixMillis(u64::try_from(end.as_millis()).unwrap_or(u64::MAX)));
+    let record = json!({
+        "apiVersion": "guideway.dev/v1alpha1",
+        "kind": "ApiToken",
+        "metadata": { "name": token.id() },
+        "spec": {
+            "user": user,
+            "groups": groups,
+            "secretHash": token.digest().to_string(),
+            "expirationTimestamp": end.to_string(),
+        },
+    });
+    Ok(Drawn {
+        text: token.text(),
+        record,
+    })
+}
+
+pub(crate) fn now() -> Duration {
+    SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default()
+}
