@@ -5,7 +5,8 @@
 
 pub(crate) mod capacity;
 mod group;
-mod walk;
+mod pin_scan;
+pub mod plane;
 pub(crate) mod watchdog;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -18,16 +19,15 @@ use std::time::Duration;
 use guideway_model::Plan;
 use guideway_model::node::{BindResult, Protocol, SocketKey};
 
-use crate::affinity;
-use crate::control::walk::Walk;
+use crate::control::pin_scan::Walk;
+use crate::control::plane::{Observer, ShutdownReport};
 use crate::control::watchdog::Watchdog;
 use crate::core::affinity::Pools;
+use crate::core::plan_change::PlanChange;
 use crate::core::time::Micros;
-use crate::guard::table;
-use crate::plan_change::PlanChange;
-use crate::plane::{Observer, ShutdownReport};
-use crate::shared::{Order, Seat, Shared};
-use crate::sockets::tuning::Tuning;
+use crate::io::sockets::tuning::Tuning;
+use crate::state::limits::clients;
+use crate::state::{Shared, WorkerCommand, WorkerHandle, affinity};
 
 /// How often heartbeats are looked at and gauges set.
 const TICK: Duration = Duration::from_secs(1);
@@ -131,7 +131,7 @@ impl Control {
         self.bar_ports(&plan);
         self.shared.guards.fair_share.adopt(&plan);
         let change = Arc::new(PlanChange::between(self.current.as_deref(), Arc::clone(&plan)));
-        self.shared.order_all(|| Order::Plan(Arc::clone(&change)));
+        self.shared.order_all(|| WorkerCommand::Plan(Arc::clone(&change)));
         self.plans_sent += 1;
         self.awaited = Some(Arc::clone(&plan));
         // No socket has to be closed first, and a thread gets new ones after the plan that they belong to.
@@ -224,7 +224,7 @@ impl Control {
         match group::open(key, &self.shared.config, tuning, &held.copied().collect(), ports) {
             Ok(opened) => {
                 for (seat, sockets) in self.shared.seats.iter().zip(opened.sockets) {
-                    seat.order(Order::Listen(key, sockets));
+                    seat.order(WorkerCommand::Listen(key, sockets));
                 }
                 self.groups.insert(key, Group::Open(opened.addresses));
                 BindResult::Bound
@@ -279,12 +279,12 @@ impl Control {
         metrics
             .buffer_bytes_used
             .set(u32::try_from(self.shared.buffers.used()).unwrap_or(u32::MAX));
-        let records: u64 = self.shared.seats.iter().map(Seat::record_bytes).sum();
+        let records: u64 = self.shared.seats.iter().map(WorkerHandle::record_bytes).sum();
         metrics.record_bytes.set(u32::try_from(records).unwrap_or(u32::MAX));
         let flows = self.shared.udp.flows.load(Ordering::Relaxed);
         metrics.flows_used.set(u32::try_from(flows).unwrap_or(u32::MAX));
         affinity::tick(&self.shared, &self.pools, now);
-        table::tick(&self.shared, now);
+        clients::tick(&self.shared, now);
         self.shared.ejections.tick(now);
         let gauge = |value: usize| u32::try_from(value).unwrap_or(u32::MAX);
         let [entries, _] = self.shared.affinity.figures();
@@ -300,7 +300,7 @@ impl Control {
         let alive = |control: &Control| control.shared.sessions.load(Ordering::Acquire);
         let before = alive(&self);
         let end = self.shared.clock.now().after(deadline);
-        self.shared.order_all(|| Order::Quiesce);
+        self.shared.order_all(|| WorkerCommand::Quiesce);
         while alive(&self) > 0 && self.shared.clock.now() < end {
             let left = end.since(self.shared.clock.now());
             let requests = self.shared.inbox.wait(left.min(TICK));
@@ -310,7 +310,7 @@ impl Control {
             self.tick();
         }
         let closed = alive(&self);
-        self.shared.order_all(|| Order::Finish);
+        self.shared.order_all(|| WorkerCommand::Finish);
         for worker in self.workers.drain(..) {
             // A relay thread that panics aborts the process before it can be joined.
             drop(worker.join());

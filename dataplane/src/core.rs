@@ -3,29 +3,57 @@
 
 pub mod affinity;
 pub mod amplification;
-pub mod bookings;
 pub mod bucket;
-pub mod bulk;
+pub mod client_hello;
+pub mod client_limits;
+pub mod close_reason;
+pub mod desired_pins;
 pub mod drops;
 pub mod ejection;
 pub mod expiry;
+pub mod failure_patterns;
 pub mod flow;
 pub mod flow_id;
 pub mod flow_table;
-pub mod hello;
-pub mod needs;
+pub mod gso_batch;
+pub(crate) mod plan_change;
 pub mod port_set;
-pub mod proxy;
-pub mod reason;
+pub mod proxy_protocol;
+pub mod retry_buffer;
 pub mod selection;
 pub mod session;
 pub mod slab;
+pub mod splicing;
 pub mod stale;
 pub mod stall;
-pub mod symptoms;
 pub mod time;
-pub mod train;
-pub mod unanswered;
 pub mod wheel;
 
-pub use reason::CloseReason;
+#[doc(hidden)]
+pub use self::retry_buffer as unanswered;
+
+#[doc(hidden)]
+pub use self::gso_batch as train;
+
+#[doc(hidden)]
+pub use self::failure_patterns as symptoms;
+
+#[doc(hidden)]
+pub use self::close_reason as reason;
+
+#[doc(hidden)]
+pub use self::proxy_protocol as proxy;
+
+#[doc(hidden)]
+pub use self::desired_pins as needs;
+
+#[doc(hidden)]
+pub use self::client_hello as hello;
+
+#[doc(hidden)]
+pub use self::splicing as bulk;
+
+#[doc(hidden)]
+pub use self::client_limits as bookings;
+
+pub use self::close_reason::CloseReason;

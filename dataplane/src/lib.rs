@@ -7,42 +7,31 @@
 //!
 //! UDP flows live in the same threads: [`core::flow`] is their machine.
 
-mod abort;
-mod access_log;
-mod account;
-mod affinity;
-mod avoided;
-mod clock;
+mod admission;
 pub mod config;
 mod control;
 pub mod core;
-mod descriptors;
-mod driver;
-mod ejections;
-mod gate;
-mod guard;
-pub mod host;
-mod inspect;
-mod lane;
-pub mod memory;
-pub mod metrics;
-mod needs;
-mod plan_change;
-pub mod plane;
-mod relay;
-mod ring;
-mod shared;
-mod sockets;
-mod symptoms;
-mod terms;
+mod io;
+mod listener;
+mod state;
+mod tcp;
+mod telemetry;
 mod tls;
 mod udp;
-mod watch;
+mod worker;
+
+pub use crate::control::plane;
+
+pub use crate::telemetry::metrics;
+
+pub use crate::io::memory;
+
+pub use crate::io::host;
 
 pub use crate::config::error::StartError;
-pub use crate::core::reason::CloseReason;
-pub use crate::plane::{Answer, DataPlane, Figures, Observer, ShutdownReport};
-pub use crate::watch::{SessionEvent, SessionWatch, Watched};
-pub use config::{AccessLogConfig, AccessLogTarget, Config, Driver};
-pub use descriptors::open_descriptors;
-pub use driver::Running;
+pub use crate::config::{AccessLogConfig, AccessLogTarget, Config, Driver};
+pub use crate::control::plane::{Answer, DataPlane, Figures, Observer, ShutdownReport};
+pub use crate::core::close_reason::CloseReason;
+pub use crate::io::driver::Running;
+pub use crate::state::descriptors::open_descriptors;
+pub use crate::state::watch::{SessionEvent, SessionWatch, Watched};

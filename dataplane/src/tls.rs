@@ -2,7 +2,6 @@
 //! out. TLS that is only passed through needs nothing of this but the way from a name to a route, in [`door`].
 
 pub(crate) mod credentials;
-pub(crate) mod door;
 pub(crate) mod outcome;
 mod resolver;
 pub(crate) mod server;

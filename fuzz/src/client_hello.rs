@@ -1,6 +1,6 @@
 //! What a client of a TLS port says first.
 
-use guideway_dataplane::core::hello::{HELLO_BYTES, Hello, HelloReader};
+use guideway_dataplane::core::client_hello::{HELLO_BYTES, Hello, HelloReader};
 
 /// However the bytes are cut into pieces, they say the same; and what a hello was read from is kept to the byte.
 pub(crate) fn enter(bytes: &[u8]) {

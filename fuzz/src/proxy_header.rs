@@ -1,6 +1,6 @@
 //! PROXY headers, versions 1 and 2, before a connection and in a datagram.
 
-use guideway_dataplane::core::proxy::{
+use guideway_dataplane::core::proxy_protocol::{
     self, Header, HeaderReader, Message, Parsed, Reading, Tlvs, Transport, Version, tlv,
 };
 
@@ -19,7 +19,7 @@ pub(crate) fn enter(bytes: &[u8]) {
     if let End::Whole(header, _) = &whole {
         pass_on(header, Transport::Stream);
     }
-    if let Ok(Parsed::Whole(header, length)) = proxy::parse(bytes, Transport::Datagram, BOUND) {
+    if let Ok(Parsed::Whole(header, length)) = proxy_protocol::parse(bytes, Transport::Datagram, BOUND) {
         assert!(length <= bytes.len().min(BOUND), "a header of {length} bytes");
         pass_on(&header, Transport::Datagram);
     }
@@ -71,8 +71,8 @@ fn pass_on(header: &Header, transport: Transport) {
     };
     for version in [Version::V1, Version::V2] {
         let mut bytes = Vec::new();
-        proxy::encode(version, &message, &mut bytes);
-        let read = match proxy::parse(&bytes, transport, ROOM) {
+        proxy_protocol::encode(version, &message, &mut bytes);
+        let read = match proxy_protocol::parse(&bytes, transport, ROOM) {
             Ok(Parsed::Whole(read, length)) if length == bytes.len() => read,
             other => panic!("a header that was written is read as {other:?}"),
         };

@@ -6,7 +6,7 @@ use std::panic::catch_unwind;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use guideway_dataplane::core::proxy::{HeaderReader, Reading};
+use guideway_dataplane::core::proxy_protocol::{HeaderReader, Reading};
 use guideway_fuzz::{TARGETS, Target};
 
 /// Whether a reader takes an input.
@@ -74,7 +74,7 @@ fn every_corpus_has_inputs_that_are_taken() {
     }
     let target = TARGETS[0];
     let is_hello = |input: &Vec<u8>| {
-        let mut reader = guideway_dataplane::core::hello::HelloReader::default();
+        let mut reader = guideway_dataplane::core::client_hello::HelloReader::default();
         reader.read(input).is_ok_and(|greeting| greeting.is_some())
     };
     assert!(corpus(&target).iter().any(is_hello), "corpus/{}", target.name);

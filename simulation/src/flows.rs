@@ -6,8 +6,8 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use guideway_dataplane::core::desired_pins::{Move, Needs, is_proven};
 use guideway_dataplane::core::flow::{Choice, Event, Expiry, Flow, State, Step, Terms};
-use guideway_dataplane::core::needs::{Move, Needs, is_proven};
 use guideway_dataplane::core::selection::{self, Attempt, ConnectFailure, Sources, TryLimits};
 use guideway_dataplane::core::stale::{self, FlowEntry, QUIET};
 use guideway_dataplane::core::time::Micros;

@@ -1,7 +1,7 @@
 //! Sets the gauges of the data plane's capacities.
 
-use crate::metrics as list;
-use crate::shared::Shared;
+use crate::state::Shared;
+use crate::telemetry::metrics as list;
 
 /// Sets what does not change.
 pub(crate) fn announce(shared: &Shared) {

@@ -11,10 +11,10 @@ use guideway_model::node::{BindAddress, BindFailure, Protocol, SocketKey};
 use rustix::io::Errno;
 
 use crate::config::Config;
-use crate::sockets::tuning::Tuning;
-use crate::sockets::{self, Listen};
-use crate::udp;
-use crate::udp::ports::Ports;
+use crate::io::sockets::tuning::Tuning;
+use crate::io::sockets::{self, Listen};
+use crate::io::udp_socket;
+use crate::state::flows::ports::Ports;
 
 /// An open group.
 #[derive(Debug)]
@@ -88,13 +88,13 @@ fn open_address(
     if !held.iter().any(|other| overlap(*other, listen.address)) {
         match kind {
             Kind::Stream { .. } => sockets::probe(listen)?,
-            Kind::Datagram { beside_flows } => udp::sockets::probe(listen, beside_flows)?,
+            Kind::Datagram { beside_flows } => udp_socket::probe(listen, beside_flows)?,
         }
     }
     for sockets in threads {
         sockets.push(match kind {
             Kind::Stream { tuning } => sockets::listen(listen, tuning)?,
-            Kind::Datagram { beside_flows } => udp::sockets::listen(listen, beside_flows)?,
+            Kind::Datagram { beside_flows } => udp_socket::listen(listen, beside_flows)?,
         });
     }
     Ok(())

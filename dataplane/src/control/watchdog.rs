@@ -1,6 +1,6 @@
 //! Heartbeats of the relay threads, and the end of the process when one stops.
 
-use crate::shared::Seat;
+use crate::state::WorkerHandle;
 
 /// Looks in a row, one second apart, at which a heartbeat stood still before the process is ended. Looks are counted,
 /// not clock time, so a process that was stopped as a whole is not taken for a stuck one.
@@ -28,7 +28,7 @@ impl Pulse {
 }
 
 impl Watchdog {
-    pub(crate) fn new(seats: &[Seat]) -> Watchdog {
+    pub(crate) fn new(seats: &[WorkerHandle]) -> Watchdog {
         Watchdog {
             seen: vec![Pulse::default(); seats.len()],
         }
@@ -36,7 +36,7 @@ impl Watchdog {
 
     /// Ends the process if a relay thread is stuck: its sessions hang, while its sockets go on drawing new ones that no
     /// other thread can take.
-    pub(crate) fn look(&mut self, seats: &[Seat]) {
+    pub(crate) fn look(&mut self, seats: &[WorkerHandle]) {
         for (thread, (pulse, seat)) in self.seen.iter_mut().zip(seats).enumerate() {
             if pulse.look(seat.heartbeat()) {
                 tracing::error!(

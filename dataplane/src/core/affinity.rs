@@ -19,8 +19,8 @@ use std::time::Duration;
 use guideway_model::pin::{PinKey, PoolNumber};
 use guideway_model::plan::{AffinityKind, Choice, Entry, KeyKind, NoChoice, Pool, Why};
 
+use crate::core::desired_pins::{Move, PROVEN};
 use crate::core::flow_table::FlowTable;
-use crate::core::needs::{Move, PROVEN};
 use crate::core::slab::{Key, Slab};
 use crate::core::time::Micros;
 

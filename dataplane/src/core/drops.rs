@@ -1,6 +1,6 @@
 //! Why a datagram was not passed on.
 
-use crate::core::reason::CloseReason;
+use crate::core::close_reason::CloseReason;
 
 /// Why a datagram was dropped: one closed list, the same word in metrics and documents. Where a flow could not be
 /// opened, the word is that of the close reason.

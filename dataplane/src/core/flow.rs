@@ -24,7 +24,7 @@ use std::time::Duration;
 
 use guideway_model::plan::UdpSettings;
 
-use crate::core::reason::CloseReason;
+use crate::core::close_reason::CloseReason;
 use crate::core::time::Micros;
 
 /// Errors in a row, with no reply between them, after which an endpoint counts as silent that has answered before.

@@ -4,7 +4,7 @@ use std::net::{IpAddr, SocketAddr};
 
 use guideway_model::plan::{Choice, Entry, KeyKind, NoChoice, Pool, Why};
 
-use crate::core::reason::CloseReason;
+use crate::core::close_reason::CloseReason;
 
 /// One attempt to reach an endpoint.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

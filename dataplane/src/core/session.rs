@@ -28,8 +28,8 @@
 //!
 //! An operation is complete when all of its bytes are gone: what a short send leaves over is the driver's to repeat.
 
+use crate::core::close_reason::CloseReason;
 use crate::core::expiry::{Expiry, Moments, Phase, Timeouts};
-use crate::core::reason::CloseReason;
 use crate::core::selection::Attempt;
 use crate::core::time::Micros;
 

@@ -6,8 +6,8 @@ mod pages;
 
 use std::time::Duration;
 
+use self::pages::Pages;
 use crate::core::time::Micros;
-use pages::Pages;
 
 /// Slots in one chunk.
 const CHUNK: usize = 256;

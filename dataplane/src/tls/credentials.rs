@@ -28,7 +28,7 @@ use rustls::{ClientConfig, RootCertStore};
 use crate::tls::resolver::{Resolver, Served};
 use crate::tls::server::{Server, ServerSettings};
 
-pub(super) const VERSIONS: [&rustls::SupportedProtocolVersion; 2] = [&TLS13, &TLS12];
+pub(crate) const VERSIONS: [&rustls::SupportedProtocolVersion; 2] = [&TLS13, &TLS12];
 /// Names of endpoints whose sessions may be resumed, for each BackendTLSPolicy; beyond them the oldest is forgotten.
 const RESUMED: usize = 256;
 

@@ -14,7 +14,7 @@ use crate::tls::resolver::Resolver;
 
 /// The settings of a listener that go into its [`Server`].
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct ServerSettings {
+pub(crate) struct ServerSettings {
     policy: Option<Arc<ClientTrust>>,
     gateway: Option<Arc<ClientTrust>>,
     alpn_protocols: Vec<String>,
@@ -23,14 +23,14 @@ pub(super) struct ServerSettings {
 /// How a listener answers a ClientHello.
 #[derive(Debug)]
 pub(crate) struct Server {
-    pub(super) config: Arc<ServerConfig>,
+    pub(crate) config: Arc<ServerConfig>,
     /// For clients that offer none of the listener's protocols. rustls would refuse them; HAProxy goes on without ALPN.
     without_alpn: Arc<ServerConfig>,
     clients: Option<Arc<ClientVerifier>>,
 }
 
 impl ServerSettings {
-    pub(super) fn of(settings: &ClientSettings) -> ServerSettings {
+    pub(crate) fn of(settings: &ClientSettings) -> ServerSettings {
         ServerSettings {
             policy: settings.clients.clone(),
             gateway: settings.gateway_clients.clone(),

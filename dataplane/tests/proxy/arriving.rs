@@ -4,7 +4,7 @@ use std::io::Write;
 use std::net::Shutdown;
 use std::time::Duration;
 
-use guideway_dataplane::core::proxy::Version;
+use guideway_dataplane::core::proxy_protocol::Version;
 use guideway_model::plan::{
     Affinity, AffinityKind, BackendSettings, ClientSettings, GuardSettings, Listener, ListenerService, Replication,
 };

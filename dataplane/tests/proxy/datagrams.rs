@@ -3,7 +3,7 @@
 use std::sync::mpsc::Receiver;
 use std::time::Duration;
 
-use guideway_dataplane::core::proxy::{Parsed, Transport, parse, tlv};
+use guideway_dataplane::core::proxy_protocol::{Parsed, Transport, parse, tlv};
 use guideway_model::plan::{ClientSettings, ProxyOut, ProxyVersion};
 
 use super::scene::{V2, outgoing};

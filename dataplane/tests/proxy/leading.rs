@@ -3,7 +3,7 @@
 use std::io::{Read, Write};
 use std::net::Shutdown;
 
-use guideway_dataplane::core::proxy::{Version, tlv};
+use guideway_dataplane::core::proxy_protocol::{Version, tlv};
 use guideway_model::plan::{ClientSettings, ProxyOut};
 
 use super::scene::{DIALLED, SOURCE, V1, V2, bed, header, incoming, only_session, outgoing, read_header};

@@ -5,7 +5,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use guideway_dataplane::Driver;
-use guideway_dataplane::core::proxy::{Addresses, Header, HeaderReader, Message, Reading, Transport, Version, encode};
+use guideway_dataplane::core::proxy_protocol::{
+    Addresses, Header, HeaderReader, Message, Reading, Transport, Version, encode,
+};
 use guideway_model::plan::{BackendSettings, ClientSettings, ProxyIn, ProxyOut, ProxyVersion};
 use guideway_model::session::SessionRow;
 

@@ -4,7 +4,7 @@ use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::sync::Arc;
 
-use guideway_dataplane::core::proxy::{Version, tlv};
+use guideway_dataplane::core::proxy_protocol::{Version, tlv};
 use guideway_model::plan::{ClientSettings, Entry, HostPattern, Pool, Route, TlsHandling, Upstream};
 use rustls::pki_types::ServerName;
 use rustls::{ClientConfig, ClientConnection, ServerConnection, StreamOwned};
@@ -72,7 +72,7 @@ fn telling(identity: &Identity) -> Endpoint {
     })
 }
 
-fn words(header: &guideway_dataplane::core::proxy::Header) -> String {
+fn words(header: &guideway_dataplane::core::proxy_protocol::Header) -> String {
     let source = header.addresses.expect("addresses").source();
     let authority = header.tlvs.text(tlv::AUTHORITY).unwrap_or_default();
     let secured = header.tlvs.get(tlv::SSL).is_some_and(|value| value[0] == 1);

@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use guideway_dataplane::core::affinity::{Affinities, Asker, Pools};
-use guideway_dataplane::core::needs::Needs;
+use guideway_dataplane::core::desired_pins::Needs;
 use guideway_dataplane::core::selection;
 use guideway_dataplane::core::time::Micros;
 use guideway_duties::pins::{Answer, Reconciler, View};

@@ -1,0 +1,429 @@
+//! Admission control: source ACLs, connection limits and rate limits.
+//!
+//! A session is asked about once, where it is first known whose it is: [`ListenerGuard::enter`]. What it then has is its
+//! [`Permit`], which gives back what it counts for when the session ends. On a TLS port, what holds for all of its listeners is
+//! asked before the ClientHello is read, by [`PortGuard`], so that whoever says nothing counts too: against the limits that all
+//! of them have for each client, and against what they take together.
+//!
+//! Counters are shared by the threads: those of listeners and routes are atomic numbers, those of clients lie in the parts
+//! of the [`table`], each with a lock. Both are touched when a session begins and when it ends, never for a byte or datagram;
+//! the [`meter`] of a client's datagrams is an atomic number too.
+
+pub(crate) mod fair_share;
+pub(crate) mod flow;
+
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use guideway_model::node::Protocol;
+use guideway_model::plan::{ClientPrefix, GuardSettings, PoolId, Refusal, SourceFilter, TlsListener};
+
+use crate::core::bucket::{Bucket, Full, lesser, together};
+use crate::core::client_limits::{Allowance, Booker, Denied};
+use crate::core::close_reason::CloseReason;
+use crate::core::slab::Key;
+use crate::core::time::Micros;
+use crate::state::Shared;
+use crate::state::limits::masked;
+use crate::state::limits::meter::Meter;
+use crate::state::limits::scope::{Scope, ScopeKey};
+
+/// What a listener says of each client.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct ClientBounds {
+    prefix: ClientPrefix,
+    allowance: Allowance,
+}
+
+/// What asks about the sessions of one listener and its route.
+#[derive(Debug)]
+pub(crate) struct ListenerGuard {
+    sources: Option<Arc<SourceFilter>>,
+    refusal: Refusal,
+    clients: ClientBounds,
+    /// Sessions at most, those of UDP excepted: their limits are the census's.
+    sessions: Option<u32>,
+    sessions_of_route: Option<u32>,
+    rate: Option<Bucket>,
+    listener: Arc<Scope>,
+    route: Option<Arc<Scope>>,
+    flows: flow::Bounds,
+}
+
+/// What asks about the sessions of a TLS port before it is known for which of its listeners they are.
+#[derive(Debug)]
+pub(crate) struct PortGuard {
+    /// Those of all listeners; empty if one of them serves everyone.
+    sources: Vec<Arc<SourceFilter>>,
+    refusal: Refusal,
+    /// What each client may have until its listener is known.
+    clients: Option<ClientBounds>,
+    /// All listeners say just that, so that a client goes on counting for the port.
+    is_common: bool,
+    /// Sessions at most whose listener is not known: as many as all listeners may have together.
+    sessions: Option<u32>,
+    /// The same for new ones.
+    rate: Option<Bucket>,
+    port: Arc<Scope>,
+}
+
+/// What a session counts for, until it is dropped.
+#[derive(Debug)]
+pub(crate) struct Permit {
+    shared: Arc<Shared>,
+    client: Option<Booked>,
+    port: Option<Arc<Scope>>,
+    listener: Option<Arc<Scope>>,
+    route: Option<Arc<Scope>>,
+}
+
+/// A session among those of its client.
+#[derive(Debug)]
+struct Booked {
+    /// Those of its listener; `None` while it is not known which of several.
+    bounds: Option<ClientBounds>,
+    hash: u64,
+    place: Key,
+    meter: Option<Arc<Meter>>,
+}
+
+impl ClientBounds {
+    fn of(settings: &GuardSettings, counts_sessions: bool) -> ClientBounds {
+        ClientBounds {
+            prefix: settings.client,
+            allowance: Allowance {
+                sessions: settings.connections_per_client.filter(|_| counts_sessions),
+                rate: settings.rate_per_client.as_ref().map(Bucket::new),
+            },
+        }
+    }
+
+    /// What listeners that say different things give each client together. What one of them leaves open is not bounded, and
+    /// nothing is if they do not mean the same by a client.
+    fn of_all(guards: &[&GuardSettings], prefix: ClientPrefix) -> ClientBounds {
+        let mut allowance = Allowance::default();
+        if guards.iter().all(|guard| guard.client == prefix) {
+            let sessions = guards.iter().map(|guard| guard.connections_per_client);
+            allowance.sessions = sum(sessions, u32::saturating_add);
+            let rates = guards.iter().map(|guard| {
+                let client = guard.rate_per_client?;
+                // One client gets no more than all of them.
+                Some(guard.rate.map_or(client, |all| lesser(&client, &all)))
+            });
+            let rate = sum(rates, |one, other| together(&one, &other));
+            allowance.rate = rate.as_ref().map(Bucket::new);
+        }
+        ClientBounds { prefix, allowance }
+    }
+
+    fn is_bounded(&self) -> bool {
+        self.allowance.sessions.is_some() || self.allowance.rate.is_some()
+    }
+
+    /// The client that an address is.
+    fn client(&self, address: IpAddr) -> IpAddr {
+        masked(address, self.prefix)
+    }
+}
+
+impl ListenerGuard {
+    /// What `settings` ask of the sessions of a listener, which `scope` counts, and its route; `None` if they ask nothing.
+    pub(crate) fn of(
+        settings: &GuardSettings,
+        protocol: Protocol,
+        scope: impl FnOnce() -> Arc<Scope>,
+        route: Option<&PoolId>,
+        shared: &Shared,
+    ) -> Option<ListenerGuard> {
+        let unbounded = GuardSettings {
+            refusal: settings.refusal,
+            client: settings.client,
+            ..GuardSettings::default()
+        };
+        if *settings == unbounded {
+            return None;
+        }
+        let counts_sessions = protocol == Protocol::Tcp;
+        let scopes = &shared.guards.scopes;
+        let counted = |limit: Option<u32>| limit.filter(|_| counts_sessions);
+        let sessions_of_route = counted(settings.connections_per_route);
+        let route = route.filter(|_| sessions_of_route.is_some());
+        Some(ListenerGuard {
+            sources: settings.sources.clone(),
+            refusal: settings.refusal,
+            clients: ClientBounds::of(settings, counts_sessions),
+            sessions: counted(settings.connections),
+            sessions_of_route,
+            rate: settings.rate.as_ref().map(Bucket::new),
+            listener: scope(),
+            route: route.map(|route| scopes.scope(ScopeKey::Route(route.clone()))),
+            flows: flow::Bounds::of(&settings.datagrams),
+        })
+    }
+
+    /// Lets a new session in, which may have a pass of its port already, or says why not.
+    pub(crate) fn enter(
+        &self,
+        client: IpAddr,
+        earlier: Option<Box<Permit>>,
+        shared: &Arc<Shared>,
+        now: Micros,
+    ) -> Result<Option<Box<Permit>>, CloseReason> {
+        if !self.serves(client) {
+            return Err(CloseReason::AclDenied);
+        }
+        if let Some(mut pass) = earlier {
+            pass.leave_port();
+            self.count(&mut pass, client, shared, now)?;
+            return Ok(pass.counts().then_some(pass));
+        }
+        let mut pass = Permit::new(shared);
+        self.count(&mut pass, client, shared, now)?;
+        Ok(pass.counts().then(|| Box::new(pass)))
+    }
+
+    /// Adds to a pass what a new session counts for.
+    fn count(&self, pass: &mut Permit, client: IpAddr, shared: &Arc<Shared>, now: Micros) -> Result<(), CloseReason> {
+        let bounds = Some(self.clients);
+        if pass.client.as_ref().is_none_or(|booked| booked.bounds != bounds) {
+            pass.leave_client();
+            if self.books() {
+                // The client first: what it has too much of must not be taken from the others of its listener.
+                pass.client = Some(self.book(client, &self.clients.allowance, shared, now)?);
+            }
+        }
+        if let Some(most) = self.sessions {
+            pass.listener = Some(Scope::enter(&self.listener, most).ok_or(CloseReason::ConnectionLimit)?);
+        }
+        if let (Some(most), Some(route)) = (self.sessions_of_route, &self.route) {
+            pass.route = Some(Scope::enter(route, most).ok_or(CloseReason::ConnectionLimit)?);
+        }
+        if self.rate.is_some_and(|rate| !self.listener.take(&rate, now)) {
+            return Err(CloseReason::RateLimited);
+        }
+        Ok(())
+    }
+
+    /// What a flow counts for from here on that began under another guard of its listener: it is let in already, so nothing is
+    /// taken for it.
+    pub(crate) fn keep(
+        &self,
+        client: IpAddr,
+        earlier: Option<Box<Permit>>,
+        shared: &Arc<Shared>,
+        now: Micros,
+    ) -> Option<Box<Permit>> {
+        if !self.books() {
+            return None;
+        }
+        let mut pass = Permit::new(shared);
+        // Before it leaves where it was, so that its client is not forgotten in between.
+        pass.client = self.book(client, &Allowance::default(), shared, now).ok();
+        drop(earlier);
+        pass.counts().then(|| Box::new(pass))
+    }
+
+    /// Whether it knows each client.
+    fn books(&self) -> bool {
+        self.clients.is_bounded() || self.flows.are_metered()
+    }
+
+    /// Whether it serves a client at all.
+    pub(crate) fn serves(&self, client: IpAddr) -> bool {
+        self.sources.as_ref().is_none_or(|sources| sources.admits(client))
+    }
+
+    /// How those who are refused learn of it.
+    pub(crate) fn refusal(&self) -> Refusal {
+        self.refusal
+    }
+
+    /// What flows may bring.
+    pub(crate) fn flows(&self) -> &flow::Bounds {
+        &self.flows
+    }
+
+    fn book(
+        &self,
+        client: IpAddr,
+        allowance: &Allowance,
+        shared: &Arc<Shared>,
+        now: Micros,
+    ) -> Result<Booked, CloseReason> {
+        let booker = Booker {
+            scope: self.listener.number,
+            client: self.clients.client(client),
+        };
+        let mut booked = book(booker, Some(self.clients), allowance, shared, now)?;
+        if self.flows.are_metered() {
+            booked.meter = shared.guards.table.meter(booked.hash, booked.place);
+        }
+        Ok(booked)
+    }
+}
+
+impl PortGuard {
+    /// What the listeners of a port, whose sessions `scope` counts, ask together; `None` if that is nothing.
+    pub(crate) fn of(listeners: &[TlsListener], scope: impl FnOnce() -> Arc<Scope>) -> Option<PortGuard> {
+        let guards: Vec<&GuardSettings> = listeners.iter().map(|listener| &listener.settings.guard).collect();
+        let sources: Option<Vec<_>> = guards.iter().map(|guard| guard.sources.clone()).collect();
+        let sources = sources.unwrap_or_default();
+        let first = ClientBounds::of(guards.first()?, true);
+        let is_common = guards.iter().all(|guard| ClientBounds::of(guard, true) == first);
+        let clients = if is_common {
+            first
+        } else {
+            ClientBounds::of_all(&guards, first.prefix)
+        };
+        // Where only some listeners limit each client, one could use up for all what the port has: it has no limit then.
+        let allowance = clients.allowance;
+        let counts = allowance.sessions.is_some() || guards.iter().all(|guard| guard.connections_per_client.is_none());
+        let sessions = guards.iter().map(|guard| guard.connections.filter(|_| counts));
+        let sessions = sum(sessions, u32::saturating_add);
+        let paces = allowance.rate.is_some() || guards.iter().all(|guard| guard.rate_per_client.is_none());
+        let rates = guards.iter().map(|guard| guard.rate.filter(|_| paces));
+        let rate = sum(rates, |one, other| together(&one, &other));
+        if sources.is_empty() && !clients.is_bounded() && sessions.is_none() && rate.is_none() {
+            return None;
+        }
+        let drops = guards.iter().all(|guard| guard.refusal == Refusal::Drop);
+        Some(PortGuard {
+            sources,
+            refusal: if drops { Refusal::Drop } else { Refusal::Reset },
+            clients: Some(clients).filter(ClientBounds::is_bounded),
+            is_common,
+            sessions,
+            rate: rate.as_ref().map(Bucket::new),
+            port: scope(),
+        })
+    }
+
+    /// Lets a new session say for which listener it is, or says why not.
+    pub(crate) fn enter(
+        &self,
+        client: IpAddr,
+        shared: &Arc<Shared>,
+        now: Micros,
+    ) -> Result<Option<Box<Permit>>, CloseReason> {
+        if !self.sources.is_empty() && !self.sources.iter().any(|sources| sources.admits(client)) {
+            return Err(CloseReason::AclDenied);
+        }
+        let mut pass = Permit::new(shared);
+        if let Some(bounds) = self.clients {
+            let booker = Booker {
+                scope: self.port.number,
+                client: bounds.client(client),
+            };
+            let of_listener = self.is_common.then_some(bounds);
+            pass.client = Some(book(booker, of_listener, &bounds.allowance, shared, now)?);
+        }
+        if let Some(most) = self.sessions {
+            pass.port = Some(Scope::enter(&self.port, most).ok_or(CloseReason::ConnectionLimit)?);
+        }
+        if self.rate.is_some_and(|rate| !self.port.take(&rate, now)) {
+            return Err(CloseReason::RateLimited);
+        }
+        Ok(pass.counts().then(|| Box::new(pass)))
+    }
+
+    /// How those who are refused learn of it.
+    pub(crate) fn refusal(&self) -> Refusal {
+        self.refusal
+    }
+}
+
+impl Permit {
+    fn new(shared: &Arc<Shared>) -> Permit {
+        Permit {
+            shared: Arc::clone(shared),
+            client: None,
+            port: None,
+            listener: None,
+            route: None,
+        }
+    }
+
+    /// What the client's datagrams are measured by, where they are.
+    pub(crate) fn meter(&self) -> Option<&Arc<Meter>> {
+        self.client.as_ref()?.meter.as_ref()
+    }
+
+    fn counts(&self) -> bool {
+        self.client.is_some() || self.port.is_some() || self.listener.is_some() || self.route.is_some()
+    }
+
+    /// Gives back its place at the port, which is for those whose listener is not known.
+    fn leave_port(&mut self) {
+        if let Some(port) = self.port.take() {
+            port.leave();
+        }
+    }
+
+    /// Gives back what it counts for among the sessions of its client.
+    fn leave_client(&mut self) {
+        if let Some(booked) = self.client.take() {
+            let now = self.shared.clock.now();
+            let matters = booked.meter.as_ref().map_or(Full::MIN, |meter| meter.full());
+            self.shared.guards.table.leave(booked.hash, booked.place, matters, now);
+        }
+    }
+}
+
+impl Drop for Permit {
+    fn drop(&mut self) {
+        self.leave_port();
+        for scope in self.listener.iter().chain(&self.route) {
+            scope.leave();
+        }
+        self.leave_client();
+    }
+}
+
+/// What listeners allow together; `None` if one of them allows any number.
+fn sum<T>(limits: impl Iterator<Item = Option<T>>, add: impl Fn(T, T) -> T) -> Option<T> {
+    limits.reduce(|one, other| Some(add(one?, other?))).flatten()
+}
+
+/// Counts a session of a client in who may have what `allowance` says; `bounds` are its listener's, if that is known.
+fn book(
+    booker: Booker,
+    bounds: Option<ClientBounds>,
+    allowance: &Allowance,
+    shared: &Arc<Shared>,
+    now: Micros,
+) -> Result<Booked, CloseReason> {
+    let entered = shared.guards.table.enter(booker, allowance, now);
+    let (hash, place) = entered.map_err(|denied| match denied {
+        Denied::Sessions => CloseReason::ConnectionLimit,
+        Denied::Rate => CloseReason::RateLimited,
+    })?;
+    Ok(Booked {
+        bounds,
+        hash,
+        place,
+        meter: None,
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_client_is_what_its_prefix_says() {
+        let prefix = ClientPrefix { v4: 24, v6: 64 };
+        for (address, client) in [
+            ("192.0.2.77", "192.0.2.0"),
+            ("::ffff:192.0.2.77", "192.0.2.0"),
+            ("2001:db8:1:2:3:4:5:6", "2001:db8:1:2::"),
+        ] {
+            let client: IpAddr = client.parse().expect("an address");
+            assert_eq!(masked(address.parse().expect("an address"), prefix), client);
+        }
+        let whole = ClientPrefix { v4: 32, v6: 128 };
+        for address in ["192.0.2.77", "2001:db8::1"] {
+            let address: IpAddr = address.parse().expect("an address");
+            assert_eq!(masked(address, whole), address);
+        }
+    }
+}

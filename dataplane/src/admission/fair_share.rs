@@ -1,0 +1,33 @@
+//! Keeps one listener from taking all of a node's sessions, by a dynamic threshold as switches use it for shared buffers: a listener
+//! may grow while it holds at most [`FACTOR`] times what is still free.
+//!
+//! So one listener gets 16/17 of the capacity, a second one 16/17 of the rest, and one with few sessions is admitted until the node is
+//! full. No capacity is set aside for listeners that do not use it.
+
+use std::sync::atomic::Ordering;
+
+use guideway_model::node::Protocol;
+
+use crate::state::Shared;
+use crate::state::descriptors::{OF_FLOW, OF_SESSION};
+use crate::telemetry::metrics::counters::ListenerCounters;
+
+const FACTOR: u64 = 16;
+
+/// Whether a listener's share allows a new session; counts it if not.
+pub(crate) fn admits(listener: &ListenerCounters, shared: &Shared) -> bool {
+    let shares = &shared.guards.fair_share;
+    if !shares.is_enforced.load(Ordering::Relaxed) {
+        return true;
+    }
+    let each = match listener.names.socket.protocol {
+        Protocol::Tcp => OF_SESSION,
+        Protocol::Udp => OF_FLOW,
+    };
+    let sessions = u64::try_from(listener.active_on_node(shares).load(Ordering::Relaxed)).unwrap_or(0);
+    let admits = sessions * each / FACTOR <= shared.free_descriptors();
+    if !admits {
+        shared.metrics.fair_share_refusals.increment(1);
+    }
+    admits
+}

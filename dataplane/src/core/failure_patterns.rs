@@ -1,0 +1,216 @@
+//! Classifies a finished session by the failure that it suggests.
+
+use std::time::Duration;
+
+use guideway_model::diagnosis::Cause;
+
+use crate::core::close_reason::CloseReason;
+use crate::core::selection::ConnectFailure;
+use crate::core::session::Side;
+
+/// A client that waited less than this for an answer may have left for any reason.
+pub const WAITED: Duration = Duration::from_secs(1);
+/// An endpoint that ends a connection after a silence of this length does so because of the silence.
+pub const SILENCE: Duration = Duration::from_secs(5);
+/// A client that sent as much without an answer is read by its endpoint: the protocol has no answers.
+const UNANSWERED_BYTES: u64 = 16 << 10;
+
+/// Content types of TLS records (RFC 8446, 5.1).
+const ALERT: u8 = 21;
+const HANDSHAKE: u8 = 22;
+/// The first message of a handshake (RFC 8446, 4).
+const CLIENT_HELLO: u8 = 1;
+/// A record with an alert in the clear: header, level and description.
+const ALERT_BYTES: usize = 7;
+/// `handshake_failure`, `no_certificate`, `bad_certificate`, `certificate_required` (RFC 8446, 6.2; RFC 6101): what endpoints
+/// say to a client that shows no certificate, or a wrong one.
+const CERTIFICATE_ALERTS: [u8; 4] = [40, 41, 42, 116];
+
+/// What was noticed of the bytes of a session, as flags.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Marks(u8);
+
+impl Marks {
+    /// An endpoint accepted.
+    pub const CONNECTED: Marks = Marks(1);
+    /// The client's first bytes are a ClientHello.
+    pub const HELLO: Marks = Marks(2);
+    /// The endpoint's first bytes are a TLS record.
+    pub const ANSWERED_WITH_TLS: Marks = Marks(4);
+    /// That record is an alert.
+    pub const ANSWERED_WITH_ALERT: Marks = Marks(8);
+    /// After it had taken up the handshake, the endpoint sent the alert for a client without a certificate.
+    pub const CERTIFICATE_ALERT: Marks = Marks(16);
+    /// It was counted already that the endpoint does not answer.
+    pub const COUNTED: Marks = Marks(32);
+    /// The endpoint ended the session at once when it had got a PROXY header, without a byte of an answer.
+    pub const HEADER_REFUSED: Marks = Marks(64);
+    /// The client still spoke when the endpoint had ended.
+    pub const TOO_LATE: Marks = Marks(128);
+
+    /// Takes flags back.
+    pub fn clear(&mut self, flags: Marks) {
+        self.0 &= !flags.0;
+    }
+
+    /// Whether any of the flags is set.
+    pub const fn any(self, flags: Marks) -> bool {
+        self.0 & flags.0 != 0
+    }
+
+    /// Sets the flags.
+    pub fn set(&mut self, flags: Marks) {
+        self.0 |= flags.0;
+    }
+
+    /// Looks at what was received from a side. Only the first bytes, and the last record that an endpoint sends to a client
+    /// that speaks TLS, are looked into.
+    pub fn look(&mut self, from: Side, is_first: bool, bytes: &[u8]) {
+        match (from, is_first) {
+            (Side::Client, true) => {
+                if is_hello(bytes) {
+                    self.set(Marks::HELLO);
+                }
+            }
+            (Side::Endpoint, true) => {
+                if is_record(bytes, ALERT) {
+                    self.set(Marks::ANSWERED_WITH_TLS);
+                    self.set(Marks::ANSWERED_WITH_ALERT);
+                } else if is_record(bytes, HANDSHAKE) {
+                    self.set(Marks::ANSWERED_WITH_TLS);
+                }
+            }
+            (Side::Endpoint, false) => {
+                if bytes.len() == ALERT_BYTES && self.any(Marks::HELLO) && is_record(bytes, ALERT) {
+                    self.note_alert(bytes[ALERT_BYTES - 1]);
+                }
+            }
+            (Side::Client, false) => {}
+        }
+    }
+
+    /// The endpoint sent an alert after it had taken up the handshake.
+    pub fn note_alert(&mut self, description: u8) {
+        if CERTIFICATE_ALERTS.contains(&description) {
+            self.set(Marks::CERTIFICATE_ALERT);
+        }
+    }
+}
+
+fn is_record(bytes: &[u8], content: u8) -> bool {
+    matches!(bytes, [first, 3, 0..=4, _, _, ..] if *first == content)
+}
+
+fn is_hello(bytes: &[u8]) -> bool {
+    is_record(bytes, HANDSHAKE) && bytes.get(5) == Some(&CLIENT_HELLO)
+}
+
+/// A session at its end, or while its endpoint is waited for.
+#[derive(Clone, Copy, Debug)]
+pub struct Course {
+    /// Why it ends; `None` while it lives.
+    pub reason: Option<CloseReason>,
+    /// What was noticed of its bytes.
+    pub marks: Marks,
+    /// From the client, from the endpoint.
+    pub bytes: [u64; 2],
+    /// Since the first byte was sent to the endpoint.
+    pub asked: Duration,
+    /// From the last byte to the end of the first side that ended.
+    pub silence: Duration,
+}
+
+/// What is wrong with a session, as far as its course tells.
+pub fn of_course(course: &Course) -> Option<Cause> {
+    if let Some(cause) = course.reason.and_then(of_reason) {
+        return Some(cause);
+    }
+    if !course.marks.any(Marks::CONNECTED) || course.marks.any(Marks::COUNTED) {
+        return None;
+    }
+    if course.marks.any(Marks::HEADER_REFUSED) {
+        return Some(Cause::EndpointRefusesProxyHeader);
+    }
+    of_tls(course).or_else(|| of_answers(course))
+}
+
+/// What is wrong where an endpoint did not accept; `None` where this node is short of something that comes back, or a policy
+/// is the reason.
+pub fn of_failure(failure: ConnectFailure) -> Option<Cause> {
+    match failure {
+        ConnectFailure::Refused => Some(Cause::ConnectRefused),
+        ConnectFailure::TimedOut => Some(Cause::ConnectTimeout),
+        ConnectFailure::Unreachable => Some(Cause::ConnectUnreachable),
+        ConnectFailure::HandshakeFailed => Some(Cause::EndpointHandshakeFailed),
+        ConnectFailure::NoLocalPort => Some(Cause::NoLocalPort),
+        ConnectFailure::NoResource | ConnectFailure::Full | ConnectFailure::Other => None,
+    }
+}
+
+fn of_reason(reason: CloseReason) -> Option<Cause> {
+    match reason {
+        CloseReason::NoEndpoint | CloseReason::RejectedShare => Some(Cause::NoEndpoints),
+        CloseReason::NoRoute => Some(Cause::NoRoute),
+        CloseReason::AclDenied => Some(Cause::ClientsDenied),
+        CloseReason::ConnectionLimit | CloseReason::FlowLimit => Some(Cause::SessionLimit),
+        CloseReason::RateLimited => Some(Cause::RateLimited),
+        CloseReason::EndpointLimit => Some(Cause::EndpointLimit),
+        CloseReason::NoClientCertificate => Some(Cause::NoClientCertificate),
+        CloseReason::BadClientCertificate => Some(Cause::BadClientCertificate),
+        CloseReason::NoSni => Some(Cause::NoServerName),
+        CloseReason::NoSniMatch => Some(Cause::UnknownServerName),
+        CloseReason::BadHello => Some(Cause::PlaintextToTlsListener),
+        CloseReason::TlsTooOld => Some(Cause::TlsTooOld),
+        CloseReason::HelloTimeout => Some(Cause::ClientSilent),
+        CloseReason::FirstByteTimeout => Some(Cause::EndpointSilent),
+        CloseReason::ProxyTlsInstead => Some(Cause::TlsInsteadOfProxyHeader),
+        CloseReason::ProxyMissing | CloseReason::ProxyTimeout => Some(Cause::NoProxyHeader),
+        CloseReason::BadProxyHeader => Some(Cause::BadProxyHeader),
+        CloseReason::ProxyUntrusted => Some(Cause::UntrustedProxy),
+        _ => None,
+    }
+}
+
+/// What TLS tells.
+fn of_tls(course: &Course) -> Option<Cause> {
+    let Course { marks, bytes, .. } = course;
+    let answered = bytes[Side::Endpoint.index()] > 0;
+    if marks.any(Marks::CERTIFICATE_ALERT) {
+        return Some(Cause::ClientCertificateRequired);
+    }
+    if marks.any(Marks::ANSWERED_WITH_ALERT) {
+        return Some(if marks.any(Marks::HELLO) {
+            Cause::EndpointRefusesHello
+        } else {
+            Cause::PlaintextToTlsEndpoint
+        });
+    }
+    // One without an answer may speak TLS, and hang, be full or be killed.
+    let in_plain_text = answered && !marks.any(Marks::ANSWERED_WITH_TLS);
+    let is_tls_in_vain = marks.any(Marks::HELLO) && in_plain_text;
+    is_tls_in_vain.then_some(Cause::TlsToPlaintextEndpoint)
+}
+
+/// What is told by who spoke and who did not.
+fn of_answers(course: &Course) -> Option<Cause> {
+    let [from_client, from_endpoint] = course.bytes;
+    if from_endpoint == 0 {
+        if hung_up(course.reason) {
+            return Some(Cause::EndpointHangsUp);
+        }
+        let waited = from_client > 0 && from_client < UNANSWERED_BYTES && course.asked >= WAITED;
+        return waited.then_some(Cause::EndpointSilent);
+    }
+    // That an endpoint ends what nobody uses is as it should be, as long as nothing is lost by it.
+    let is_lost = course.reason == Some(CloseReason::BackendRst) || course.marks.any(Marks::TOO_LATE);
+    let idle = is_lost && from_client > 0 && course.silence >= SILENCE;
+    idle.then_some(Cause::EndpointClosesIdle)
+}
+
+/// Whether the endpoint was the first to end the session.
+fn hung_up(reason: Option<CloseReason>) -> bool {
+    matches!(reason, Some(CloseReason::BackendFin | CloseReason::BackendRst))
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,473 @@
+//! Per-worker listener state: endpoint selection and counters.
+
+pub(crate) mod proxy_policy;
+pub(crate) mod service;
+pub(crate) mod session_ids;
+pub(crate) mod settings;
+pub(crate) mod sni_router;
+
+use std::cell::{OnceCell, RefCell};
+use std::net::SocketAddr;
+use std::rc::Rc;
+use std::sync::Arc;
+
+use guideway_maglev::Seed;
+use guideway_model::health::Watched;
+use guideway_model::node::{Protocol, SocketKey};
+use guideway_model::pin::PinKey;
+use guideway_model::plan::{
+    BackendSettings, BackendTls, ClientSettings, Entry, KeyKind, ListenerName, OpaqueListener, Pool, PoolId, Refusal,
+    Why,
+};
+use guideway_model::session::TablePlace;
+
+use crate::admission::{ListenerGuard, Permit, fair_share};
+use crate::core::close_reason::CloseReason;
+use crate::core::expiry::Timeouts;
+use crate::core::selection::{self, Attempt, ConnectFailure, TryLimits};
+use crate::core::stale;
+use crate::core::time::Micros;
+use crate::io::sockets::tuning::Tuning;
+use crate::listener::proxy_policy::ProxyPolicy;
+use crate::listener::settings::SessionSettings;
+use crate::state::Shared;
+use crate::state::affinity::{self, Held};
+use crate::state::limits::endpoint_slots::EndpointLimit;
+use crate::state::limits::scope::{Scope, ScopeKey};
+use crate::telemetry::metrics::counters::{EndpointCounters, ListenerCounters, Names};
+use crate::tls::credentials::{Credentials, Trust};
+
+/// One listener under one plan. A session holds it only while it dials, so that an old table does not live as long as
+/// the longest session that once asked it.
+#[derive(Debug)]
+pub(crate) struct ListenerState {
+    pub(crate) tally: Rc<ListenerCounters>,
+    socket: SocketKey,
+    seed: Seed,
+    pool: Option<Arc<Pool>>,
+    settings: Arc<ClientSettings>,
+    /// Made when the first session asks; `None` if there is nothing to ask.
+    guard: OnceCell<Option<Rc<ListenerGuard>>>,
+    /// What its sessions are counted by, under whichever plan they began.
+    scope: OnceCell<Arc<Scope>>,
+    /// Of sessions that have not chosen an endpoint, and of those whose endpoint sets nothing.
+    pub(crate) terms: Rc<SessionSettings>,
+    /// Where PROXY headers are expected before anything else.
+    pub(crate) gate: Option<ProxyPolicy>,
+    /// By entry of the pool; made when an endpoint gets its first session here.
+    endpoints: RefCell<Box<[Option<EndpointState>]>>,
+    /// Those of its plan, if some endpoint is reached by TLS.
+    credentials: OnceCell<Arc<Credentials>>,
+    /// The lane of the same listener and route under a later plan.
+    successor: OnceCell<Rc<ListenerState>>,
+}
+
+/// An endpoint of a lane.
+#[derive(Clone, Debug)]
+pub(crate) struct EndpointState {
+    pub(crate) tally: Rc<EndpointCounters>,
+    pub(crate) terms: Rc<SessionSettings>,
+    /// How many sessions it gets, if that is limited.
+    pub(crate) limit: Option<EndpointLimit>,
+}
+
+/// Where a session goes first.
+#[derive(Debug)]
+pub(crate) struct First {
+    pub(crate) attempt: Attempt,
+    /// Its part in the affinity entry of its client.
+    pub(crate) held: Option<Box<Held>>,
+    /// What it counts for.
+    pub(crate) pass: Option<Box<Permit>>,
+}
+
+impl First {
+    /// Without a part in anything.
+    pub(crate) fn free(attempt: Attempt) -> First {
+        First {
+            attempt,
+            held: None,
+            pass: None,
+        }
+    }
+}
+
+impl ListenerState {
+    /// The lane of `listener`; the one before is taken over as far as nothing has changed.
+    pub(crate) fn of(
+        socket: SocketKey,
+        listener: &OpaqueListener,
+        seed: Seed,
+        defaults: &Timeouts,
+        previous: Option<&Rc<ListenerState>>,
+    ) -> Rc<ListenerState> {
+        let pool = listener.route.as_ref().map(|route| &route.pool);
+        let names = Names {
+            socket,
+            listener: Arc::new(listener.name.clone()),
+            route: listener
+                .route
+                .as_ref()
+                .map(|route| format!("{}/{}", route.namespace, route.name))
+                .unwrap_or_default()
+                .into(),
+        };
+        let same_names = previous.filter(|lane| *lane.tally.names == names);
+        if let Some(lane) = same_names
+            && lane.seed == seed
+            && same_pool(lane.pool.as_ref(), pool)
+            && lane.settings == listener.settings
+        {
+            return Rc::clone(lane);
+        }
+        let lane = Rc::new(ListenerState {
+            tally: same_names.map_or_else(|| Rc::new(ListenerCounters::new(names)), |lane| Rc::clone(&lane.tally)),
+            socket,
+            seed,
+            pool: pool.cloned(),
+            settings: Arc::clone(&listener.settings),
+            guard: OnceCell::new(),
+            scope: same_names.map(|lane| lane.scope.clone()).unwrap_or_default(),
+            terms: Rc::new(SessionSettings::new(
+                &listener.settings,
+                &BackendSettings::default(),
+                defaults,
+            )),
+            gate: ProxyPolicy::of(listener.settings.proxy.as_ref(), defaults),
+            endpoints: RefCell::new(vec![None; pool.map_or(0, |pool| pool.entries.len())].into_boxed_slice()),
+            credentials: OnceCell::new(),
+            successor: OnceCell::new(),
+        });
+        if let Some(before) = same_names
+            && before.settings.guard == lane.settings.guard
+            && before.route_id() == lane.route_id()
+            && let Some(guard) = before.guard.get()
+        {
+            lane.guard.get_or_init(|| guard.clone());
+        }
+        if let Some(before) = same_names
+            && before.route_id() == lane.route_id()
+        {
+            before.successor.get_or_init(|| Rc::clone(&lane));
+        }
+        lane
+    }
+
+    /// The lane that the listener has now, so that what has changed since a session began counts where it goes on looking
+    /// for an endpoint. One whose listener or route is gone stays as it was.
+    pub(crate) fn newest(self: &Rc<ListenerState>) -> &Rc<ListenerState> {
+        let mut newest = self;
+        while let Some(successor) = newest.successor.get() {
+            newest = successor;
+        }
+        newest
+    }
+
+    /// Whether the endpoint of an attempt takes new sessions.
+    pub(crate) fn takes(&self, attempt: Attempt) -> bool {
+        self.pool().is_some_and(|pool| pool.is_ready(attempt.entry))
+    }
+
+    /// The same attempt in the lane that came after.
+    pub(crate) fn carried(&self, attempt: Attempt, to: &ListenerState) -> Attempt {
+        match (&self.pool, &to.pool) {
+            (Some(from), Some(to)) => selection::carried(attempt, from, to),
+            (None, _) | (_, None) => attempt,
+        }
+    }
+
+    /// Lets a session in by the address that its client has as far as is known, or says why not. What the session counts for
+    /// already, because its port was asked before it was known which listener it is for, is `earlier`.
+    pub(crate) fn admit(
+        &self,
+        client: SocketAddr,
+        earlier: Option<Box<Permit>>,
+        shared: &Arc<Shared>,
+        now: Micros,
+    ) -> Result<Option<Box<Permit>>, CloseReason> {
+        if !fair_share::admits(&self.tally, shared) {
+            return Err(match self.socket.protocol {
+                Protocol::Tcp => CloseReason::ConnectionLimit,
+                Protocol::Udp => CloseReason::FlowLimit,
+            });
+        }
+        match self.guard(shared) {
+            Some(guard) => guard.enter(client.ip(), earlier, shared, now),
+            None => Ok(None),
+        }
+    }
+
+    /// What it asks of sessions, if anything.
+    pub(crate) fn guard(&self, shared: &Shared) -> Option<&Rc<ListenerGuard>> {
+        let make = || {
+            let scope = || {
+                let listener = ListenerName::clone(&self.tally.names.listener);
+                let scopes = &shared.guards.scopes;
+                let scope = || scopes.scope(ScopeKey::Listener(self.socket, listener));
+                Arc::clone(self.scope.get_or_init(scope))
+            };
+            let settings = &self.settings.guard;
+            ListenerGuard::of(settings, self.socket.protocol, scope, self.route_id(), shared).map(Rc::new)
+        };
+        self.guard.get_or_init(make).as_ref()
+    }
+
+    /// How a client is told that it is refused: as the policy of its listener says if it is that which refuses it, else by a
+    /// reset.
+    pub(crate) fn refusal(&self, reason: CloseReason, shared: &Arc<Shared>) -> Refusal {
+        let by_policy = [
+            CloseReason::AclDenied,
+            CloseReason::RateLimited,
+            CloseReason::ConnectionLimit,
+        ];
+        let guard = self.guard(shared).filter(|_| by_policy.contains(&reason));
+        guard.map(|guard| guard.refusal()).unwrap_or_default()
+    }
+
+    /// Lets a new session in and chooses: the flow's hash, and its first attempt or why there is none.
+    pub(crate) fn choose(
+        &self,
+        client: SocketAddr,
+        earlier: Option<Box<Permit>>,
+        shared: &Arc<Shared>,
+        now: Micros,
+    ) -> (u64, Result<First, CloseReason>) {
+        let pass = match self.admit(client, earlier, shared, now) {
+            Ok(pass) => pass,
+            Err(reason) => return (0, Err(reason)),
+        };
+        let (hash, first) = self.choose_again(client, shared, now);
+        (hash, first.map(|first| First { pass, ..first }))
+    }
+
+    /// Chooses for a session that was let in.
+    pub(crate) fn choose_again(
+        &self,
+        client: SocketAddr,
+        shared: &Arc<Shared>,
+        now: Micros,
+    ) -> (u64, Result<First, CloseReason>) {
+        self.choose_with_pin(client, shared, now, |key| shared.pinned(key))
+    }
+
+    /// Chooses for a UDP flow that has lost its endpoint.
+    pub(crate) fn rechoose(
+        &self,
+        client: SocketAddr,
+        shared: &Arc<Shared>,
+        now: Micros,
+    ) -> (u64, Result<First, CloseReason>) {
+        let pinned = |key: &PinKey| stale::pinned_by_others(&shared.pins.load(), key, shared.holder());
+        self.choose_with_pin(client, shared, now, pinned)
+    }
+
+    fn choose_with_pin(
+        &self,
+        client: SocketAddr,
+        shared: &Arc<Shared>,
+        now: Micros,
+        pinned: impl FnOnce(&PinKey) -> Option<SocketAddr>,
+    ) -> (u64, Result<First, CloseReason>) {
+        let Some(pool) = self.pool.as_deref() else {
+            return (0, Err(CloseReason::NoRoute));
+        };
+        let key = pool.flow_key(self.socket, client);
+        let hash = key.hash(self.seed);
+        let kind = pool.key_kind(self.socket.protocol);
+        let first: Result<First, CloseReason> = match kind {
+            KeyKind::Relayed => selection::first(pool, kind, hash, None).map(First::free),
+            KeyKind::Flow => selection::first(pool, kind, hash, pinned(&pool.pin_key(key))).map(First::free),
+            KeyKind::Client => {
+                let taken = affinity::take(shared, pool, key, hash, now);
+                let first = taken.map(|(attempt, held)| First {
+                    held,
+                    ..First::free(attempt)
+                });
+                first.map_err(selection::refusal)
+            }
+        };
+        (hash, first.map(|first| steer(pool, hash, first, shared, now)))
+    }
+
+    /// Where a key with this hash lies.
+    pub(crate) fn place(&self, hash: u64, generation: u32) -> TablePlace {
+        let row = self.pool.as_deref().map_or(0, |pool| pool.table.row(hash));
+        TablePlace {
+            row: u32::try_from(row).unwrap_or(u32::MAX),
+            generation,
+        }
+    }
+
+    /// The pin that a UDP flow to `endpoint` needs, whose node could be lost: `why` is why it went there, if it did so
+    /// under this plan. Under client-IP affinity the entry of the client needs it, not the flow.
+    pub(crate) fn pin_needed(
+        &self,
+        client: SocketAddr,
+        endpoint: SocketAddr,
+        why: Option<Why>,
+        shared: &Shared,
+    ) -> Option<PinKey> {
+        let pool = self.pool.as_deref()?;
+        if pool.key_kind(self.socket.protocol) != KeyKind::Flow {
+            return None;
+        }
+        let flow = pool.flow_key(self.socket, client);
+        let key = pool.pin_key(flow);
+        // The one table there is chose it.
+        let is_settled = why == Some(Why::Table) && pool.has_one_table();
+        let is_needed = !is_settled && pool.needs_pin(KeyKind::Flow, flow.hash(self.seed), endpoint);
+        (is_needed || pool.entry(endpoint).is_some() && shared.is_disputed(&key, endpoint)).then_some(key)
+    }
+
+    /// What the pin of a UDP flow is called.
+    pub(crate) fn pin_key(&self, client: SocketAddr) -> Option<PinKey> {
+        let pool = self.pool.as_deref()?;
+        Some(pool.pin_key(pool.flow_key(self.socket, client)))
+    }
+
+    /// The attempt after `failed`, if there is one; why that failed, and whether slowly.
+    pub(crate) fn next(
+        &self,
+        hash: u64,
+        failed: Attempt,
+        failure: (ConnectFailure, bool),
+        shared: &Shared,
+        limits: TryLimits,
+    ) -> Option<Attempt> {
+        let pool = self.pool.as_deref()?;
+        let next = selection::next(pool, hash, failed, failure, &shared.sources, limits)?;
+        let Some(is_avoided) = avoided(pool, shared, shared.clock.now()) else {
+            return Some(next);
+        };
+        let next = selection::avoiding(pool, hash, next, &is_avoided);
+        // One that is to be avoided is only tried where no other is left.
+        let in_vain = next.number > limits.slow_tries && is_avoided(next.entry);
+        (!in_vain).then_some(next)
+    }
+
+    /// What BackendTLSPolicy says of the endpoint of an attempt.
+    pub(crate) fn upstream_tls(&self, attempt: Attempt) -> Option<&BackendTls> {
+        match self.pool.as_deref()?.entries.get(usize::from(attempt.entry))? {
+            Entry::Endpoint { upstream, .. } => upstream.tls.as_ref(),
+            Entry::Reject { .. } => None,
+        }
+    }
+
+    /// Keeps the credentials of its plan if it needs them, so that a later plan cannot take them from a session that still dials.
+    pub(crate) fn keep_credentials(&self, credentials: impl FnOnce() -> Arc<Credentials>) {
+        let mut entries = self.pool.iter().flat_map(|pool| &pool.entries);
+        if entries.any(|entry| matches!(entry, Entry::Endpoint { upstream, .. } if upstream.tls.is_some())) {
+            self.credentials.get_or_init(credentials);
+        }
+    }
+
+    /// How to connect to an endpoint under a BackendTLSPolicy; `None` if that is not possible.
+    pub(crate) fn trust(&self, tls: &BackendTls) -> Option<Trust> {
+        self.credentials.get()?.trust(tls, &self.settings)
+    }
+
+    /// The endpoint of an attempt that failed, if it is checked and the failure speaks against it.
+    pub(crate) fn suspect(&self, attempt: Attempt, failure: ConnectFailure) -> Option<Watched> {
+        if !failure.is_of_endpoint() {
+            return None;
+        }
+        match self.pool.as_deref()?.entries.get(usize::from(attempt.entry))? {
+            Entry::Endpoint { address, upstream, .. } => Some(Watched {
+                endpoint: *address,
+                check: Arc::clone(upstream.check.as_ref()?),
+            }),
+            Entry::Reject { .. } => None,
+        }
+    }
+
+    fn route_id(&self) -> Option<&PoolId> {
+        self.pool.as_ref().map(|pool| &pool.id)
+    }
+
+    /// Where its sessions may go; `None` without a route.
+    pub(crate) fn pool(&self) -> Option<&Pool> {
+        self.pool.as_deref()
+    }
+
+    /// The endpoint of an attempt.
+    pub(crate) fn endpoint(&self, attempt: Attempt, shared: &Shared) -> Option<EndpointState> {
+        let mut endpoints = self.endpoints.borrow_mut();
+        let place = usize::from(attempt.entry);
+        if let Some(reach) = endpoints.get(place)? {
+            return Some(reach.clone());
+        }
+        let Entry::Endpoint { address, upstream, .. } = self.pool.as_deref()?.entries.get(place)? else {
+            return None;
+        };
+        let terms = SessionSettings::new(&self.settings, &upstream.settings, &shared.timeouts);
+        let endpoints_of_node = &shared.guards.endpoints;
+        let limit = self
+            .route_id()
+            .and_then(|pool| endpoints_of_node.limit(pool, *address, &upstream.settings));
+        let conduct = upstream
+            .passive
+            .as_ref()
+            .zip(self.pool.as_ref())
+            .map(|(passive, pool)| {
+                let route = &self.tally.names.route;
+                shared.ejections.conduct(route, pool, *address, passive)
+            });
+        // Endpoints of one route rarely differ: those that have sessions already show the terms there are.
+        let known = endpoints.iter().flatten().map(|reach| &reach.terms);
+        let same = [&self.terms]
+            .into_iter()
+            .chain(known)
+            .find(|known| ***known == terms)
+            .cloned();
+        let reach = EndpointState {
+            tally: Rc::new(EndpointCounters::new(Arc::clone(&self.tally.names), *address, conduct)),
+            terms: same.unwrap_or_else(|| Rc::new(terms)),
+            limit,
+        };
+        endpoints[place] = Some(reach.clone());
+        Some(reach)
+    }
+
+    /// For the sockets toward clients.
+    pub(crate) fn client_tuning(&self) -> Tuning {
+        Tuning::toward_clients(&self.settings)
+    }
+}
+
+/// Past an endpoint that this node does not reach, which counts as a try.
+fn steer(pool: &Pool, hash: u64, first: First, shared: &Shared, now: Micros) -> First {
+    let Some(is_avoided) = avoided(pool, shared, now) else {
+        return first;
+    };
+    let attempt = selection::avoiding(pool, hash, first.attempt, is_avoided);
+    let passed_by = u8::from(attempt.entry != first.attempt.entry);
+    First {
+        attempt: Attempt {
+            number: attempt.number + passed_by,
+            ..attempt
+        },
+        ..first
+    }
+}
+
+/// Says of an entry whether sessions pass it by, since this node does not reach it or its own have failed there; `None` if
+/// there is none such.
+fn avoided(pool: &Pool, shared: &Shared, now: Micros) -> Option<impl Fn(u16) -> bool> {
+    let avoided = shared.avoided.load();
+    let ejected = shared.ejections.of(&pool.id, now);
+    if avoided.is_empty() && ejected.is_empty() {
+        return None;
+    }
+    Some(move |entry: u16| {
+        let entry = pool.entries.get(usize::from(entry));
+        entry.is_some_and(|entry| avoided.has(entry) || ejected.has_entry(entry))
+    })
+}
+
+fn same_pool(one: Option<&Arc<Pool>>, other: Option<&Arc<Pool>>) -> bool {
+    match (one, other) {
+        (Some(one), Some(other)) => Arc::ptr_eq(one, other),
+        (None, None) => true,
+        (Some(_), None) | (None, Some(_)) => false,
+    }
+}

@@ -1,0 +1,38 @@
+//! Session IDs and PROXY protocol versions, as TCP and UDP share them.
+
+use guideway_model::node::Protocol;
+use guideway_model::plan::{ProxyOut, ProxyVersion};
+use guideway_model::session::{LocalSessionId, SessionId};
+
+use crate::core::proxy_protocol::Version;
+use crate::core::slab::Key;
+use crate::state::Shared;
+
+/// What the API calls a session.
+pub(crate) fn session_name(shared: &Shared, local: LocalSessionId) -> String {
+    let (node, incarnation) = shared.config.identity;
+    let id = SessionId {
+        node,
+        incarnation,
+        local,
+    };
+    id.to_string()
+}
+
+/// The version of a header.
+pub(crate) fn version(out: ProxyOut) -> Version {
+    match out.version {
+        ProxyVersion::V1 => Version::V1,
+        ProxyVersion::V2 => Version::V2,
+    }
+}
+
+/// What a session is called within this start of the node.
+pub(crate) fn local_id(protocol: Protocol, seat: usize, key: Key) -> LocalSessionId {
+    LocalSessionId {
+        protocol,
+        seat: u16::try_from(seat).unwrap_or(u16::MAX),
+        index: key.index,
+        generation: key.generation,
+    }
+}

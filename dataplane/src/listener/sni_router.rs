@@ -1,0 +1,243 @@
+//! Routes the connections of a TLS port by SNI.
+
+use std::cell::{OnceCell, RefCell};
+use std::collections::BTreeMap;
+use std::rc::Rc;
+use std::sync::Arc;
+
+use guideway_maglev::Seed;
+use guideway_model::node::SocketKey;
+use guideway_model::plan::{
+    BackendSettings, ClientSettings, ListenerName, OpaqueListener, ProxyIn, Route, TlsHandling, TlsListener, TlsPort,
+    Unmatched,
+};
+
+use crate::admission::PortGuard;
+use crate::core::expiry::Timeouts;
+use crate::listener::ListenerState;
+use crate::listener::proxy_policy::ProxyPolicy;
+use crate::listener::settings::SessionSettings;
+use crate::state::Shared;
+use crate::state::limits::scope::{Scope, ScopeKey};
+use crate::telemetry::metrics::counters::{ListenerCounters, Names};
+use crate::tls::credentials::Credentials;
+use crate::tls::server::Server;
+
+/// Where a listener stands in its port, and a route in its listener.
+type Places = (usize, Option<usize>);
+
+/// A TLS port under one plan.
+#[derive(Debug)]
+pub(crate) struct SniRouter {
+    /// Counts sessions until it is known which listener they are for, and those that never tell.
+    pub(crate) tally: Rc<ListenerCounters>,
+    /// Until it is known. A client may take as long until its ClientHello is whole as the most patient listener allows.
+    pub(crate) terms: Rc<SessionSettings>,
+    /// Where PROXY headers are expected before the ClientHello: for all listeners of the port or for none.
+    pub(crate) gate: Option<ProxyPolicy>,
+    port: Arc<TlsPort>,
+    socket: SocketKey,
+    seed: Seed,
+    credentials: Arc<Credentials>,
+    defaults: Timeouts,
+    /// By places of listener and route; made when they get their first session.
+    ways: RefCell<BTreeMap<Places, Rc<SniRoute>>>,
+    /// Made when the first session asks; `None` if there is nothing to ask before the listener is known.
+    guard: OnceCell<Option<PortGuard>>,
+    /// What its sessions are counted by, under whichever plan they began.
+    scope: OnceCell<Arc<Scope>>,
+    /// The door of the port under the plan after this one.
+    successor: OnceCell<Rc<SniRouter>>,
+}
+
+/// Where the sessions of one route of one listener go.
+#[derive(Debug)]
+pub(crate) struct SniRoute {
+    pub(crate) lane: Rc<ListenerState>,
+    pub(crate) ending: Ending,
+}
+
+/// Where TLS ends.
+#[derive(Debug)]
+pub(crate) enum Ending {
+    /// At the endpoint.
+    Endpoint,
+    /// At this node; without a configuration there is no certificate to show.
+    Here(Option<Arc<Server>>),
+}
+
+/// No route takes the session.
+#[derive(Debug)]
+pub(crate) struct Nowhere {
+    /// The listener that has the name, if one has; it counts the session.
+    pub(crate) tally: Option<Rc<ListenerCounters>>,
+}
+
+impl SniRouter {
+    /// The door of `port`; the one before is kept if nothing has changed.
+    pub(crate) fn of(
+        socket: SocketKey,
+        port: &Arc<TlsPort>,
+        seed: Seed,
+        credentials: &Arc<Credentials>,
+        defaults: &Timeouts,
+        previous: Option<&Rc<SniRouter>>,
+    ) -> Rc<SniRouter> {
+        if let Some(door) = previous
+            && door.seed == seed
+            && (Arc::ptr_eq(&door.port, port) || door.port == *port)
+        {
+            return Rc::clone(door);
+        }
+        let patience = |listener: &TlsListener| listener.settings.handshake_timeout.unwrap_or(defaults.handshake);
+        let settings = ClientSettings {
+            handshake_timeout: port.listeners.iter().map(patience).max(),
+            ..ClientSettings::default()
+        };
+        let door = Rc::new(SniRouter {
+            tally: Rc::new(ListenerCounters::new(names(socket, port))),
+            gate: ProxyPolicy::of(
+                ProxyIn::strictest(port.listeners.iter().map(|listener| &*listener.settings)),
+                defaults,
+            ),
+            terms: Rc::new(SessionSettings::new(&settings, &BackendSettings::default(), defaults)),
+            port: Arc::clone(port),
+            socket,
+            seed,
+            credentials: Arc::clone(credentials),
+            defaults: *defaults,
+            ways: RefCell::default(),
+            guard: OnceCell::new(),
+            scope: previous.map(|door| door.scope.clone()).unwrap_or_default(),
+            successor: OnceCell::new(),
+        });
+        if let Some(previous) = previous {
+            door.take_over(previous);
+            previous.successor.get_or_init(|| Rc::clone(&door));
+        }
+        door
+    }
+
+    /// Makes the ways anew that had sessions, so that these learn of them.
+    fn take_over(&self, previous: &SniRouter) {
+        for (place, before) in previous.ways.borrow().iter() {
+            let Some((listener, route)) = previous.at(*place) else {
+                continue;
+            };
+            let listeners = self.port.listeners.iter();
+            let Some(place) = listeners.clone().position(|one| one.name == listener.name) else {
+                continue;
+            };
+            let Some(listener) = self.port.listeners.get(place) else {
+                continue;
+            };
+            let same =
+                |one: &Route| route.is_some_and(|route| (&one.namespace, &one.name) == (&route.namespace, &route.name));
+            let Some(route_place) = listener.routes.iter().position(|(_, one)| same(one)) else {
+                continue;
+            };
+            let route = listener.routes.get(route_place).map(|(_, route)| route);
+            self.known((place, Some(route_place)), listener, route, Some(before));
+        }
+    }
+
+    fn at(&self, (place, route_place): Places) -> Option<(&TlsListener, Option<&Route>)> {
+        let listener = self.port.listeners.get(place)?;
+        let route = route_place.and_then(|place| listener.routes.get(place));
+        Some((listener, route.map(|(_, route)| route)))
+    }
+
+    /// What it asks of sessions before it is known for which listener they are, if anything.
+    pub(crate) fn guard(&self, shared: &Shared) -> Option<&PortGuard> {
+        let scopes = &shared.guards.scopes;
+        let scope = || Arc::clone(self.scope.get_or_init(|| scopes.scope(ScopeKey::Port(self.socket))));
+        let make = || PortGuard::of(&self.port.listeners, scope);
+        self.guard.get_or_init(make).as_ref()
+    }
+
+    /// The door that the port has now. One whose port is gone stays as it was.
+    pub(crate) fn newest(self: &Rc<SniRouter>) -> &Rc<SniRouter> {
+        let mut newest = self;
+        while let Some(successor) = newest.successor.get() {
+            newest = successor;
+        }
+        newest
+    }
+
+    /// Where the sessions go that ask for a name.
+    pub(crate) fn way(&self, name: Option<&str>) -> Result<Rc<SniRoute>, Nowhere> {
+        match self.port.find(name) {
+            Ok((listener, route)) => {
+                let place = self.port.listeners.iter().position(|one| std::ptr::eq(one, listener));
+                let route_place = listener.routes.iter().position(|(_, one)| std::ptr::eq(one, route));
+                let places = (place.unwrap_or_default(), route_place);
+                Ok(self.known(places, listener, Some(route), None))
+            }
+            Err(Unmatched::Listener) => Err(Nowhere { tally: None }),
+            Err(Unmatched::Route(place)) => {
+                let listener = self.port.listeners.get(place);
+                let way = listener.map(|listener| self.known((place, None), listener, None, None));
+                Err(Nowhere {
+                    tally: way.map(|way| Rc::clone(&way.lane.tally)),
+                })
+            }
+        }
+    }
+
+    fn known(
+        &self,
+        places: Places,
+        listener: &TlsListener,
+        route: Option<&Route>,
+        before: Option<&Rc<SniRoute>>,
+    ) -> Rc<SniRoute> {
+        let mut ways = self.ways.borrow_mut();
+        Rc::clone(
+            ways.entry(places)
+                .or_insert_with(|| Rc::new(self.make(listener, route, before.map(|before| &before.lane)))),
+        )
+    }
+
+    fn make(&self, listener: &TlsListener, route: Option<&Route>, before: Option<&Rc<ListenerState>>) -> SniRoute {
+        let opaque = OpaqueListener {
+            name: listener.name.clone(),
+            settings: Arc::clone(&listener.settings),
+            route: route.cloned(),
+        };
+        let lane = ListenerState::of(self.socket, &opaque, self.seed, &self.defaults, before);
+        lane.keep_credentials(|| Arc::clone(&self.credentials));
+        SniRoute {
+            lane,
+            ending: match &listener.handling {
+                TlsHandling::Passthrough => Ending::Endpoint,
+                TlsHandling::Terminate { .. } => Ending::Here(self.credentials.server(listener)),
+            },
+        }
+    }
+}
+
+/// The only listener of a port stands for it. Where several share it, `*` and the port stand for all of them, under the
+/// Gateway that they have in common, if they do.
+fn names(socket: SocketKey, port: &TlsPort) -> Names {
+    let common = |part: fn(&ListenerName) -> &String| {
+        let mut parts = port.listeners.iter().map(|listener| part(&listener.name));
+        let first = parts.next();
+        first
+            .filter(|first| parts.all(|other| other == *first))
+            .cloned()
+            .unwrap_or_else(|| ListenerName::SHARED.to_owned())
+    };
+    let listener = match port.listeners.as_slice() {
+        [one] => one.name.listener.clone(),
+        _ => ListenerName::of_port(socket.port),
+    };
+    Names {
+        socket,
+        listener: Arc::new(ListenerName {
+            namespace: common(|name| &name.namespace),
+            gateway: common(|name| &name.gateway),
+            listener,
+        }),
+        route: Arc::default(),
+    }
+}

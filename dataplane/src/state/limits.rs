@@ -1,0 +1,53 @@
+//! The counters that admission control shares between workers.
+
+pub(crate) mod clients;
+pub(crate) mod endpoint_slots;
+pub(crate) mod meter;
+pub(crate) mod scope;
+
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use guideway_model::plan::ClientPrefix;
+
+use crate::state::limits::clients::SourceTable;
+use crate::state::limits::endpoint_slots::Endpoints;
+use crate::state::limits::scope::Scopes;
+use crate::telemetry::metrics::active::FairShare;
+
+/// What the threads of a node count together.
+#[derive(Debug)]
+pub(crate) struct SharedLimits {
+    pub(crate) table: SourceTable,
+    pub(crate) scopes: Scopes,
+    pub(crate) endpoints: Endpoints,
+    pub(crate) fair_share: Arc<FairShare>,
+}
+
+impl SharedLimits {
+    /// Remembers at most `sources` clients without sessions, or a few more.
+    pub(crate) fn new(sources: usize) -> SharedLimits {
+        SharedLimits {
+            table: SourceTable::new(sources),
+            scopes: Scopes::default(),
+            endpoints: Endpoints::default(),
+            fair_share: Arc::default(),
+        }
+    }
+}
+
+/// The first address of the client that an address is; IPv4-mapped ones are IPv4.
+pub(crate) fn masked(address: IpAddr, prefix: ClientPrefix) -> IpAddr {
+    match address.to_canonical() {
+        IpAddr::V4(address) => {
+            let cut = 32_u32.saturating_sub(u32::from(prefix.v4));
+            let mask = u32::MAX.checked_shl(cut).unwrap_or(0);
+            IpAddr::V4((address.to_bits() & mask).into())
+        }
+        IpAddr::V6(address) => {
+            let cut = 128_u32.saturating_sub(u32::from(prefix.v6));
+            let mask = u128::MAX.checked_shl(cut).unwrap_or(0);
+            IpAddr::V6((address.to_bits() & mask).into())
+        }
+    }
+}

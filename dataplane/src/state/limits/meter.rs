@@ -1,0 +1,112 @@
+//! Datagram rate meter of one client.
+
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use crate::core::amplification::whole;
+use crate::core::bucket::{Bucket, Full};
+use crate::core::time::Micros;
+
+/// Buckets of one client: numbers that threads change without a lock. A client's flows are rarely in two threads at once, so
+/// neither is the line that they lie in.
+#[derive(Debug, Default)]
+pub(crate) struct Meter {
+    packets: AtomicU64,
+    bytes: AtomicU64,
+}
+
+impl Meter {
+    /// Takes what the buckets have of `bytes`, which are cut into datagrams of `segment` bytes: whole datagrams, from the first
+    /// on. Gives their bytes; `None` if not one passes.
+    pub(crate) fn take(
+        &self,
+        (packets, contents): (Option<&Bucket>, Option<&Bucket>),
+        (bytes, segment): (usize, Option<u16>),
+        now: Micros,
+    ) -> Option<usize> {
+        let each = segment.map_or(bytes, usize::from);
+        let passed = match packets {
+            Some(bucket) => {
+                let count = bytes.div_ceil(each.max(1)).max(1) as u64;
+                let taken = take_most(&self.packets, bucket, now, count)?;
+                bytes.min(usize::try_from(taken).unwrap_or(usize::MAX).saturating_mul(each))
+            }
+            None => bytes,
+        };
+        match contents {
+            // What has no bytes takes none.
+            Some(_) if passed == 0 => Some(0),
+            Some(bucket) => take_whole(&self.bytes, bucket, now, (passed, segment)),
+            None => Some(passed),
+        }
+    }
+
+    /// When both are full again.
+    pub(crate) fn full(&self) -> Full {
+        let full = |bucket: &AtomicU64| bucket.load(Ordering::Acquire);
+        full(&self.packets).max(full(&self.bytes))
+    }
+}
+
+/// Takes as much as there is, `most` at most; `None` if there is nothing.
+fn take_most(full: &AtomicU64, bucket: &Bucket, now: Micros, most: u64) -> Option<u64> {
+    let mut taken = 0;
+    let take = |full| {
+        taken = bucket.room(full, now).min(most);
+        (taken > 0).then(|| bucket.take(full, now, taken)).flatten()
+    };
+    full.fetch_update(Ordering::AcqRel, Ordering::Acquire, take).ok()?;
+    Some(taken)
+}
+
+/// The same for bytes of whole datagrams.
+fn take_whole(full: &AtomicU64, bucket: &Bucket, now: Micros, (bytes, segment): (usize, Option<u16>)) -> Option<usize> {
+    let mut taken = 0;
+    let take = |full| {
+        taken = whole(bucket.room(full, now), bytes, segment);
+        (taken > 0).then(|| bucket.take(full, now, taken as u64)).flatten()
+    };
+    full.fetch_update(Ordering::AcqRel, Ordering::Acquire, take).ok()?;
+    Some(taken)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use guideway_model::plan::Rate;
+
+    use super::*;
+
+    fn bucket(amount: u64) -> Bucket {
+        Bucket::new(&Rate {
+            amount,
+            period: Duration::from_secs(1),
+            burst: amount,
+        })
+    }
+
+    #[test]
+    fn whole_datagrams_pass_as_far_as_both_buckets_go() {
+        let (packets, bytes) = (bucket(5), bucket(1000));
+        let both = (Some(&packets), Some(&bytes));
+        let meter = Meter::default();
+        let now = Micros(1_000_000);
+        assert_eq!(meter.take(both, (700, Some(300)), now), Some(700), "three datagrams");
+        assert_eq!(meter.take(both, (700, Some(200)), now), Some(200), "300 bytes are left");
+        assert_eq!(meter.take(both, (0, None), now), None, "the packets are used up");
+        assert_eq!(meter.full(), 2_000_000_000);
+        let later = Micros(1_400_000);
+        assert_eq!(meter.take(both, (0, None), later), Some(0));
+        assert_eq!(meter.take(both, (501, None), later), None, "500 bytes are in");
+        let much = Micros(9_000_000);
+        assert_eq!(meter.take(both, (1000, Some(100)), much), Some(500));
+    }
+
+    #[test]
+    fn what_is_not_bounded_passes() {
+        let meter = Meter::default();
+        assert_eq!(meter.take((None, None), (60_000, Some(100)), Micros(0)), Some(60_000));
+        assert_eq!(meter.take((None, None), (0, None), Micros(0)), Some(0));
+        assert_eq!(meter.full(), 0);
+    }
+}

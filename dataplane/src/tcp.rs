@@ -1,0 +1,24 @@
+//! TCP sessions of one worker, from accept to close.
+
+mod accept;
+pub(crate) mod acceptor;
+mod connect;
+mod interest;
+mod listing;
+mod pipe;
+mod preread;
+mod proxy_inbound;
+mod proxy_outbound;
+mod record;
+mod replan;
+mod reserve;
+pub(crate) mod sessions;
+mod stats;
+mod timers;
+mod tls_shutdown;
+mod tls_state;
+mod tls_transfer;
+mod transfer;
+mod upstream;
+pub(crate) mod uring;
+mod wait_queue;

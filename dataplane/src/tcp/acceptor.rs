@@ -1,0 +1,286 @@
+//! The listening sockets of one thread.
+
+mod multishot;
+
+use std::net::SocketAddr;
+use std::os::fd::OwnedFd;
+use std::sync::Arc;
+use std::time::Duration;
+
+use guideway_model::Plan;
+use guideway_model::node::SocketKey;
+use rustix::event::epoll::{self, EventData, EventFlags};
+use rustix::io::Errno;
+
+use self::multishot::MultishotAccept;
+use crate::core::plan_change::PlanChange;
+use crate::core::time::Micros;
+use crate::io::sockets;
+use crate::io::token::Token;
+use crate::listener::service::Service;
+use crate::state::{Admission, Shared};
+use crate::tcp::sessions::Sessions;
+
+/// Connections taken from one socket before others have their turn.
+const BATCH: usize = 64;
+/// How long a socket is left alone when there are no descriptors, or no sessions to be had.
+const PAUSE: Duration = Duration::from_millis(50);
+
+/// The listening sockets of one thread.
+#[derive(Debug)]
+pub(crate) struct Acceptors {
+    shared: Arc<Shared>,
+    epoll: Arc<OwnedFd>,
+    plan: Option<Arc<Plan>>,
+    /// A place keeps its number while its socket is open.
+    places: Vec<Option<Acceptor>>,
+    /// Places left alone until a time, the earliest first.
+    paused: Vec<(u32, Micros)>,
+    /// Places that have a rush.
+    rushed: Vec<u32>,
+    /// Rounds so far.
+    round: u32,
+}
+
+#[derive(Debug)]
+struct Acceptor {
+    key: SocketKey,
+    socket: OwnedFd,
+    service: Service,
+    /// Connections that are likely to wait at one event; see [`Acceptors::accept`].
+    expected: usize,
+    /// The round in which an event means that some were left over.
+    left_over_in: Option<u32>,
+    rush: Option<MultishotAccept>,
+}
+
+impl Acceptor {
+    /// The connection that has waited longest, and its client.
+    fn next(&mut self) -> Result<(OwnedFd, SocketAddr), Errno> {
+        match self.rush.as_mut().and_then(|rush| rush.waiting.pop_front()) {
+            Some(socket) => sockets::peer_address(&socket).map(|client| (socket, client)),
+            None => sockets::accept(&self.socket),
+        }
+    }
+
+    /// Sets on the socket what its service asks for, where the one before it has asked for something else.
+    fn tune(&self, previous: Option<&Service>) {
+        let tuning = self.service.client_tuning();
+        if tuning != previous.map(Service::client_tuning).unwrap_or_default()
+            && let Err(errno) = tuning.retune(&self.socket, sockets::local_address(&self.socket))
+        {
+            tracing::error!(%errno, "keepalive and user timeout cannot be set; new clients of this listener go without");
+        }
+        // The thread then wakes once for a client and its first words.
+        let defer = self.service.hears_first();
+        if defer != previous.is_some_and(Service::hears_first)
+            && let Err(errno) = sockets::defer_accept(&self.socket, defer)
+        {
+            tracing::error!(%errno, defer, "TCP_DEFER_ACCEPT cannot be set; silent clients are accepted as before");
+        }
+    }
+}
+
+/// What taking connections came to.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Taken {
+    /// The queue is empty.
+    Empty,
+    /// The batch is full; the queue may hold more.
+    Batch,
+    /// No descriptor or memory.
+    Shortage,
+    /// No session.
+    Full,
+}
+
+impl Acceptors {
+    pub(crate) fn new(shared: &Arc<Shared>, epoll: Arc<OwnedFd>) -> Acceptors {
+        Acceptors {
+            shared: Arc::clone(shared),
+            epoll,
+            plan: None,
+            places: Vec::new(),
+            paused: Vec::new(),
+            rushed: Vec::new(),
+            round: 0,
+        }
+    }
+
+    /// A listening socket has connections waiting. Only as many are taken as are likely to be there, since the call that
+    /// finds none costs as much as one that does; what is left over shows at the next wait.
+    pub(crate) fn accept(&mut self, place: u32, sessions: &mut Sessions) {
+        let Some(Some(acceptor)) = self.places.get_mut(place as usize) else {
+            return;
+        };
+        if acceptor.left_over_in == Some(self.round) {
+            acceptor.expected = (acceptor.expected * 2).min(BATCH);
+        }
+        let (taken, count) = take(&self.shared, acceptor, acceptor.expected, sessions);
+        acceptor.expected = count.max(1);
+        acceptor.left_over_in = (taken == Taken::Batch).then_some(self.round.wrapping_add(1));
+        if taken == Taken::Empty {
+            self.consider(place, count, sessions);
+        }
+        self.pause_after(place, taken, sessions.clock.now());
+    }
+
+    /// Leaves a socket alone for a while if something has run out.
+    fn pause_after(&mut self, place: u32, taken: Taken, now: Micros) {
+        let pauses = match taken {
+            Taken::Empty | Taken::Batch => return,
+            Taken::Shortage => &self.shared.metrics.pauses_shortage,
+            Taken::Full => &self.shared.metrics.pauses_sessions,
+        };
+        pauses.increment(1);
+        self.watch(place, EventFlags::empty());
+        self.paused.push((place, now.after(PAUSE)));
+    }
+
+    fn is_paused(&self, place: u32) -> bool {
+        self.paused.iter().any(|(paused, _)| *paused == place)
+    }
+
+    /// The events of a round are over: watches sockets again whose pause is.
+    pub(crate) fn end_round(&mut self, now: Micros) {
+        self.round = self.round.wrapping_add(1);
+        while self.next_resume().is_some_and(|until| until <= now) {
+            let (place, _) = self.paused.remove(0);
+            if self.rush(place).is_none() {
+                self.watch(place, EventFlags::IN);
+            }
+        }
+    }
+
+    /// When the next pause is over.
+    pub(crate) fn next_resume(&self) -> Option<Micros> {
+        self.paused.first().map(|(_, until)| *until)
+    }
+
+    /// Takes a plan over: each socket learns where its sessions go now, and those without a listener are closed.
+    pub(crate) fn adopt(&mut self, change: &PlanChange, sessions: &mut Sessions) {
+        let plan = &change.plan;
+        sessions.ledger.generation = u32::try_from(plan.generation).unwrap_or(u32::MAX);
+        for place in 0..self.places.len() {
+            let Some(Some(acceptor)) = self.places.get_mut(place) else {
+                continue;
+            };
+            if !change.touches(acceptor.key) {
+                continue;
+            }
+            match Service::of(plan, acceptor.key, Some(&acceptor.service), &self.shared) {
+                Some(service) => {
+                    let previous = std::mem::replace(&mut acceptor.service, service);
+                    acceptor.tune(Some(&previous));
+                }
+                None => self.close(place, sessions),
+            }
+        }
+        self.plan = Some(Arc::clone(plan));
+    }
+
+    /// Accepts on these sockets from here on.
+    pub(crate) fn listen(&mut self, key: SocketKey, sockets: Vec<OwnedFd>, sessions: &Sessions) {
+        let Some(plan) = &self.plan else { return };
+        let Some(service) = Service::of(plan, key, None, &self.shared) else {
+            return;
+        };
+        for socket in sockets {
+            let free = self
+                .places
+                .iter()
+                .position(Option::is_none)
+                .unwrap_or(self.places.len());
+            let Ok(place) = u32::try_from(free) else { return };
+            let token = Token::Listener(place).encode();
+            if let Err(errno) = epoll::add(&*self.epoll, &socket, EventData::new_u64(token), EventFlags::IN) {
+                tracing::error!(%errno, "a listening socket cannot be watched; its share of clients is refused");
+                continue;
+            }
+            let acceptor = Acceptor {
+                key,
+                socket,
+                service: service.clone(),
+                expected: 1,
+                left_over_in: None,
+                rush: None,
+            };
+            acceptor.tune(None);
+            match self.places.get_mut(free) {
+                Some(place) => *place = Some(acceptor),
+                None => self.places.push(Some(acceptor)),
+            }
+            self.consider(place, 0, sessions);
+        }
+    }
+
+    /// Closes every socket.
+    pub(crate) fn close_all(&mut self, sessions: &mut Sessions) {
+        for place in 0..self.places.len() {
+            self.close(place, sessions);
+        }
+        self.plan = None;
+    }
+
+    /// Takes what clients have already connected, then closes the socket. It has been [recalled](Acceptors::recall).
+    fn close(&mut self, place: usize, sessions: &mut Sessions) {
+        let Some(mut acceptor) = self.places.get_mut(place).and_then(Option::take) else {
+            return;
+        };
+        self.paused.retain(|(paused, _)| *paused as usize != place);
+        self.rushed.retain(|rushed| *rushed as usize != place);
+        // No more than the queue can hold: new clients must not keep a listener that is to go.
+        let queue = usize::try_from(self.shared.config.backlog).unwrap_or(usize::MAX);
+        let accepted = acceptor.rush.as_ref().map_or(0, |rush| rush.waiting.len());
+        take(&self.shared, &mut acceptor, queue.saturating_add(accepted), sessions);
+    }
+
+    fn watch(&self, place: u32, events: EventFlags) {
+        let Some(Some(acceptor)) = self.places.get(place as usize) else {
+            return;
+        };
+        let token = Token::Listener(place).encode();
+        if let Err(errno) = epoll::modify(&*self.epoll, &acceptor.socket, EventData::new_u64(token), events) {
+            tracing::error!(%errno, "a listening socket cannot be watched any more");
+        }
+    }
+}
+
+/// Takes connections until the queue is empty, `most` were asked for, or something runs out; with how many were taken.
+fn take(shared: &Shared, acceptor: &mut Acceptor, most: usize, sessions: &mut Sessions) -> (Taken, usize) {
+    let mut count = 0;
+    for _ in 0..most {
+        if !sessions.has_reserve() {
+            return (Taken::Shortage, count);
+        }
+        match shared.session_begins() {
+            Admission::Granted => {}
+            Admission::Shortage => return (Taken::Shortage, count),
+            Admission::Full => return (Taken::Full, count),
+        }
+        let errno = match acceptor.next() {
+            Ok((socket, client)) => {
+                count += 1;
+                sessions.take_in(&acceptor.service, socket, client);
+                continue;
+            }
+            Err(errno) => errno,
+        };
+        shared.session_over();
+        match errno {
+            Errno::AGAIN => return (Taken::Empty, count),
+            Errno::INTR => {}
+            errno => {
+                shared.metrics.accept_error(errno);
+                if sockets::is_shortage(errno) {
+                    if errno == Errno::MFILE {
+                        shared.seats[sessions.seat].holds(sessions.descriptors());
+                        shared.descriptors.exhausted(&shared.seats);
+                    }
+                    return (Taken::Shortage, count);
+                }
+            }
+        }
+    }
+    (Taken::Batch, count)
+}

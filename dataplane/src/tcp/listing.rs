@@ -1,0 +1,142 @@
+//! Builds the rows of a session listing for TCP connections.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use guideway_model::node::Protocol;
+use guideway_model::session::{SessionDetail, SessionRow, SessionState};
+
+use crate::core::close_reason::CloseReason;
+use crate::core::session::{Half, Side, State};
+use crate::core::slab::{Key, Slab};
+use crate::core::time::Micros;
+use crate::io::sockets::{self, tcp_info};
+use crate::listener::session_ids::local_id;
+use crate::state::Shared;
+use crate::state::watch::SessionEvent;
+use crate::tcp::record::Record;
+
+/// A read-only view of a worker's TCP sessions.
+pub(crate) struct Listing<'a> {
+    pub(super) records: &'a Slab<Record>,
+    pub(super) shared: &'a Shared,
+    pub(super) seat: usize,
+    pub(super) now: Micros,
+}
+
+impl Listing<'_> {
+    /// The number of slots, used or not.
+    pub(crate) fn slots(&self) -> u32 {
+        self.records.slots()
+    }
+
+    /// The session in a slot.
+    pub(crate) fn key(&self, index: u32) -> Option<Key> {
+        self.records.key(index)
+    }
+
+    pub(crate) fn has(&self, key: Key) -> bool {
+        self.records.get(key).is_some()
+    }
+
+    /// What lists show of a session.
+    pub(crate) fn row(&self, key: Key) -> Option<SessionRow> {
+        let record = self.records.get(key)?;
+        let account = &record.account;
+        let hello = record.tls.as_ref().and_then(|tls| tls.hello.as_ref());
+        Some(SessionRow {
+            id: local_id(Protocol::Tcp, self.seat, key),
+            listener: Arc::clone(&account.listener.names.listener),
+            route: Arc::clone(&account.listener.names.route),
+            client: account.client,
+            peer: record.conveyed_peer(),
+            endpoint: account.endpoint.as_ref().map(|endpoint| endpoint.address),
+            why: account.why,
+            sni: hello.and_then(|hello| hello.name.clone()),
+            alpn: hello.and_then(|hello| first(hello.protocols.as_ref()?)),
+            state: state(record.machine.state()),
+            age: self.now.since(account.opened),
+            idle: self.now.since(account.touched),
+            bytes: account.bytes,
+            packets: [0; 2],
+        })
+    }
+
+    /// Tells those who watch that an endpoint accepted.
+    pub(super) fn tell_opened(&self, key: Key) {
+        if self.shared.watch.is_on()
+            && let Some(row) = self.row(key)
+        {
+            self.shared.watch.tell(SessionEvent::Opened(row));
+        }
+    }
+
+    /// Tells those who watch that a session is about to be closed.
+    pub(super) fn tell_closed(&self, key: Key, reason: CloseReason) {
+        if self.shared.watch.is_on()
+            && let Some(row) = self.row(key)
+        {
+            self.shared.watch.tell(SessionEvent::Closed(row, reason));
+        }
+    }
+
+    /// Where the session at a place goes.
+    pub(crate) fn endpoint(&self, index: u32) -> Option<SocketAddr> {
+        let record = self.records.tenant(index)?;
+        record.account.endpoint.as_ref().map(|endpoint| endpoint.address)
+    }
+
+    /// The local address that the client of the session at a place connected to.
+    pub(crate) fn dialled(&self, index: u32) -> Option<SocketAddr> {
+        let record = self.records.tenant(index)?;
+        Some(
+            record
+                .account
+                .local_address(self.shared.config.data_address, &record.client.socket),
+        )
+    }
+
+    /// All about a session.
+    pub(crate) fn detail(&self, key: Key) -> Option<SessionDetail> {
+        let mut row = self.row(key)?;
+        let record = self.records.get(key)?;
+        let endpoint = record.endpoint.as_ref().map(|port| &port.socket);
+        // The kernel counts them; lists do without, since it would have to be asked for each session.
+        row.packets = [Some(&record.client.socket), endpoint]
+            .map(|socket| socket.and_then(tcp_info::segments_received).map_or(0, u64::from));
+        let mut tcp = [None; 2];
+        tcp[Side::Client.index()] = tcp_info::facts(&record.client.socket);
+        // There is no connection yet while it is dialed.
+        if matches!(record.machine.state(), State::Relaying { .. }) {
+            tcp[Side::Endpoint.index()] = endpoint.and_then(tcp_info::facts);
+        }
+        let data_address = self.shared.config.data_address;
+        Some(SessionDetail {
+            row,
+            local: Some(record.account.local_address(data_address, &record.client.socket)),
+            source: endpoint.map(sockets::local_address),
+            tcp,
+            place: record.account.why.map(|_| record.account.place),
+            certificate: record.tls.as_ref().and_then(|tls| tls.identity.as_deref()).cloned(),
+            rates: None,
+        })
+    }
+}
+
+fn state(state: State) -> SessionState {
+    match state {
+        State::Greeting => SessionState::Greeting,
+        State::Dialing => SessionState::Connecting,
+        State::Relaying { halves, .. } if halves.contains(&Half::Ended) => SessionState::HalfClosed,
+        State::Relaying { .. } => SessionState::Established,
+        State::Closed => SessionState::HalfClosed,
+    }
+}
+
+/// The first of the offered protocols.
+pub(super) fn first(protocols: &Arc<str>) -> Option<Arc<str>> {
+    match protocols.split_once(',') {
+        Some((first, _)) => Some(first.into()),
+        None => Some(Arc::clone(protocols)),
+    }
+}

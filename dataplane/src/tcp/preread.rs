@@ -1,0 +1,379 @@
+//! Reads the ClientHello, routes by SNI, and terminates the client's TLS handshake.
+//!
+//! Who is refused for a handshake that cannot be is told by an alert and a FIN. If he has said more in the meantime, the
+//! kernel makes a reset of it. Who asks for a name that leads nowhere, says nothing, or finds no endpoint is reset as on
+//! every other port: the Gateway API's conformance suite takes an alert for an answer, and a rejection for a FIN or reset.
+
+use std::rc::Rc;
+use std::sync::Arc;
+
+use guideway_model::certificate::ClientIdentity;
+use guideway_x509::Violation;
+use rustls::ProtocolVersion;
+use rustls::server::Accepted;
+
+use crate::core::client_hello::{self, BadHello, Greeting, Hello, Version};
+use crate::core::close_reason::CloseReason;
+use crate::core::session::{Event, Side};
+use crate::core::time::Micros;
+use crate::io::sockets;
+use crate::listener::sni_router::{Ending, SniRoute};
+use crate::listener::{First, ListenerState};
+use crate::state::Shared;
+use crate::tcp::record::{Dial, Pending, Record};
+use crate::tcp::stats::TcpStats;
+use crate::tcp::tls_state::Stage;
+use crate::tcp::tls_transfer::{Flushed, flush};
+use crate::tcp::transfer::Transfer;
+use crate::tcp::transfer::{Pulled, SCARCE_BYTES, pull, push};
+use crate::tls::outcome::Outcome;
+use crate::tls::server::Server;
+use crate::tls::stream::Stream;
+
+/// A fatal alert of a server that has not answered yet (RFC 8446, 5.1 and 6), less its description.
+const ALERT: [u8; 6] = [21, 3, 3, 0, 2, 2];
+/// There is nothing to make a handshake with.
+const HANDSHAKE_FAILURE: u8 = 40;
+
+/// One session before an endpoint is dialed: its PROXY header, its ClientHello, and the TLS handshake with its client.
+pub(super) struct Preread<'a> {
+    pub(super) record: &'a mut Record,
+    pub(super) transfer: &'a mut Transfer,
+    pub(super) ledger: &'a mut TcpStats,
+    pub(super) shared: &'a Arc<Shared>,
+    pub(super) now: Micros,
+    /// Set when the session's timer must be armed, or its timeout has changed.
+    pub(super) needs_timer: bool,
+    /// Set when the client's socket must be watched for room to send.
+    pub(super) needs_room: bool,
+}
+
+impl Preread<'_> {
+    /// Reads what the client has sent; `None` while more is needed.
+    pub(super) fn advance(&mut self) -> Option<Event> {
+        self.needs_timer = !self.record.link.is_armed();
+        if self.record.is_entering() {
+            return self.read_header();
+        }
+        match self.record.tls.as_ref()?.stage {
+            Stage::Hello(..) => self.read_hello(),
+            Stage::Handshake(_) => self.shake_hands(),
+            Stage::Dialing | Stage::Settled => None,
+        }
+    }
+
+    /// The client took too long.
+    pub(super) fn expire(&mut self) -> Option<Event> {
+        if self.record.is_entering() {
+            return self.header_expired();
+        }
+        self.count_failed_greeting(Outcome::Timeout);
+        Some(refused(CloseReason::HelloTimeout, false))
+    }
+
+    fn read_hello(&mut self) -> Option<Event> {
+        loop {
+            let record = &mut *self.record;
+            let Stage::Hello(_, reader) = &mut record.tls.as_mut()?.stage else {
+                return None;
+            };
+            let scarce = self.transfer.shared.buffers.is_spent();
+            if scarce && reader.taken() > SCARCE_BYTES {
+                return Some(refused(CloseReason::Overload, false));
+            }
+            let limit = reader.room().min(self.transfer.scratch.len());
+            let scratch = &mut self.transfer.scratch[..limit];
+            let bytes = match pull(&mut record.client, scratch) {
+                Pulled::Bytes(bytes) => bytes,
+                Pulled::Nothing => return None,
+                Pulled::End if reader.taken() == 0 => return Some(Event::Ended { side: Side::Client }),
+                Pulled::End => return Some(refused(CloseReason::BadHello, false)),
+                Pulled::Lost => return Some(Event::Reset { side: Side::Client }),
+            };
+            let held = reader.taken();
+            match reader.read(&scratch[..bytes]) {
+                Ok(None) => self.transfer.shared.buffers.take(bytes),
+                Ok(Some(greeting)) => {
+                    self.transfer.shared.buffers.give(held);
+                    return self.follow(greeting);
+                }
+                Err(bad) => {
+                    let all = reader.with(&scratch[..bytes]);
+                    return self.pass_or_refuse(all, &bad);
+                }
+            }
+        }
+    }
+
+    /// Takes what came after a PROXY header, and goes on with the greeting.
+    pub(super) fn greet_after_header(&mut self, first: &[u8]) -> Option<Event> {
+        let record = &mut *self.record;
+        let Stage::Hello(_, reader) = &mut record.tls.as_mut()?.stage else {
+            return None;
+        };
+        match reader.read(first) {
+            Ok(None) => {
+                self.transfer.shared.buffers.take(first.len());
+                self.read_hello()
+            }
+            Ok(Some(greeting)) => self.follow(greeting),
+            Err(bad) => {
+                let all = reader.with(first);
+                self.pass_or_refuse(all, &bad)
+            }
+        }
+    }
+
+    /// Handles a ClientHello that rustls cannot answer. A Passthrough route still gets it: its endpoint may be able to.
+    fn pass_or_refuse(&mut self, bytes: Vec<u8>, bad: &BadHello) -> Option<Event> {
+        let tls = self.record.tls.as_mut()?;
+        let Stage::Hello(door, reader) = &tls.stage else {
+            return None;
+        };
+        let passed = Hello::parse_leniently(&bytes).and_then(|hello| {
+            let way = door.newest().way(hello.name.as_deref()).ok()?;
+            matches!(way.ending, Ending::Endpoint).then_some((hello, way))
+        });
+        let Some((hello, way)) = passed else {
+            return self.refuse(bad.reason, &bad.alert);
+        };
+        self.transfer.shared.buffers.give(reader.taken());
+        tls.hello = Some(Arc::new(hello));
+        match self.route(&way)? {
+            Ok(()) => self.pass_through(bytes),
+            Err(reason) => Some(refused(reason, false)),
+        }
+    }
+
+    /// Goes where a ClientHello leads.
+    fn follow(&mut self, greeting: Greeting) -> Option<Event> {
+        let record = &mut *self.record;
+        let tls = record.tls.as_mut()?;
+        let Stage::Hello(door, _) = &tls.stage else { return None };
+        let Greeting {
+            hello,
+            accepted,
+            bytes,
+            unread,
+        } = greeting;
+        // What has changed while the client spoke counts.
+        let way = door.newest().way(hello.name.as_deref());
+        let named = hello.name.is_some();
+        tls.hello = Some(Arc::new(hello));
+        tls.since = self.now;
+        let way = match way {
+            Ok(way) => way,
+            Err(nowhere) => {
+                if let Some(tally) = nowhere.tally {
+                    tls.stage = Stage::Settled;
+                    self.ledger.routed(&mut record.account, &tally);
+                }
+                let reason = if named {
+                    CloseReason::NoSniMatch
+                } else {
+                    CloseReason::NoSni
+                };
+                return Some(refused(reason, false));
+            }
+        };
+        if let Err(reason) = self.route(&way)? {
+            return Some(refused(reason, false));
+        }
+        match &way.ending {
+            Ending::Endpoint => self.pass_through(bytes),
+            Ending::Here(server) => {
+                self.begin_handshake(server.clone());
+                let Some(server) = server else {
+                    self.count_failed_greeting(Outcome::NoCertificate);
+                    return self.refuse(CloseReason::HandshakeFailed, &alert(HANDSHAKE_FAILURE));
+                };
+                let after = bytes.get(bytes.len() - unread..).unwrap_or_default();
+                self.answer(accepted, after, server)
+            }
+        }
+    }
+
+    /// Gives a session to the listener and route that its ClientHello selects.
+    fn route(&mut self, way: &SniRoute) -> Option<Result<(), CloseReason>> {
+        let record = &mut *self.record;
+        record.tls.as_mut()?.stage = Stage::Settled;
+        self.ledger.routed(&mut record.account, &way.lane.tally);
+        let assigned = self.assign(&way.lane);
+        if assigned.is_ok()
+            && let Err(errno) = way.lane.client_tuning().tune(&self.record.client.socket)
+        {
+            tracing::debug!(%errno, "keepalive and user timeout cannot be set; a client goes without");
+        }
+        Some(assigned)
+    }
+
+    /// Lets a session in whose client has spoken already, and notes the endpoint it is to dial first; or refuses it.
+    pub(super) fn assign(&mut self, lane: &Rc<ListenerState>) -> Result<(), CloseReason> {
+        let record = &mut *self.record;
+        let (client, earlier) = (record.account.client, record.pass.take());
+        let (hash, choice) = lane.choose(client, earlier, self.shared, self.now);
+        let First { attempt, held, pass } = match choice {
+            Ok(first) => first,
+            Err(reason) => {
+                sockets::refuse(&record.client.socket, lane.refusal(reason, self.shared));
+                return Err(reason);
+            }
+        };
+        (record.held, record.pass) = (held, pass);
+        record.terms = Rc::clone(&lane.terms);
+        record.dial = Some(Dial {
+            lane: Rc::clone(lane),
+            hash,
+            attempt,
+        });
+        Ok(())
+    }
+
+    /// Goes on to the endpoint that was chosen, with what the client has said first: that is given to it as it came.
+    pub(super) fn pass_through(&mut self, bytes: Vec<u8>) -> Option<Event> {
+        let record = &mut *self.record;
+        let attempt = record.dial.as_ref()?.attempt;
+        if !bytes.is_empty() {
+            record.account.look(Side::Client, &bytes);
+            self.ledger.relayed(&mut record.account, Side::Client, bytes.len());
+            self.transfer.shared.buffers.take(bytes.len());
+            record.flights[Side::Client.index()] = Pending::keep(bytes.into_boxed_slice());
+        }
+        Some(Event::Greeted(attempt))
+    }
+
+    /// TLS ends here. The timer was set for the most patient listener of the port; this one may be less so.
+    fn begin_handshake(&mut self, server: Option<Arc<Server>>) {
+        if let Some(tls) = &mut self.record.tls {
+            tls.stage = Stage::Handshake(server);
+        }
+        self.needs_room = true;
+        self.needs_timer = true;
+    }
+
+    /// Answers a ClientHello, and takes what came after it.
+    fn answer(&mut self, hello: Accepted, after: &[u8], server: &Server) -> Option<Event> {
+        let config = server.config(&hello.client_hello());
+        let connection = match hello.into_connection(config) {
+            Ok(connection) => connection,
+            Err((error, told)) => {
+                self.count_failed_greeting(Outcome::from(&error));
+                return self.refuse(CloseReason::HandshakeFailed, &client_hello::bytes_of(told));
+            }
+        };
+        let mut stream = Box::new(Stream::new(connection));
+        let taken = stream.take(after);
+        let tls = self.record.tls.as_mut()?;
+        tls.streams[Side::Client.index()] = Some(stream);
+        match taken {
+            Ok(()) => self.shake_hands(),
+            Err(error) => self.break_off(&error),
+        }
+    }
+
+    fn shake_hands(&mut self) -> Option<Event> {
+        loop {
+            let record = &mut *self.record;
+            let (stream, port) = record.sealed(Side::Client)?;
+            if flush(stream, port) == Flushed::Lost {
+                self.count_failed_greeting(Outcome::Closed);
+                return Some(Event::Reset { side: Side::Client });
+            }
+            if !stream.is_handshaking() {
+                return self.shaken_hands();
+            }
+            let scratch = &mut self.transfer.scratch[..Stream::TAKEN];
+            match pull(port, scratch) {
+                Pulled::Bytes(bytes) => {
+                    if let Err(error) = stream.take(&scratch[..bytes]) {
+                        return self.break_off(&error);
+                    }
+                }
+                Pulled::Nothing => return None,
+                Pulled::End => {
+                    self.count_failed_greeting(Outcome::Closed);
+                    return Some(refused(CloseReason::HandshakeFailed, false));
+                }
+                Pulled::Lost => {
+                    self.count_failed_greeting(Outcome::Closed);
+                    return Some(Event::Reset { side: Side::Client });
+                }
+            }
+        }
+    }
+
+    /// The handshake with the client is done.
+    fn shaken_hands(&mut self) -> Option<Event> {
+        let record = &mut *self.record;
+        let tls = record.tls.as_mut()?;
+        let stream = tls.streams[Side::Client.index()].as_ref()?;
+        let agreed = stream.version();
+        if let Stage::Handshake(Some(server)) = std::mem::replace(&mut tls.stage, Stage::Dialing) {
+            let certificate = server.verified(stream.peer_chain());
+            tls.identity = certificate.map(|der| Arc::new(ClientIdentity::read(der).unwrap_or_default()));
+        }
+        if let Some(hello) = tls.hello.as_mut().and_then(Arc::get_mut) {
+            hello.version = match agreed {
+                Some(ProtocolVersion::TLSv1_2) => Version::Tls12,
+                Some(_) | None => Version::Tls13,
+            };
+            if let Some(protocol) = stream.protocol() {
+                hello.protocols = Some(String::from_utf8_lossy(protocol).into());
+            }
+        }
+        let since = tls.since;
+        self.ledger
+            .handshaken(&record.account, Side::Client, Outcome::Ok, since);
+        Some(match self.record.first_attempt(self.shared, self.now)? {
+            Ok(attempt) => Event::Greeted(attempt),
+            Err(reason) => refused(reason, false),
+        })
+    }
+
+    /// The handshake failed for what the client said: what TLS answers is sent.
+    fn break_off(&mut self, error: &rustls::Error) -> Option<Event> {
+        tracing::debug!(%error, "a client's handshake failed");
+        self.count_failed_greeting(Outcome::from(error));
+        let record = &mut *self.record;
+        if let Some(violation) = Violation::of(error) {
+            record
+                .account
+                .listener
+                .symptoms
+                .tls_failed(Side::Client, violation.rule());
+        }
+        let (stream, port) = record.sealed(Side::Client)?;
+        let told = flush(stream, port) == Flushed::All;
+        let reason = match error {
+            rustls::Error::NoCertificatesPresented => CloseReason::NoClientCertificate,
+            rustls::Error::InvalidCertificate(_) => CloseReason::BadClientCertificate,
+            _ => CloseReason::HandshakeFailed,
+        };
+        Some(refused(reason, told))
+    }
+
+    fn count_failed_greeting(&mut self, outcome: Outcome) {
+        let record = &*self.record;
+        if let Some(tls) = &record.tls
+            && matches!(tls.stage, Stage::Handshake(_))
+        {
+            self.ledger
+                .handshaken(&record.account, Side::Client, outcome, tls.since);
+        }
+    }
+
+    fn refuse(&mut self, reason: CloseReason, alert: &[u8]) -> Option<Event> {
+        let port = &mut self.record.client;
+        let told = !alert.is_empty() && push(port, alert) == Ok(alert.len());
+        Some(refused(reason, told))
+    }
+}
+
+pub(super) fn refused(reason: CloseReason, told: bool) -> Event {
+    Event::Refused { reason, told }
+}
+
+fn alert(description: u8) -> [u8; 7] {
+    let [kind, major, minor, high, low, level] = ALERT;
+    [kind, major, minor, high, low, level, description]
+}

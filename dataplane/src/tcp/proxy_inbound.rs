@@ -1,0 +1,178 @@
+//! Reads the inbound PROXY protocol header.
+//!
+//! Who requires a header closes whatever comes without, and whoever is not trusted at once. Where a header is optional, a
+//! source that is not trusted is taken as it is: what looks like a header then is passed on as bytes. A trusted one that has
+//! not sent a byte until the time for a header is over is taken as it is, too, since it may wait for the server to speak
+//! first.
+
+use std::net::SocketAddr;
+use std::rc::Rc;
+use std::sync::Arc;
+
+use crate::core::close_reason::CloseReason;
+use crate::core::proxy_protocol::{Header, HeaderReader, Instead, Reading, Tlvs};
+use crate::core::session::{Event, Side};
+use crate::io::sockets;
+use crate::listener::proxy_policy::ProxyPolicy;
+use crate::listener::service::Service;
+use crate::tcp::preread::{Preread, refused};
+use crate::tcp::record::Record;
+use crate::tcp::transfer::{Pulled, SCARCE_BYTES, pull};
+use crate::telemetry::metrics::proxy::HeaderKind;
+
+/// Bytes taken at once while a header is read: what comes with it is kept until the endpoint has accepted.
+const TAKEN: usize = 16 << 10;
+
+/// What a session has beside others whose connection comes through a gate. In a box: few have it.
+#[derive(Debug)]
+pub(super) struct ProxyInbound {
+    /// `None` once it has passed.
+    reading: Option<Passing>,
+    pub(super) conveyed: Option<Arc<ProxyHeader>>,
+}
+
+#[derive(Debug)]
+struct Passing {
+    reader: HeaderReader,
+    optional: bool,
+    /// Where it goes on.
+    service: Service,
+}
+
+/// What a PROXY header says of a connection.
+#[derive(Debug)]
+pub(crate) struct ProxyHeader {
+    /// Who sent it: the other end of the connection.
+    pub(super) peer: SocketAddr,
+    /// What the client dialled there.
+    pub(crate) dialled: SocketAddr,
+    /// What else it says; kept for headers toward the endpoint.
+    pub(super) tlvs: Tlvs,
+}
+
+impl ProxyInbound {
+    pub(super) fn new(service: &Service, gate: &ProxyPolicy) -> ProxyInbound {
+        ProxyInbound {
+            reading: Some(Passing {
+                reader: HeaderReader::new(gate.settings.max_header_bytes),
+                optional: gate.settings.optional,
+                service: service.clone(),
+            }),
+            conveyed: None,
+        }
+    }
+}
+
+impl Record {
+    /// What a PROXY header said.
+    pub(super) fn conveyed(&self) -> Option<&Arc<ProxyHeader>> {
+        self.entrance.as_ref()?.conveyed.as_ref()
+    }
+
+    /// Who sent it.
+    pub(super) fn conveyed_peer(&self) -> Option<SocketAddr> {
+        self.conveyed().map(|conveyed| conveyed.peer)
+    }
+
+    /// Whether its PROXY header is not whole yet.
+    pub(super) fn is_entering(&self) -> bool {
+        let entrance = self.entrance.as_ref();
+        entrance.is_some_and(|entrance| entrance.reading.is_some())
+    }
+}
+
+impl Preread<'_> {
+    /// Goes on with the header.
+    pub(super) fn read_header(&mut self) -> Option<Event> {
+        loop {
+            let record = &mut *self.record;
+            let passing = record.entrance.as_mut()?.reading.as_mut()?;
+            let limit = if self.transfer.shared.buffers.is_spent() {
+                SCARCE_BYTES
+            } else {
+                TAKEN
+            };
+            let scratch = &mut self.transfer.scratch[..limit];
+            let bytes = match pull(&mut record.client, scratch) {
+                Pulled::Bytes(bytes) => bytes,
+                Pulled::Nothing => return None,
+                Pulled::End if passing.reader.held().is_empty() => return Some(Event::Ended { side: Side::Client }),
+                Pulled::End => return Some(refused(CloseReason::BadProxyHeader, false)),
+                Pulled::Lost => return Some(Event::Reset { side: Side::Client }),
+            };
+            let taken = &scratch[..bytes];
+            match passing.reader.read(taken) {
+                Ok(Reading::More) => {}
+                Ok(Reading::Whole(header, used)) => {
+                    let rest = taken[used..].to_vec();
+                    return self.pass(Some(header), rest);
+                }
+                Ok(Reading::Absent(_)) if passing.optional => {
+                    let first = [passing.reader.held(), taken].concat();
+                    return self.pass(None, first);
+                }
+                Ok(Reading::Absent(Instead::Tls)) => return Some(refused(CloseReason::ProxyTlsInstead, false)),
+                Ok(Reading::Absent(Instead::Other)) => return Some(refused(CloseReason::ProxyMissing, false)),
+                Err(error) => {
+                    tracing::debug!(%error, peer = %record.account.client, "a PROXY header is refused");
+                    return Some(refused(CloseReason::BadProxyHeader, false));
+                }
+            }
+        }
+    }
+
+    /// The header took too long. Where it is optional, a silent client goes on without one.
+    pub(super) fn header_expired(&mut self) -> Option<Event> {
+        let passing = self.record.entrance.as_ref()?.reading.as_ref()?;
+        if passing.optional && passing.reader.held().is_empty() {
+            return self.pass(None, Vec::new());
+        }
+        Some(refused(CloseReason::ProxyTimeout, false))
+    }
+
+    /// The header is whole, or there is none and none is needed; `first` are the bytes that came after it.
+    fn pass(&mut self, header: Option<Header>, first: Vec<u8>) -> Option<Event> {
+        let record = &mut *self.record;
+        let entrance = record.entrance.as_mut()?;
+        let Passing { service, .. } = entrance.reading.take()?;
+        self.ledger
+            .header_read(&record.account, HeaderKind::of(header.as_ref()));
+        if let Some(header) = header
+            && let Some(addresses) = header.addresses
+        {
+            let peer = std::mem::replace(&mut record.account.client, addresses.source());
+            entrance.conveyed = Some(Arc::new(ProxyHeader {
+                peer,
+                dialled: addresses.destination(),
+                tlvs: header.tlvs,
+            }));
+        } else {
+            record.entrance = None;
+        }
+        match service {
+            Service::Opaque(lane) => {
+                // What has changed while the header was read counts.
+                let lane = Rc::clone(lane.newest());
+                match self.assign(&lane) {
+                    Ok(()) => self.pass_through(first),
+                    Err(reason) => Some(refused(reason, false)),
+                }
+            }
+            Service::Tls(door) => {
+                let door = Rc::clone(door.newest());
+                record.terms = Rc::clone(&door.terms);
+                if let Some(guard) = door.guard(self.shared) {
+                    match guard.enter(record.account.client.ip(), self.shared, self.now) {
+                        Ok(pass) => record.pass = pass,
+                        Err(reason) => {
+                            sockets::refuse(&record.client.socket, guard.refusal());
+                            return Some(refused(reason, false));
+                        }
+                    }
+                }
+                self.needs_timer = true;
+                self.greet_after_header(&first)
+            }
+        }
+    }
+}

@@ -1,0 +1,110 @@
+//! Writes the PROXY protocol header toward an endpoint.
+//!
+//! It is made when the endpoint has accepted, so that each endpoint that is tried gets its own, and leaves together with what
+//! the client has sent by then.
+
+use std::net::IpAddr;
+use std::num::NonZeroU64;
+
+use guideway_model::plan::ProxyOut;
+use rustix::net::SendFlags;
+
+use crate::core::client_hello::Version as TlsVersion;
+use crate::core::proxy_protocol::{self, Addresses, ClientCertificate, Message, Secured, Transport};
+use crate::core::session::Side;
+use crate::listener::session_ids::{local_id, session_name, version};
+use crate::tcp::listing::first;
+use crate::tcp::record::{Pending, Record};
+use crate::tcp::transfer::{Pulled, pull, retry};
+use crate::tcp::upstream::Upstream;
+
+/// Bytes of the client that are taken to leave together with the header.
+const TOGETHER: usize = 16 << 10;
+
+impl Upstream<'_> {
+    /// Puts the header before what the client has sent by now, if the endpoint is to get one.
+    pub(super) fn lead(&mut self) {
+        let Some(mut bytes) = self.heading() else { return };
+        let header = bytes.len();
+        let record = &mut *self.record;
+        let half = Side::Client.index();
+        match std::mem::take(&mut record.flights[half]) {
+            Pending::Kept(kept) => bytes.extend_from_slice(&kept.bytes[kept.sent..]),
+            _ if record.is_sealed(Side::Client) => {}
+            _ => {
+                let scratch = &mut self.transfer.scratch[..TOGETHER];
+                // An end, or a loss, is found again by the receive that follows.
+                if let Pulled::Bytes(taken) = pull(&mut record.client, scratch) {
+                    bytes.extend_from_slice(&scratch[..taken]);
+                    record.account.look(Side::Client, &scratch[..taken]);
+                    self.ledger.relayed(&mut record.account, Side::Client, taken);
+                    self.transfer.shared.buffers.take(taken);
+                }
+            }
+        }
+        self.transfer.shared.buffers.take(header);
+        record.flights[half] = Pending::keep(bytes.into_boxed_slice());
+    }
+
+    /// Sends the header before a TLS handshake with the endpoint; `false` if it cannot be sent.
+    pub(super) fn lead_handshake(&mut self) -> bool {
+        let Some(bytes) = self.heading() else { return true };
+        let Some(port) = &self.record.endpoint else {
+            return false;
+        };
+        // The ClientHello follows at once, in the same segment. A new connection has room for both.
+        let flags = SendFlags::NOSIGNAL | SendFlags::MORE;
+        retry(|| rustix::net::send(&port.socket, &bytes, flags)) == Ok(bytes.len())
+    }
+
+    fn heading(&mut self) -> Option<Vec<u8>> {
+        let record = &mut *self.record;
+        let out = record.terms.proxy?;
+        record.account.led = NonZeroU64::new(self.now.0);
+        let id = local_id(guideway_model::node::Protocol::Tcp, self.seat, self.key);
+        let name = session_name(self.shared, id);
+        let mut bytes = Vec::with_capacity(256);
+        write(record, self.shared.config.data_address, out, &name, &mut bytes);
+        Some(bytes)
+    }
+}
+
+/// The certificate that the client has shown, if it was verified.
+fn certificate(record: &Record) -> Option<ClientCertificate<'_>> {
+    let tls = record.tls.as_ref()?;
+    let der = tls.streams[Side::Client.index()].as_ref()?.peer_certificate()?;
+    let identity = tls.identity.as_deref()?;
+    Some(ClientCertificate {
+        common_name: identity.common_name.as_deref(),
+        der,
+    })
+}
+
+fn write(record: &Record, data_address: Option<IpAddr>, out: ProxyOut, name: &str, bytes: &mut Vec<u8>) {
+    let conveyed = record.conveyed();
+    let dialled = match conveyed {
+        Some(conveyed) => conveyed.dialled,
+        None => record.account.local_address(data_address, &record.client.socket),
+    };
+    let hello = record.tls.as_ref().and_then(|tls| tls.hello.as_deref());
+    let protocol = hello.and_then(|hello| first(hello.protocols.as_ref()?));
+    let secured = hello.filter(|_| record.is_sealed(Side::Client)).map(|hello| Secured {
+        version: if hello.version == TlsVersion::Tls13 {
+            "TLSv1.3"
+        } else {
+            "TLSv1.2"
+        },
+        certificate: certificate(record),
+    });
+    let message = Message {
+        addresses: Addresses::new(record.account.client, dialled),
+        transport: Transport::Stream,
+        authority: hello.and_then(|hello| hello.name.as_deref()),
+        protocol: protocol.as_deref(),
+        unique_id: name,
+        secured,
+        passed_on: conveyed.map(|conveyed| &conveyed.tlvs),
+        checked: out.checksum,
+    };
+    proxy_protocol::encode(version(out), &message, bytes);
+}

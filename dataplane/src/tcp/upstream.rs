@@ -1,0 +1,120 @@
+//! TLS toward an endpoint under a BackendTLSPolicy, for clients of TCP listeners and of listeners that terminate TLS.
+
+use guideway_x509::Violation;
+use rustls::{AlertDescription, ClientConnection, Error};
+
+use crate::core::session::Side;
+use crate::core::slab::Key;
+use crate::core::time::Micros;
+use crate::state::Shared;
+use crate::tcp::record::Record;
+use crate::tcp::stats::TcpStats;
+use crate::tcp::tls_state::{Stage, Tls};
+use crate::tcp::tls_transfer::{Flushed, flush};
+use crate::tcp::transfer::{Pulled, Transfer, pull};
+use crate::tls::credentials::Trust;
+use crate::tls::outcome::Outcome;
+use crate::tls::stream::Stream;
+
+const CLOSED: &str = "the endpoint closed the connection";
+
+/// One session whose endpoint has accepted, until the PROXY header and the TLS handshake toward it are done.
+pub(super) struct Upstream<'a> {
+    pub(super) record: &'a mut Record,
+    pub(super) transfer: &'a mut Transfer,
+    pub(super) ledger: &'a mut TcpStats,
+    pub(super) shared: &'a Shared,
+    pub(super) seat: usize,
+    pub(super) key: Key,
+    pub(super) now: Micros,
+}
+
+/// How a handshake with an endpoint ended.
+pub(super) enum Handshake {
+    /// Also where none was needed.
+    Done,
+    Failed,
+}
+
+impl Upstream<'_> {
+    /// An endpoint accepted: done, unless TLS goes on to it.
+    pub(super) fn reached(&mut self) -> Option<Handshake> {
+        let record = &mut *self.record;
+        let Some(upstream) = record.endpoint_tls() else {
+            return Some(Handshake::Done);
+        };
+        let trust = record.dial.as_ref()?.lane.trust(upstream);
+        let now = self.now;
+        let tls = record.tls.get_or_insert_with(|| Box::new(Tls::at(Stage::Dialing, now)));
+        tls.since = now;
+        // The endpoint is offered the protocol that the client has agreed on, since it gets that client's bytes.
+        let client = tls.streams[Side::Client.index()].as_ref();
+        let protocols = client.and_then(|client| client.protocol()).map(<[u8]>::to_vec);
+        let led = record.terms.proxy.is_some();
+        let connection = trust.and_then(|Trust { name, config }| {
+            ClientConnection::new_with_alpn(config, name, Vec::from_iter(protocols)).ok()
+        });
+        let Some(connection) = connection else {
+            return self.secure_failed(Outcome::Certificate, "the policy's hostname is no DNS name");
+        };
+        if led && !self.lead_handshake() {
+            return self.secure_failed(Outcome::Closed, CLOSED);
+        }
+        let tls = self.record.tls.as_mut()?;
+        tls.streams[Side::Endpoint.index()] = Some(Box::new(Stream::new(connection)));
+        self.secure()
+    }
+
+    /// Goes on with the handshake with an endpoint.
+    pub(super) fn secure(&mut self) -> Option<Handshake> {
+        loop {
+            let record = &mut *self.record;
+            let (stream, port) = record.sealed(Side::Endpoint)?;
+            if flush(stream, port) == Flushed::Lost {
+                return self.secure_failed(Outcome::Closed, CLOSED);
+            }
+            if !stream.is_handshaking() {
+                let since = record.tls.as_ref()?.since;
+                self.ledger
+                    .handshaken(&record.account, Side::Endpoint, Outcome::Ok, since);
+                return Some(Handshake::Done);
+            }
+            let scratch = &mut self.transfer.scratch[..Stream::TAKEN];
+            match pull(port, scratch) {
+                Pulled::Bytes(bytes) => {
+                    if let Err(error) = stream.take(&scratch[..bytes]) {
+                        tracing::debug!(%error, "an endpoint's handshake failed");
+                        flush(stream, port);
+                        return self.secure_failed(Outcome::from(&error), explained(&error));
+                    }
+                }
+                Pulled::Nothing => return None,
+                Pulled::End | Pulled::Lost => return self.secure_failed(Outcome::Closed, CLOSED),
+            }
+        }
+    }
+
+    fn secure_failed(&mut self, outcome: Outcome, error: &'static str) -> Option<Handshake> {
+        let record = &mut *self.record;
+        record.account.listener.symptoms.tls_failed(Side::Endpoint, error);
+        let since = record.tls.as_ref()?.since;
+        self.ledger.handshaken(&record.account, Side::Endpoint, outcome, since);
+        Some(Handshake::Failed)
+    }
+}
+
+/// The rule that an endpoint's handshake broke.
+fn explained(error: &Error) -> &'static str {
+    Violation::of(error).map_or_else(
+        || match error {
+            Error::PeerIncompatible(_)
+            | Error::AlertReceived(AlertDescription::HandshakeFailure | AlertDescription::ProtocolVersion) => {
+                "the endpoint requires a client certificate, or lacks TLS 1.2 or 1.3 with ECDHE, an AEAD cipher and a key of RSA, \
+                 P-256, P-384, P-521 or Ed25519"
+            }
+            Error::AlertReceived(_) => "the endpoint sent a TLS alert; its log says why",
+            _ => "the endpoint's answer is not a valid TLS handshake",
+        },
+        Violation::rule,
+    )
+}

@@ -1,0 +1,170 @@
+//! Moves sessions from io_uring back to epoll.
+
+use rustix::io::Errno;
+
+use crate::core::session::{Event, Side};
+use crate::core::slab::{Key, Slab};
+use crate::state::Shared;
+use crate::tcp::record::{Pending, Ready, Record};
+use crate::tcp::uring::{RingRelay, Streams};
+
+/// A session that was sent back so many times has to exchange 2^this times as many messages before it is carried again.
+const MOST_RELUCTANT: u8 = 5;
+/// Sessions that do not begin in the ring after one that did was sent back. The way there and back costs more than the ring has
+/// saved, and the next are likely to be of the same kind: bulk, far from their endpoints, ended by a reset.
+const PASSED_OVER: u16 = 16;
+/// So many at most.
+const MOST_PASSED_OVER: u16 = 1024;
+
+/// A session on its way back.
+#[derive(Debug, Default)]
+pub(super) struct Demotion {
+    /// Its receives have been told to end.
+    pub(super) cancelled: bool,
+    /// What it is to be told then.
+    pub(super) then: Option<Event>,
+    /// What came meanwhile, of each half.
+    pub(super) held: [Vec<u8>; 2],
+}
+
+impl Streams {
+    /// Ends the ring's part in a session, which then is told of `then`.
+    pub(in crate::tcp) fn depart(&mut self, records: &mut Slab<Record>, key: Key, then: Option<Event>) {
+        let Some(record) = records.get_mut(key) else {
+            return;
+        };
+        let Some(carried) = &mut record.carried else { return };
+        match &mut carried.departing {
+            Some(departure) => departure.then = departure.then.or(then),
+            None => {
+                carried.departing = Some(Demotion {
+                    then,
+                    ..Demotion::default()
+                });
+                self.departing.push(key);
+                if std::mem::take(&mut record.inclination.is_native) {
+                    self.passed_over = (self.passed_over + PASSED_OVER).min(MOST_PASSED_OVER);
+                }
+            }
+        }
+    }
+
+    /// The ring has nothing of a session any more; gives its departure, if it was on its way back.
+    pub(super) fn leave(&mut self, records: &mut Slab<Record>, key: Key) -> Option<Demotion> {
+        let carried = records.get_mut(key)?.carried.take()?;
+        self.count -= 1;
+        self.starved.retain(|(other, _)| *other != key);
+        carried.departing
+    }
+}
+
+impl RingRelay<'_> {
+    /// A message has not left, or only in part.
+    pub(super) fn not_sent(&mut self, number: u32, result: Result<u32, Errno>) {
+        let Some(sending) = self.sessions.streams.sends.get(number as usize).copied() else {
+            return;
+        };
+        let Some(record) = self.sessions.records.get_mut(sending.key) else {
+            return;
+        };
+        let bytes = self.ring.stream(sending.buffer, sending.length);
+        let half = sending.from.index();
+        match result {
+            Ok(_) | Err(Errno::AGAIN) => {
+                let rest = bytes.get(result.unwrap_or(0) as usize..).unwrap_or_default();
+                self.sessions.shared.buffers.take(rest.len());
+                record.flights[half] = Pending::keep(Box::from(rest));
+            }
+            // The receiver is lost. It may have said something before, and a receive tells of it.
+            Err(_) => {
+                if let Some(port) = record.port(sending.from.other()) {
+                    port.ready.set(Ready::BROKEN);
+                }
+            }
+        }
+        // What is still outstanding is the send; nothing else can be asked for by this.
+        let _ = record.machine.on(Event::Received {
+            from: sending.from,
+            bulk: false,
+        });
+        self.sessions
+            .streams
+            .depart(&mut self.sessions.records, sending.key, None);
+    }
+
+    /// Gives sessions back to readiness events whose receives have ended and whose messages have left.
+    pub(super) fn let_go(&mut self) {
+        let round = self.sessions.streams.round;
+        let mut departing = std::mem::take(&mut self.sessions.streams.departing);
+        departing.retain(|key| {
+            let carried = self
+                .sessions
+                .records
+                .get(*key)
+                .and_then(|record| record.carried.as_ref());
+            let Some(carried) = carried else { return false };
+            let is_back = carried.armed == [false, false] && carried.busy.iter().all(|busy| *busy != round);
+            if is_back {
+                self.come_back(*key);
+            }
+            !is_back
+        });
+        // Those that came meanwhile are behind.
+        departing.append(&mut self.sessions.streams.departing);
+        self.sessions.streams.departing = departing;
+    }
+
+    fn come_back(&mut self, key: Key) {
+        let departure = self
+            .sessions
+            .streams
+            .leave(&mut self.sessions.records, key)
+            .unwrap_or_default();
+        let Some(record) = self.sessions.records.get_mut(key) else {
+            return;
+        };
+        let reluctance = &mut record.inclination.reluctance;
+        *reluctance = (*reluctance + 1).min(MOST_RELUCTANT);
+        for (side, held) in Side::BOTH.into_iter().zip(departure.held) {
+            record.hold(side, held, &self.sessions.shared);
+        }
+        for side in Side::BOTH {
+            if let Some(port) = record.port(side) {
+                port.ready.set(Ready::READABLE);
+                port.ready.set(Ready::WRITABLE);
+            }
+        }
+        self.sessions.watch_room(key);
+        for side in Side::BOTH {
+            if let Some(record) = self.sessions.records.get(key) {
+                let ops = record.machine.outstanding(side);
+                self.sessions.run(key, ops);
+            }
+        }
+        if let Some(event) = departure.then {
+            self.sessions.tell(key, event);
+        }
+    }
+}
+
+impl Record {
+    /// Keeps bytes that came while the session was on its way back, behind those of its half that wait already.
+    fn hold(&mut self, from: Side, held: Vec<u8>, shared: &Shared) {
+        if held.is_empty() {
+            return;
+        }
+        shared.buffers.take(held.len());
+        let flight = &mut self.flights[from.index()];
+        *flight = match std::mem::take(flight) {
+            Pending::Kept(kept) => {
+                let bytes = [&kept.bytes[kept.sent..], &held].concat();
+                shared.buffers.give(kept.sent);
+                Pending::keep(bytes.into_boxed_slice())
+            }
+            Pending::Empty | Pending::Scratch(_) | Pending::Sealed(_) | Pending::Piped(..) => {
+                let _ = self.machine.on(Event::Received { from, bulk: false });
+                Pending::keep(held.into_boxed_slice())
+            }
+        };
+    }
+}

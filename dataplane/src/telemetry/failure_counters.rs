@@ -1,0 +1,267 @@
+//! Failure counters per listener and route, for diagnosis.
+//!
+//! A thread adds to its own cells, and hands them on together with its other counters. Nothing here is touched for a packet.
+
+use std::cell::{Cell, OnceCell};
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use guideway_model::diagnosis::{Basis, Cause, Counts, Subject};
+use guideway_model::node::Protocol;
+use metrics::Counter;
+
+use crate::core::session::Side;
+use crate::telemetry::metrics as list;
+use crate::telemetry::metrics::counters::Names;
+
+/// The sums of all threads.
+#[derive(Debug)]
+pub(crate) struct FailureBoard {
+    subjects: Mutex<BTreeMap<Subject, (Port, Arc<Sum>)>>,
+    unwatched: Counter,
+}
+
+/// Where a listener listens, at whichever address.
+type Port = (Protocol, u16);
+
+/// The sums of one listener and route.
+#[derive(Debug, Default)]
+struct Sum(Mutex<Counts>);
+
+/// What one thread has counted of a listener and route since it was last handed on.
+#[derive(Debug)]
+pub(crate) struct Symptoms {
+    /// Seen more often, or taken back.
+    seen: [Cell<i64>; Cause::COUNT],
+    endpoints: [Cell<Option<SocketAddr>>; Cause::COUNT],
+    of: [Cell<u64>; Basis::COUNT],
+    /// More sessions at endpoints, or fewer.
+    served: Cell<i64>,
+    /// Why the last handshake failed: with a client, with an endpoint.
+    tls_errors: [Cell<Option<&'static str>>; 2],
+    one_way_refused: Cell<u64>,
+    dirty: Cell<bool>,
+    /// Empty while the board is full.
+    sum: OnceCell<Arc<Sum>>,
+    /// It has found the board full, which is counted once.
+    unwatched: Cell<bool>,
+}
+
+impl FailureBoard {
+    /// Subjects that are summed up at most; of one more nothing is diagnosed, which is counted. Those that no thread has
+    /// any more give up their place when the sums are next read.
+    pub(crate) const SUBJECTS: usize = 4096;
+
+    pub(crate) fn new() -> FailureBoard {
+        FailureBoard {
+            subjects: Mutex::default(),
+            unwatched: metrics::counter!(list::SUBJECTS_UNWATCHED.name),
+        }
+    }
+
+    /// The sums so far, of every subject that a thread still has. One without a route stands for its port: beside those who came
+    /// no further, all are served whom a listener of the port serves.
+    pub(crate) fn counts(&self) -> BTreeMap<Subject, Counts> {
+        let mut subjects = self.subjects();
+        subjects.retain(|_, (_, sum)| Arc::strong_count(sum) > 1);
+        let mut served: BTreeMap<Port, u64> = BTreeMap::new();
+        for (port, sum) in subjects.values() {
+            *served.entry(*port).or_default() += sum.counts().served;
+        }
+        let counts = subjects.iter().map(|(subject, (port, sum))| {
+            let mut counts = *sum.counts();
+            if subject.route.is_empty() {
+                counts.served = served.get(port).copied().unwrap_or_default();
+            }
+            (subject.clone(), counts)
+        });
+        counts.collect()
+    }
+
+    /// `None` if the board is full.
+    fn sum(&self, names: &Names) -> Option<Arc<Sum>> {
+        let subject = Subject {
+            listener: (*names.listener).clone(),
+            route: names.route.to_string(),
+        };
+        let mut subjects = self.subjects();
+        if subjects.len() >= FailureBoard::SUBJECTS && !subjects.contains_key(&subject) {
+            return None;
+        }
+        let port = (names.socket.protocol, names.socket.port);
+        let (last_port, sum) = subjects.entry(subject).or_insert_with(|| (port, Arc::default()));
+        *last_port = port;
+        Some(Arc::clone(sum))
+    }
+
+    /// The sums are whole at every moment, so a panic elsewhere leaves nothing half done.
+    fn subjects(&self) -> MutexGuard<'_, BTreeMap<Subject, (Port, Arc<Sum>)>> {
+        self.subjects.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Sum {
+    fn counts(&self) -> MutexGuard<'_, Counts> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Default for Symptoms {
+    fn default() -> Symptoms {
+        Symptoms {
+            seen: std::array::from_fn(|_| Cell::default()),
+            endpoints: std::array::from_fn(|_| Cell::default()),
+            of: Default::default(),
+            served: Cell::default(),
+            tls_errors: Default::default(),
+            one_way_refused: Cell::default(),
+            dirty: Cell::default(),
+            sum: OnceCell::new(),
+            unwatched: Cell::default(),
+        }
+    }
+}
+
+impl Symptoms {
+    /// Keeps the error of a failed handshake, to be handed on with the cause that is counted for it.
+    pub(crate) fn tls_failed(&self, side: Side, error: &'static str) {
+        self.tls_errors[side.index()].set(Some(error));
+    }
+
+    /// A cause was seen, at an endpoint where it is one's.
+    pub(crate) fn saw(&self, cause: Cause, endpoint: Option<SocketAddr>) {
+        self.saw_often(cause, 1);
+        if endpoint.is_some() {
+            self.endpoints[cause.index()].set(endpoint);
+        }
+    }
+
+    /// A cause was seen so often.
+    pub(crate) fn saw_often(&self, cause: Cause, times: u64) {
+        let seen = &self.seen[cause.index()];
+        seen.set(seen.get().saturating_add_unsigned(times));
+        self.dirty.set(true);
+    }
+
+    /// A refused datagram belonged to a one-way flow.
+    pub(crate) fn one_way_refused(&self) {
+        self.one_way_refused.set(self.one_way_refused.get() + 1);
+        self.dirty.set(true);
+    }
+
+    /// What was seen once has turned out to be well.
+    pub(crate) fn take_back(&self, cause: Cause) {
+        let seen = &self.seen[cause.index()];
+        seen.set(seen.get() - 1);
+        self.dirty.set(true);
+    }
+
+    /// A session has reached an endpoint, or has left it.
+    pub(crate) fn served(&self, change: i64) {
+        self.served.set(self.served.get() + change);
+        self.dirty.set(true);
+    }
+
+    /// There is more that causes may be out of.
+    pub(crate) fn of(&self, basis: Basis, more: u64) {
+        let of = &self.of[basis as usize];
+        of.set(of.get() + more);
+        self.dirty.set(true);
+    }
+
+    /// Adds it all to the sums of the threads.
+    pub(crate) fn flush(&self, names: &Names, board: &FailureBoard) {
+        if !self.dirty.replace(false) {
+            return;
+        }
+        let sum = match self.sum.get() {
+            Some(sum) => sum,
+            None => match board.sum(names) {
+                Some(sum) => self.sum.get_or_init(|| sum),
+                None => {
+                    if !self.unwatched.replace(true) {
+                        board.unwatched.increment(1);
+                    }
+                    return;
+                }
+            },
+        };
+        let mut counts = sum.counts();
+        for (total, cell) in counts.seen.iter_mut().zip(&self.seen) {
+            *total = total.saturating_add_signed(cell.take());
+        }
+        for (last, cell) in counts.endpoints.iter_mut().zip(&self.endpoints) {
+            *last = cell.take().or(*last);
+        }
+        counts.client_tls_error = self.tls_errors[Side::Client.index()].take().or(counts.client_tls_error);
+        counts.endpoint_tls_error = self.tls_errors[Side::Endpoint.index()]
+            .take()
+            .or(counts.endpoint_tls_error);
+        for (total, cell) in counts.of.iter_mut().zip(&self.of) {
+            *total += cell.take();
+        }
+        counts.served = counts.served.saturating_add_signed(self.served.take());
+        counts.one_way_refused += self.one_way_refused.take();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use guideway_model::node::{BindAddress, SocketKey};
+    use guideway_model::plan::ListenerName;
+
+    use super::*;
+
+    fn names((protocol, port): Port, listener: &str, route: &str) -> Names {
+        Names {
+            socket: SocketKey {
+                protocol,
+                address: BindAddress::NodeDefault,
+                port,
+            },
+            listener: Arc::new(ListenerName {
+                namespace: "default".into(),
+                gateway: "edge".into(),
+                listener: listener.into(),
+            }),
+            route: route.into(),
+        }
+    }
+
+    #[test]
+    fn what_turns_out_well_was_never_seen() {
+        let board = FailureBoard::new();
+        let (symptoms, names) = (Symptoms::default(), names((Protocol::Tcp, 80), "a", "default/a"));
+        let seen = || board.counts().into_values().next().expect("it is watched").seen;
+        for (change, expected) in [(2, 2), (-1, 1), (-1, 0)] {
+            (0..change).for_each(|_| symptoms.saw(Cause::EndpointSilent, None));
+            (change..0).for_each(|_| symptoms.take_back(Cause::EndpointSilent));
+            symptoms.flush(&names, &board);
+            assert_eq!(seen()[Cause::EndpointSilent.index()], expected);
+        }
+    }
+
+    #[test]
+    fn beside_those_whom_a_port_refuses_stand_all_whom_it_serves() {
+        let board = FailureBoard::new();
+        let tls = (Protocol::Tcp, 443);
+        let each = [
+            (names(tls, "*:443", ""), 0),
+            (names(tls, "a", "default/a"), 2),
+            (names(tls, "b", "default/b"), 5),
+            (names((Protocol::Tcp, 5432), "c", "default/c"), 11),
+            (names((Protocol::Udp, 443), "d", "default/a"), 13),
+        ]
+        .map(|(names, served)| {
+            let symptoms = Symptoms::default();
+            symptoms.served(served);
+            symptoms.flush(&names, &board);
+            symptoms
+        });
+        let served: Vec<u64> = board.counts().values().map(|counts| counts.served).collect();
+        assert_eq!(served, [7, 2, 5, 11, 13]);
+        drop(each);
+        assert!(board.counts().is_empty());
+    }
+}

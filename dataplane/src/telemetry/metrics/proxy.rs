@@ -1,0 +1,69 @@
+//! PROXY headers of one listener, counted by what they were.
+
+use std::cell::Cell;
+
+use metrics::Label;
+
+use crate::core::proxy_protocol::{Header, Version};
+use crate::telemetry::metrics as list;
+
+/// What a connection began with where a PROXY header is expected.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum HeaderKind {
+    /// A header of version 1 that names the client.
+    V1,
+    /// A header of version 2 that names the client.
+    V2,
+    /// A header that names nobody.
+    Local,
+    /// No header, where it is optional.
+    None,
+}
+
+impl HeaderKind {
+    const ALL: [HeaderKind; 4] = [HeaderKind::V1, HeaderKind::V2, HeaderKind::Local, HeaderKind::None];
+
+    /// What a header is.
+    pub(crate) fn of(header: Option<&Header>) -> HeaderKind {
+        match header {
+            None => HeaderKind::None,
+            Some(Header { addresses: None, .. }) => HeaderKind::Local,
+            Some(Header { version, .. }) => match version {
+                Version::V1 => HeaderKind::V1,
+                Version::V2 => HeaderKind::V2,
+            },
+        }
+    }
+
+    const fn word(self) -> &'static str {
+        match self {
+            HeaderKind::V1 => "v1",
+            HeaderKind::V2 => "v2",
+            HeaderKind::Local => "local",
+            HeaderKind::None => "none",
+        }
+    }
+}
+
+/// Headers since the last flush.
+#[derive(Debug, Default)]
+pub(crate) struct Headers([Cell<u64>; HeaderKind::ALL.len()]);
+
+impl Headers {
+    pub(crate) fn count(&self, kind: HeaderKind) {
+        let cell = &self.0[kind as usize];
+        cell.set(cell.get() + 1);
+    }
+
+    /// Hands them to the recorder. Few listeners have any, so handles are looked up each time.
+    pub(crate) fn flush(&self, labels: impl Fn() -> Vec<Label>) {
+        for (kind, cell) in HeaderKind::ALL.into_iter().zip(&self.0) {
+            let count = cell.take();
+            if count != 0 {
+                let mut labels = labels();
+                labels.push(Label::from_static_parts("kind", kind.word()));
+                metrics::counter!(list::PROXY_HEADERS.name, labels).increment(count);
+            }
+        }
+    }
+}

@@ -1,0 +1,62 @@
+//! Errors on a flow's socket toward its endpoint, handled in one place for both drivers.
+//!
+//! An errno from a send or a receive only signals that the socket's error queue has entries. The entries say what happened, one for
+//! each datagram, so they are what is counted and what moves a flow.
+
+use crate::core::drops::DropReason;
+use crate::core::session::Side;
+use crate::io::error_queue::{self, QueuedError};
+use crate::io::send_batch::Report;
+use crate::io::udp_socket::is_unreachable;
+use crate::udp::record::Record;
+use crate::udp::stats::{UdpStats, drop_reason};
+
+/// Entries read at once: more than a socket's default receive buffer holds. If any remain, the socket signals again.
+const ERRORS_AT_ONCE: usize = 512;
+
+impl Record {
+    /// Empties the error queue.
+    pub(super) fn read_errors(&mut self, ledger: &mut UdpStats) {
+        for _ in 0..ERRORS_AT_ONCE {
+            let Some(error) = error_queue::pop(&self.socket) else {
+                return;
+            };
+            match error {
+                QueuedError::Unreachable => {
+                    if !self.retries_refused() {
+                        ledger.dropped(&self.lane, DropReason::Refused, 1);
+                    }
+                    ledger.icmp_error(&self.endpoint);
+                    ledger.refused(&self.lane, &self.endpoint, &mut self.flow);
+                }
+                // The endpoint is fine, so the flow stays.
+                QueuedError::PacketTooBig => {
+                    ledger.icmp_error(&self.endpoint);
+                    ledger.dropped(&self.lane, DropReason::TooLong, 1);
+                }
+                QueuedError::Local => {}
+            }
+        }
+    }
+
+    /// Takes what a send toward the endpoint has reported.
+    pub(super) fn handle_reports(&mut self, reports: &[Report], ledger: &mut UdpStats) {
+        if reports.is_empty() {
+            return;
+        }
+        for report in reports {
+            match *report {
+                Report::Icmp => {}
+                Report::Singly => self.singly[Side::Endpoint.index()] = true,
+                Report::Failed(errno, count) => {
+                    ledger.dropped(&self.lane, drop_reason(errno), count);
+                    // This node has lost its route, for which there is no ICMP error.
+                    if is_unreachable(errno) {
+                        ledger.refused(&self.lane, &self.endpoint, &mut self.flow);
+                    }
+                }
+            }
+        }
+        self.read_errors(ledger);
+    }
+}

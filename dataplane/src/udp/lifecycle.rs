@@ -1,0 +1,383 @@
+//! Opens and closes UDP flows.
+
+use std::net::SocketAddr;
+use std::os::fd::OwnedFd;
+use std::rc::Rc;
+use std::sync::atomic::Ordering;
+
+use rustix::event::epoll::{self, EventData, EventFlags};
+
+use super::{Arrival, Flows};
+use crate::admission::flow::FlowGuard;
+use crate::core::close_reason::CloseReason;
+use crate::core::drops::DropReason;
+use crate::core::flow::{Choice, Event, Flow, Step};
+use crate::core::retry_buffer::Last;
+use crate::core::selection::{self, Attempt, ConnectFailure, TryLimits};
+use crate::core::session::Side;
+use crate::core::slab::Key;
+use crate::core::stale::QUIET;
+use crate::core::wheel::Link;
+use crate::io::sockets;
+use crate::io::token::Token;
+use crate::io::uring::reactor::Reactor;
+use crate::listener::First;
+use crate::state::Admission;
+use crate::state::flows::directory::Owner;
+use crate::state::flows::handover::Handed;
+use crate::state::flows::ports::Lease;
+use crate::telemetry::metrics::counters::EndpointCounters;
+use crate::udp::listener_socket::UdpListenerState;
+use crate::udp::record::{Pin, Record};
+
+/// An endpoint that was connected to.
+struct Dialed {
+    attempt: Attempt,
+    endpoint: Rc<EndpointCounters>,
+    socket: OwnedFd,
+    lease: Lease,
+}
+
+/// Where a flow goes first.
+struct Chosen {
+    /// The hash that chose.
+    hash: u64,
+    first: First,
+}
+
+impl Flows {
+    /// The flow that datagrams belong to, found or opened; `None` if they went another way.
+    pub(super) fn meet(&mut self, ring: &mut Option<Reactor>, arrival: &mut Arrival) -> Option<Key> {
+        let hash = arrival.id.hash(self.shared.udp.seed);
+        let Some(key) = self.find(arrival.id, hash) else {
+            return self.meet_new(ring, arrival, hash, None);
+        };
+        let record = self.records.get(key)?;
+        let current = record.door == arrival.door && self.is_current(record);
+        if !current && !self.refresh(ring, key, arrival.door) {
+            return self.meet_new(ring, arrival, hash, None);
+        }
+        let now = self.clock.now();
+        if self.records.get(key)?.flow.quiet(now) >= QUIET {
+            self.retire_if_stale(key);
+        }
+        let record = self.records.get_mut(key)?;
+        // What was refused has been let through before.
+        if !arrival.returned && !record.holds(arrival, &mut self.ledger, self.clock.now()) {
+            return None;
+        }
+        match record.flow.on(Event::Datagrams(arrival.datagrams()), now) {
+            Step::Choose(choice) => self.choose_anew(ring, arrival, key, choice),
+            Step::Nothing | Step::Forward | Step::Deliver | Step::DeliverLast | Step::Close(_) => {
+                self.take(arrival, key)
+            }
+        }
+    }
+
+    /// Counts datagrams that were let through into their flow.
+    fn take(&mut self, arrival: &Arrival, key: Key) -> Option<Key> {
+        let record = self.records.get_mut(key)?;
+        record.pin_serial = self.shared.pin_serial.load(Ordering::Acquire);
+        record.bytes[Side::Client.index()] += arrival.place.len() as u64;
+        self.ledger.asked(&record.lane, !record.flow.is_unanswered(), arrival);
+        if record.pin == Pin::Later {
+            self.pin_proven(key);
+        }
+        Some(key)
+    }
+
+    /// Ends a flow.
+    pub(crate) fn close(&mut self, ring: &mut Option<Reactor>, key: Key, reason: CloseReason) {
+        self.tell_closed(key, reason);
+        self.wheel.disarm(&mut self.records, key.index);
+        let Some(record) = self.records.remove(key) else { return };
+        self.table.remove(record.hash, key.index);
+        self.ledger.closed(&record, reason);
+        // The flows of a node that stops go on through others, which find them by their pins.
+        if reason != CloseReason::NodeShutdown {
+            self.unpin(&record);
+        }
+        self.forget(&record);
+        self.part(ring, key, record);
+    }
+
+    /// Opens a flow for datagrams of which this thread knows none, unless another thread does.
+    fn meet_new(
+        &mut self,
+        ring: &mut Option<Reactor>,
+        arrival: &mut Arrival,
+        hash: u64,
+        chosen: Option<Chosen>,
+    ) -> Option<Key> {
+        let lane = Rc::clone(&self.doors.get(arrival.door)?.lane);
+        if arrival.guard.is_none() && !self.serves(arrival, &lane) {
+            return None;
+        }
+        match self.shared.udp.directory.claim(arrival.id, hash, self.seat) {
+            Owner::Asker => {}
+            Owner::Other(seat) => {
+                self.hand_over(ring, arrival, &lane, seat);
+                return None;
+            }
+        }
+        let opened = self.admit(arrival, &lane).and_then(|guard| {
+            let opened = self.open(ring, arrival, Rc::clone(&lane), hash, chosen, guard);
+            if opened.is_err() {
+                lane.census.leave(arrival.id.client().ip(), lane.limits.client);
+                self.shared.flow_over();
+            }
+            opened
+        });
+        match opened {
+            Ok(key) => Some(key),
+            Err(reason) => {
+                self.shared.udp.directory.release(arrival.id, hash);
+                let datagrams = arrival.datagrams() as usize;
+                self.ledger.dropped(&lane, DropReason::refused(reason), datagrams);
+                None
+            }
+        }
+    }
+
+    /// Gives datagrams to the thread that has their flow.
+    fn hand_over(&mut self, ring: &mut Option<Reactor>, arrival: &Arrival, lane: &UdpListenerState, seat: usize) {
+        let datagrams = arrival.datagrams();
+        // What was handed over is not handed on: two threads that each think the other has a flow would never end.
+        if arrival.handed {
+            self.ledger.dropped(lane, DropReason::HandoverLost, datagrams as usize);
+            return;
+        }
+        let listener = self.doors.get(arrival.door).map(|door| door.listener);
+        let handed = listener.map(|listener| Handed {
+            listener,
+            id: arrival.id,
+            bytes: self.received(ring.as_ref())[arrival.place.clone()].into(),
+            segment: arrival.segment,
+        });
+        let ring = self.shared.udp.rings.get(seat);
+        if let (Some(handed), Some(ring)) = (handed, ring)
+            && ring.push(handed)
+        {
+            self.shared.seats[seat].rouse();
+            self.ledger.handed_over(lane, datagrams);
+        } else {
+            self.ledger.dropped(lane, DropReason::HandoverFull, datagrams as usize);
+        }
+    }
+
+    /// Counts a new flow in, or says why it may not be. New flows are shed, those that live are not.
+    fn admit(
+        &mut self,
+        arrival: &mut Arrival,
+        lane: &Rc<UdpListenerState>,
+    ) -> Result<Option<Box<FlowGuard>>, CloseReason> {
+        if self.quiescing {
+            return Err(CloseReason::NodeShutdown);
+        }
+        let guard = self.guard(arrival, lane)?;
+        if self.shared.flow_begins() != Admission::Granted {
+            return Err(CloseReason::Overload);
+        }
+        if !lane.census.admit(arrival.id.client().ip(), lane.limits) {
+            self.shared.flow_over();
+            return Err(CloseReason::FlowLimit);
+        }
+        Ok(guard)
+    }
+
+    fn open(
+        &mut self,
+        ring: &mut Option<Reactor>,
+        arrival: &Arrival,
+        lane: Rc<UdpListenerState>,
+        hash: u64,
+        chosen: Option<Chosen>,
+        guard: Option<Box<FlowGuard>>,
+    ) -> Result<Key, CloseReason> {
+        let now = self.clock.now();
+        let chosen = match chosen {
+            Some(chosen) => chosen,
+            None => {
+                let (hash, first) = lane.lane.choose_again(arrival.id.client(), &self.shared, now);
+                Chosen { hash, first: first? }
+            }
+        };
+        let place = lane.lane.place(chosen.hash, self.ledger.generation);
+        let First { attempt, mut held, .. } = chosen.first;
+        let dialed = match self.dial(&lane, chosen.hash, hash, attempt) {
+            Ok(dialed) => dialed,
+            Err((tries, reason)) => {
+                self.ledger.failed(&lane, arrival.id, tries, reason);
+                return Err(reason);
+            }
+        };
+        if let Some(held) = &mut held {
+            held.settle(dialed.endpoint.address, dialed.attempt.number > 1, now);
+        }
+        let mut flow = Flow::open(lane.terms(dialed.attempt.entry, &self.shared), now);
+        flow.on(Event::Datagrams(arrival.datagrams()), now);
+        let deadline = flow.deadline();
+        self.ledger.asked(&lane, false, arrival);
+        let key = self.records.insert(Record {
+            id: arrival.id,
+            counted: lane.limits.client,
+            hash,
+            flow,
+            door: arrival.door,
+            lane,
+            attempt: dialed.attempt,
+            place,
+            endpoint: dialed.endpoint,
+            socket: dialed.socket,
+            lease: dialed.lease,
+            link: Link::default(),
+            opened: now,
+            bytes: [arrival.place.len() as u64, 0],
+            singly: [false; 2],
+            together: false,
+            round: self.round.wrapping_sub(2),
+            armed: false,
+            pin: Pin::None,
+            pin_serial: self.shared.pin_serial.load(Ordering::Acquire),
+            held,
+            kept: Last::default(),
+            heading: None,
+            guard,
+        });
+        self.head(key);
+        self.table.insert(hash, key.index);
+        self.wheel.arm(&mut self.records, key.index, deadline);
+        self.pin_opened(key);
+        self.tell_opened(key);
+        if let Some(record) = self.records.get(key) {
+            self.ledger.opened(record);
+        }
+        self.listen_to(ring, key);
+        Ok(key)
+    }
+
+    /// Hears what a flow's endpoint answers.
+    fn listen_to(&mut self, ring: &mut Option<Reactor>, key: Key) {
+        if ring.is_some() {
+            self.arm_flow(ring, key);
+        } else if let Some(record) = self.records.get(key) {
+            let token = EventData::new_u64(Token::Flow(key).encode());
+            if let Err(errno) = epoll::add(&*self.epoll, &record.socket, token, EventFlags::IN) {
+                tracing::warn!(%errno, "the socket of a UDP flow cannot be watched; its replies are lost");
+            }
+        }
+    }
+
+    /// Connects to an endpoint, the next one where that fails. An error comes with the endpoints tried.
+    fn dial(
+        &mut self,
+        lane: &UdpListenerState,
+        choice: u64,
+        hash: u64,
+        first: Attempt,
+    ) -> Result<Dialed, (u8, CloseReason)> {
+        let sources = &self.shared.sources;
+        let mut attempt = first;
+        loop {
+            let endpoint = lane.lane.endpoint(attempt, &self.shared);
+            let endpoint = endpoint.ok_or((0, CloseReason::NoEndpoint))?.tally;
+            let source = sources.choose(endpoint.address, choice, attempt.sources_tried);
+            self.ledger.attempted(lane, &endpoint, attempt.number);
+            let errno = match self.shared.udp.ports.connect(endpoint.address, source, hash) {
+                Ok((socket, lease)) => {
+                    return Ok(Dialed {
+                        attempt,
+                        endpoint,
+                        socket,
+                        lease,
+                    });
+                }
+                Err(errno) => errno,
+            };
+            let failure = sockets::connect_failure(errno, endpoint.address);
+            self.ledger.connect_failed(lane, &endpoint, failure);
+            if let Some(suspect) = lane.lane.suspect(attempt, failure) {
+                self.shared.suspect(suspect);
+            }
+            let limits = self.shared.config.try_limits().from(first);
+            match lane.lane.next(choice, attempt, (failure, false), &self.shared, limits) {
+                Some(next) => attempt = next,
+                None => {
+                    let reason = match failure {
+                        ConnectFailure::NoLocalPort => CloseReason::PortsExhausted,
+                        _ => failure.reason(),
+                    };
+                    return Err((attempt.number, reason));
+                }
+            }
+        }
+    }
+
+    /// A flow lost its endpoint and its client has sent more: closes it and opens another.
+    fn choose_anew(
+        &mut self,
+        ring: &mut Option<Reactor>,
+        arrival: &mut Arrival,
+        key: Key,
+        choice: Choice,
+    ) -> Option<Key> {
+        let record = self.records.get(key)?;
+        let (lane, hash) = (&record.lane.lane, record.hash);
+        let (choice_hash, first) = lane.rechoose(arrival.id.client(), &self.shared, self.clock.now());
+        let is_refused = matches!(choice, Choice::Next);
+        let next = match choice {
+            Choice::Anew => None,
+            Choice::Next => {
+                // Its port is closed, by ICMP.
+                if let Some(suspect) = lane.suspect(record.attempt, ConnectFailure::Refused) {
+                    self.shared.suspect(suspect);
+                }
+                let limits = if arrival.returned {
+                    self.shared.config.try_limits()
+                } else {
+                    TryLimits::NONE
+                };
+                let refused = (ConnectFailure::Refused, false);
+                let next = lane.next(choice_hash, record.attempt, refused, &self.shared, limits);
+                // When every endpoint has refused it, it is lost: the client may ask again.
+                if arrival.returned && next.is_none() {
+                    let datagrams = arrival.datagrams() as usize;
+                    self.ledger.dropped(&record.lane, DropReason::Refused, datagrams);
+                    return None;
+                }
+                next
+            }
+        };
+        let chosen = match (first, next) {
+            (Ok(first), Some(attempt)) => Some(First { attempt, ..first }),
+            (Err(_), Some(attempt)) => Some(First::free(attempt)),
+            (first, None) => first.ok(),
+        };
+        let address = |attempt: Attempt| -> Option<SocketAddr> { selection::address(lane.pool()?, attempt.entry) };
+        if chosen.as_ref().and_then(|first| address(first.attempt)) == Some(record.endpoint.address) {
+            let record = self.records.get_mut(key)?;
+            record.flow.on(Event::Kept, self.clock.now());
+            record.flow.on(Event::Datagrams(arrival.datagrams()), self.clock.now());
+            let (pinned, is_unanswered) = (record.pinned(), record.flow.is_unanswered());
+            self.pin_again(key, pinned);
+            if is_refused && is_unanswered {
+                // Nobody has taken the header that the first datagram had.
+                self.head(key);
+            }
+            return self.take(arrival, key);
+        }
+        arrival.guard = self.records.get_mut(key)?.guard.take();
+        self.close(ring, key, CloseReason::EndpointGone);
+        let chosen = chosen.map(|first| Chosen {
+            hash: choice_hash,
+            first,
+        });
+        self.meet_new(ring, arrival, hash, chosen)
+    }
+
+    fn forget(&self, record: &Record) {
+        self.shared.udp.directory.release(record.id, record.hash);
+        record.lane.census.leave(record.id.client().ip(), record.counted);
+        self.shared.flow_over();
+    }
+}

@@ -1,0 +1,96 @@
+//! Builds the rows of a session listing for UDP flows.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use guideway_model::node::Protocol;
+use guideway_model::session::{SessionDetail, SessionRow, SessionState};
+
+use super::Flows;
+use crate::core::close_reason::CloseReason;
+use crate::core::slab::Key;
+use crate::io::sockets;
+use crate::listener::session_ids::local_id;
+use crate::state::watch::SessionEvent;
+
+impl Flows {
+    /// Places there are.
+    pub(crate) fn slots(&self) -> u32 {
+        self.records.slots()
+    }
+
+    /// The flow at a place.
+    pub(crate) fn key(&self, index: u32) -> Option<Key> {
+        self.records.key(index)
+    }
+
+    /// Whether a flow lives.
+    pub(crate) fn has(&self, key: Key) -> bool {
+        self.records.get(key).is_some()
+    }
+
+    /// What lists show of a flow.
+    pub(crate) fn row(&self, key: Key) -> Option<SessionRow> {
+        let record = self.records.get(key)?;
+        let names = &record.lane.lane.tally.names;
+        Some(SessionRow {
+            id: local_id(Protocol::Udp, self.seat, key),
+            listener: Arc::clone(&names.listener),
+            route: Arc::clone(&names.route),
+            client: record.id.client(),
+            peer: None,
+            endpoint: Some(record.endpoint.address),
+            why: Some(record.attempt.why),
+            sni: None,
+            alpn: None,
+            state: SessionState::Established,
+            age: self.clock.now().since(record.opened),
+            idle: self.clock.now().since(record.flow.touched()),
+            bytes: record.bytes,
+            packets: record.flow.datagrams(),
+        })
+    }
+
+    /// Tells those who watch that a flow has begun.
+    pub(super) fn tell_opened(&self, key: Key) {
+        if self.shared.watch.is_on()
+            && let Some(row) = self.row(key)
+        {
+            self.shared.watch.tell(SessionEvent::Opened(row));
+        }
+    }
+
+    /// Tells those who watch that a flow is about to be closed.
+    pub(super) fn tell_closed(&self, key: Key, reason: CloseReason) {
+        if self.shared.watch.is_on()
+            && let Some(row) = self.row(key)
+        {
+            self.shared.watch.tell(SessionEvent::Closed(row, reason));
+        }
+    }
+
+    /// Where the flow at a place goes.
+    pub(crate) fn endpoint(&self, index: u32) -> Option<SocketAddr> {
+        self.records.tenant(index).map(|record| record.endpoint.address)
+    }
+
+    /// The local address that the client of the flow at a place sends to.
+    pub(crate) fn dialled(&self, index: u32) -> Option<SocketAddr> {
+        self.records.tenant(index).map(|record| record.id.dialled())
+    }
+
+    /// All about a flow.
+    pub(crate) fn detail(&self, key: Key) -> Option<SessionDetail> {
+        let row = self.row(key)?;
+        let record = self.records.get(key)?;
+        Some(SessionDetail {
+            row,
+            local: Some(record.id.dialled()),
+            source: Some(sockets::local_address(&record.socket)),
+            tcp: [None; 2],
+            place: Some(record.place),
+            certificate: None,
+            rates: None,
+        })
+    }
+}

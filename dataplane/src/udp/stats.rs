@@ -1,0 +1,251 @@
+//! A worker's metrics and access-log lines for UDP.
+
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+use guideway_model::diagnosis::{Basis, Cause};
+use guideway_model::node::Protocol;
+use rustix::io::Errno;
+
+use crate::core::close_reason::CloseReason;
+use crate::core::drops::DropReason;
+use crate::core::ejection::Event;
+use crate::core::failure_patterns;
+use crate::core::flow::{self, Flow, State};
+use crate::core::flow_id::FlowId;
+use crate::core::selection::ConnectFailure;
+use crate::core::session::Side;
+use crate::core::time::Micros;
+use crate::io::clock::{CachedClock, Clock};
+use crate::io::sockets;
+use crate::state::Shared;
+use crate::telemetry::access_log::Batch;
+use crate::telemetry::access_log::line::{Closing, Line};
+use crate::telemetry::ejections::Ejections;
+use crate::telemetry::metrics::counters::{Counters, EndpointCounters};
+use crate::telemetry::metrics::datagrams::UdpCounters;
+use crate::udp::Arrival;
+use crate::udp::listener_socket::UdpListenerState;
+use crate::udp::record::Record;
+
+/// Counters and lines are handed on this often.
+const FLUSH_INTERVAL: Duration = Duration::from_millis(250);
+
+/// Counts the flows of one relay thread and writes their lines.
+#[derive(Debug)]
+pub(super) struct UdpStats {
+    clock: CachedClock,
+    /// Generation of the plan that the thread has.
+    pub(super) generation: u32,
+    tallies: Counters,
+    datagrams: UdpCounters,
+    log: Option<Batch>,
+    open_lines: bool,
+    flushed: Micros,
+    ejections: Arc<Ejections>,
+}
+
+impl UdpStats {
+    pub(super) fn new(shared: &Arc<Shared>, clock: CachedClock) -> UdpStats {
+        UdpStats {
+            clock,
+            generation: 0,
+            tallies: Counters::new(&shared.symptoms, &shared.guards.fair_share),
+            datagrams: UdpCounters::new(&shared.symptoms),
+            log: shared
+                .log
+                .as_ref()
+                .map(|log| log.batch(shared.metrics.lines_dropped.clone())),
+            open_lines: shared.config.access_log.open_lines,
+            flushed: Micros(0),
+            ejections: Arc::clone(&shared.ejections),
+        }
+    }
+
+    /// An endpoint is about to be connected to.
+    pub(super) fn attempted(&mut self, lane: &UdpListenerState, endpoint: &Rc<EndpointCounters>, number: u8) {
+        if number > 1 {
+            self.tallies.redispatched(&lane.lane.tally);
+        }
+        self.tallies.attempted(endpoint);
+        self.tallies.of(&lane.lane.tally, Basis::Attempts);
+    }
+
+    /// It could not.
+    pub(super) fn connect_failed(
+        &mut self,
+        lane: &UdpListenerState,
+        endpoint: &Rc<EndpointCounters>,
+        failure: ConnectFailure,
+    ) {
+        self.tallies.connect_failed(endpoint, failure);
+        if failure.is_of_endpoint() {
+            self.met(endpoint, Event::NotAccepted);
+        }
+        if let Some(cause) = failure_patterns::of_failure(failure) {
+            self.tallies.saw(&lane.lane.tally, cause, Some(endpoint.address));
+        }
+    }
+
+    /// A flow is open.
+    pub(super) fn opened(&mut self, record: &Record) {
+        self.tallies.accepted(&record.lane.lane.tally);
+        self.tallies.served(&record.lane.lane.tally, 1);
+        self.tallies.port_taken(&record.endpoint);
+        if self.open_lines {
+            self.write(record, None);
+        }
+    }
+
+    /// A flow was admitted, but no endpoint could be connected to.
+    pub(super) fn failed(&mut self, lane: &UdpListenerState, id: FlowId, tries: u8, reason: CloseReason) {
+        self.tallies.accepted(&lane.lane.tally);
+        self.tallies.closed(&lane.lane.tally, reason, Duration::ZERO);
+        self.tallies.of(&lane.lane.tally, Basis::Sessions);
+        if let Some(log) = &mut self.log {
+            log.push(Line {
+                time: Clock::time_of_day(),
+                protocol: Protocol::Udp,
+                names: Arc::clone(&lane.lane.tally.names),
+                client: id.client(),
+                peer: None,
+                local: id.dialled(),
+                source: None,
+                endpoint: None,
+                tries,
+                connect_errno: None,
+                hello: None,
+                identity: None,
+                closing: Some(Closing {
+                    to_endpoint: 0,
+                    to_client: 0,
+                    datagrams: Some([0; 2]),
+                    lasted: Duration::ZERO,
+                    reason,
+                }),
+            });
+        }
+    }
+
+    /// A flow is over; its socket is about to be closed.
+    pub(super) fn closed(&mut self, record: &Record, reason: CloseReason) {
+        let lasted = self.clock.now().since(record.opened);
+        self.tallies.closed(&record.lane.lane.tally, reason, lasted);
+        self.tallies.of(&record.lane.lane.tally, Basis::Sessions);
+        self.tallies.served(&record.lane.lane.tally, -1);
+        self.tallies.port_freed(&record.endpoint);
+        // The only success that a one-way flow can show is that it ended without an error.
+        if record.flow.is_one_way() && record.flow.state() == (State::Answering { errors: 0 }) {
+            self.met(&record.endpoint, Event::Accepted);
+        }
+        let [to_endpoint, to_client] = record.bytes;
+        self.write(
+            record,
+            Some(Closing {
+                to_endpoint,
+                to_client,
+                datagrams: Some(record.flow.datagrams()),
+                lasted,
+                reason,
+            }),
+        );
+    }
+
+    /// Datagrams were taken from a client, which its endpoint has answered before, or not.
+    pub(super) fn asked(&mut self, lane: &UdpListenerState, is_answered: bool, arrival: &Arrival) {
+        self.taken(lane, Side::Client, arrival.datagrams(), arrival.place.len());
+        if !is_answered {
+            self.datagrams
+                .unanswered(&lane.datagrams, u64::from(arrival.datagrams()));
+        }
+    }
+
+    /// Datagrams were taken from a side.
+    pub(super) fn taken(&mut self, lane: &UdpListenerState, from: Side, datagrams: u32, bytes: usize) {
+        self.datagrams.taken(&lane.datagrams, from, u64::from(datagrams));
+        self.tallies.relayed(&lane.lane.tally, from, bytes as u64);
+    }
+
+    /// Datagrams were handed to the thread that has their flow.
+    pub(super) fn handed_over(&mut self, lane: &UdpListenerState, datagrams: u32) {
+        self.datagrams.handed_over(&lane.datagrams, u64::from(datagrams));
+    }
+
+    /// Datagrams were dropped.
+    pub(super) fn dropped(&mut self, lane: &UdpListenerState, reason: DropReason, datagrams: usize) {
+        self.datagrams.dropped(&lane.datagrams, reason, datagrams as u64);
+    }
+
+    /// An ICMP error came back for a datagram to an endpoint.
+    pub(super) fn icmp_error(&mut self, endpoint: &Rc<EndpointCounters>) {
+        self.tallies.icmp(endpoint);
+    }
+
+    /// The endpoint, or a router before it, refused a datagram of a flow.
+    pub(super) fn refused(&mut self, lane: &UdpListenerState, endpoint: &Rc<EndpointCounters>, flow: &mut Flow) {
+        let is_first = flow.datagrams()[1] == 0 && flow.state() == (State::Answering { errors: 0 });
+        flow.on(flow::Event::Error, self.clock.now());
+        if is_first {
+            self.met(endpoint, Event::NotAccepted);
+        }
+        let tally = &lane.lane.tally;
+        self.tallies.saw(tally, Cause::DatagramsRefused, Some(endpoint.address));
+        if flow.is_one_way() {
+            self.tallies.one_way_refused(tally);
+        }
+    }
+
+    /// A flow has met something at its endpoint; said once for each answer or refusal that is its first.
+    pub(super) fn met(&self, endpoint: &EndpointCounters, event: Event) {
+        if let Some(conduct) = &endpoint.conduct {
+            self.ejections.tell(conduct, event, self.clock.now());
+        }
+    }
+
+    /// When [`UdpStats::flush`] is due; `None` while there is nothing to hand on.
+    pub(super) fn flush_deadline(&self) -> Option<Micros> {
+        let waiting = self.tallies.is_dirty()
+            || self.datagrams.is_dirty()
+            || self.log.as_ref().is_some_and(|log| !log.is_empty());
+        waiting.then(|| self.flushed.after(FLUSH_INTERVAL))
+    }
+
+    /// Hands counters and lines on.
+    pub(super) fn flush(&mut self) {
+        self.flushed = self.clock.now();
+        self.tallies.flush();
+        self.datagrams.flush();
+        if let Some(log) = &mut self.log {
+            log.flush();
+        }
+    }
+
+    fn write(&mut self, record: &Record, closing: Option<Closing>) {
+        let Some(log) = &mut self.log else { return };
+        log.push(Line {
+            time: Clock::time_of_day(),
+            protocol: Protocol::Udp,
+            names: Arc::clone(&record.lane.lane.tally.names),
+            client: record.id.client(),
+            peer: None,
+            local: record.id.dialled(),
+            source: Some(sockets::local_address(&record.socket)),
+            endpoint: Some(record.endpoint.address),
+            tries: record.attempt.number,
+            connect_errno: None,
+            hello: None,
+            identity: None,
+            closing,
+        });
+    }
+}
+
+/// What an errno of a send means for the datagram.
+pub(super) fn drop_reason(errno: Errno) -> DropReason {
+    match errno {
+        Errno::AGAIN | Errno::NOBUFS | Errno::NOMEM => DropReason::NoRoom,
+        Errno::MSGSIZE => DropReason::TooLong,
+        _ => DropReason::Unsendable,
+    }
+}

@@ -1,0 +1,374 @@
+//! The worker threads and their event loop. Each owns an epoll instance, a clock and, with io_uring, a ring.
+//!
+//! The relay threads: each around one epoll instance and, where the driver is io_uring, one ring that carries datagrams
+//! and what comes in crowds of connections and their messages. A thread that has something in its ring waits there; the ring
+//! watches the epoll instance.
+//!
+//! Who lives here: the threads `relay-0`, `relay-1`, ..., each of which owns its listening sockets, its sessions with
+//! their sockets, its timers and its counters. A thread ends when it is ordered to, after it has closed them all. A panic
+//! in one ends the process.
+//!
+//! Listening sockets are level-triggered. The sockets of a session are registered edge-triggered, once but for clients that
+//! turn out slow; after that, what is known of their readiness is kept in the session, and a system call is made only when
+//! it can be expected to do something.
+
+mod idle_trim;
+mod inspection;
+
+use std::collections::VecDeque;
+use std::mem::MaybeUninit;
+use std::os::fd::OwnedFd;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::thread::JoinHandle;
+use std::time::Duration;
+
+use guideway_model::node::Protocol;
+use rustix::event::Timespec;
+use rustix::event::epoll::{self, CreateFlags, EventData, EventFlags};
+use rustix::io::Errno;
+
+use crate::config::Driver;
+use crate::core::close_reason::CloseReason;
+use crate::core::time::Micros;
+use crate::io::abort::AbortOnPanic;
+use crate::io::alarm::Alarm;
+use crate::io::clock::WorkerClock;
+use crate::io::token::Token;
+use crate::io::uring::Ring;
+use crate::io::uring::reactor::Reactor;
+use crate::state::{Shared, WorkerCommand, WorkerHandle};
+use crate::tcp::acceptor::Acceptors;
+use crate::tcp::sessions::Sessions;
+use crate::tcp::uring::RingRelay;
+use crate::udp::Flows;
+use crate::worker::idle_trim::IdleTrim;
+use crate::worker::inspection::Inspections;
+
+/// Events taken at once.
+const EVENTS: usize = 256;
+/// How long the ring is waited for, at a time, when a thread ends.
+const SOON: Duration = Duration::from_millis(10);
+/// A thread without work still shows that it is alive this often.
+const IDLE_BEAT: Duration = Duration::from_secs(1);
+
+/// Starts the relay thread of one seat.
+pub(crate) fn spawn(shared: &Arc<Shared>, seat: usize) -> std::io::Result<JoinHandle<()>> {
+    let epoll = epoll::create(CreateFlags::CLOEXEC)?;
+    let wake = &shared.seats[seat].wake;
+    epoll::add(&epoll, wake, EventData::new_u64(Token::Wake.encode()), EventFlags::IN)?;
+    let alarm = Alarm::new(&epoll)?;
+    let shared = Arc::clone(shared);
+    std::thread::Builder::new()
+        .name(format!("relay-{seat}"))
+        .spawn(move || {
+            let _guard = AbortOnPanic;
+            Worker::new(shared, seat, Arc::new(epoll), alarm).run();
+        })
+}
+
+struct Worker {
+    shared: Arc<Shared>,
+    seat: usize,
+    epoll: Arc<OwnedFd>,
+    alarm: Alarm,
+    ring: Option<Reactor>,
+    clock: WorkerClock,
+    /// Those that are not followed yet: the first closes a listening socket that the ring still has.
+    orders: VecDeque<WorkerCommand>,
+    acceptors: Acceptors,
+    sessions: Sessions,
+    flows: Flows,
+    /// Whether flows need their part of a round. A thread that has just woken finds nothing in its caches, so a round runs as
+    /// little code as it can, and what it seldom needs is not inlined into it.
+    has_flows: bool,
+    inspections: Inspections,
+    rest: IdleTrim,
+    quiescing: bool,
+    finished: bool,
+}
+
+impl Worker {
+    fn new(shared: Arc<Shared>, seat: usize, epoll: Arc<OwnedFd>, alarm: Alarm) -> Worker {
+        let ring = ring(&shared).map(|ring| Reactor::new(ring, shared.metrics.ring_buffers_exhausted.clone()));
+        let clock = WorkerClock::new(shared.clock);
+        Worker {
+            acceptors: Acceptors::new(&shared, Arc::clone(&epoll)),
+            sessions: Sessions::new(&shared, seat, Arc::clone(&epoll), clock.lend(), ring.is_some()),
+            flows: Flows::new(&shared, Arc::clone(&epoll), seat, clock.lend()),
+            ring,
+            clock,
+            has_flows: false,
+            inspections: Inspections::default(),
+            rest: IdleTrim::default(),
+            shared,
+            seat,
+            epoll,
+            alarm,
+            orders: VecDeque::new(),
+            quiescing: false,
+            finished: false,
+        }
+    }
+
+    fn run(&mut self) {
+        let mut events = [const { MaybeUninit::uninit() }; EVENTS];
+        while !self.finished {
+            let ready = self.wait(&mut events);
+            self.clock.tick();
+            self.flows.begin_round();
+            self.seat().beat();
+            let is_traffic =
+                |event: &epoll::Event| !matches!(Token::decode(event.data.u64()), Token::Wake | Token::Alarm);
+            if ready.iter().any(is_traffic) || self.has_completions() {
+                self.rest.put_off(self.clock.now());
+            }
+            self.carry(ready.len());
+            let mut woken = false;
+            for event in ready {
+                match Token::decode(event.data.u64()) {
+                    Token::Session(key, side) => self.sessions.ready(key, side, event.flags),
+                    Token::Listener(place) => self.acceptors.accept(place, &mut self.sessions),
+                    Token::Wake => woken = true,
+                    Token::Alarm => self.alarm.note_ringing(),
+                    Token::Flow(key) => self.flows.reply(&mut self.ring, key, event.flags),
+                    Token::UdpListener(place) => self.flows.receive(&mut self.ring, place),
+                    Token::Sent(_) | Token::Relayed(_) => {}
+                }
+            }
+            if self.has_flows {
+                self.flows.collect(&mut self.ring);
+            }
+            self.sessions.resume();
+            self.sessions.expire();
+            self.acceptors.end_round(self.clock.now());
+            if woken || self.seat().has_orders() || !self.orders.is_empty() {
+                self.follow_orders();
+            }
+            // After the wake-up was taken: a place that is given back from now on makes another.
+            self.sessions.seat_waiting();
+            if self.inspections.has_waiting() {
+                self.inspect();
+            }
+            if self.has_flows {
+                self.settle_flows();
+            }
+            self.hand_over();
+            self.settle();
+        }
+    }
+
+    /// Waits for something to do; gives what is ready.
+    fn wait<'a>(&mut self, events: &'a mut [MaybeUninit<epoll::Event>; EVENTS]) -> &'a mut [epoll::Event] {
+        let mut longest = self.longest_wait();
+        if self.ring.as_ref().is_some_and(|ring| self.flows.waits_in_ring(ring))
+            || self.sessions.streams.waits_in_ring()
+            || self.acceptors.waits_in_ring()
+        {
+            if !self.wait_in_ring(longest) {
+                return &mut [];
+            }
+            longest = Duration::ZERO;
+        }
+        let at_once = longest.is_zero().then(Timespec::default);
+        if at_once.is_none() {
+            self.alarm.set(self.clock.now(), longest);
+        }
+        match epoll::wait(&*self.epoll, events.as_mut_slice(), at_once.as_ref()) {
+            Ok((ready, _)) => ready,
+            Err(Errno::INTR) => &mut [],
+            Err(errno) => panic!("epoll_wait failed on a descriptor that only this thread owns: {errno}"),
+        }
+    }
+
+    /// Takes what the ring says of connections, in a round with so many events beside.
+    fn carry(&mut self, events: usize) {
+        if let Some(Reactor {
+            ring,
+            streams: completions,
+            ..
+        }) = &mut self.ring
+        {
+            self.sessions.streams.begin_round(events + completions.len());
+            if self.sessions.streams.waits_in_ring() {
+                RingRelay {
+                    sessions: &mut self.sessions,
+                    ring,
+                }
+                .carry(completions);
+            }
+            debug_assert!(completions.is_empty(), "the ring speaks of connections that it has not");
+            if self.acceptors.has_rush() {
+                self.acceptors.carry(ring, &mut self.sessions);
+            }
+        }
+    }
+
+    /// What the ring is to do for connections.
+    fn hand_over(&mut self) {
+        if (self.acceptors.has_rush() || self.sessions.streams.concerns_ring())
+            && let Some(Reactor { ring, .. }) = &mut self.ring
+        {
+            self.acceptors.hand_over(ring, &self.sessions);
+            RingRelay {
+                sessions: &mut self.sessions,
+                ring,
+            }
+            .hand_over();
+        }
+    }
+
+    /// Takes every connection back from the ring.
+    fn bring_back(&mut self) {
+        while self.sessions.streams.waits_in_ring() {
+            self.hand_over();
+            self.wait_in_ring(SOON);
+            self.carry(0);
+        }
+    }
+
+    fn has_completions(&self) -> bool {
+        self.flows.has_ended_receives() || self.ring.as_ref().is_some_and(Reactor::has_completions)
+    }
+
+    /// Submits the last round's operations and waits with the same call, so its buffers are given back after the wait. Returns whether
+    /// the epoll instance has events.
+    fn wait_in_ring(&mut self, longest: Duration) -> bool {
+        let Some(reactor) = &mut self.ring else { return true };
+        reactor.wait(
+            &self.epoll,
+            if self.flows.has_ended_receives() {
+                Duration::ZERO
+            } else {
+                longest
+            },
+        );
+        self.flows.settled(&mut self.ring, true);
+        self.ring.as_mut().is_none_or(Reactor::take_epoll_ready)
+    }
+
+    fn seat(&self) -> &WorkerHandle {
+        &self.shared.seats[self.seat]
+    }
+
+    /// How long to wait for events.
+    fn longest_wait(&self) -> Duration {
+        let now = self.clock.now();
+        let deadlines: [Option<Micros>; 6] = [
+            Some(now.after(IDLE_BEAT)),
+            self.sessions.next_deadline(),
+            self.sessions.ledger.flush_deadline(),
+            self.acceptors.next_resume(),
+            self.rest.deadline(),
+            self.has_flows.then(|| self.flows.next_deadline()).flatten(),
+        ];
+        let waiting = self.sessions.has_waiting()
+            || self.acceptors.has_waiting()
+            || self.flows.has_waiting(self.ring.as_ref())
+            || self.inspections.has_waiting();
+        match deadlines.into_iter().flatten().min() {
+            Some(deadline) if !waiting => deadline.since(now),
+            Some(_) | None => Duration::ZERO,
+        }
+    }
+
+    /// The next order, if it can be followed now.
+    fn next_order(&mut self) -> Option<WorkerCommand> {
+        let is_due = match self.orders.front()? {
+            WorkerCommand::Plan(change) => self.acceptors.recall(|socket| change.closes(socket)),
+            WorkerCommand::Quiesce | WorkerCommand::Finish => self.acceptors.recall(|_| true),
+            WorkerCommand::Listen(..) | WorkerCommand::Inspect(_) => true,
+        };
+        if is_due { self.orders.pop_front() } else { None }
+    }
+
+    #[inline(never)]
+    fn follow_orders(&mut self) {
+        self.has_flows = true;
+        self.orders.extend(self.seat().take_orders());
+        while let Some(order) = self.next_order() {
+            match order {
+                WorkerCommand::Plan(change) => {
+                    if !self.quiescing {
+                        self.acceptors.adopt(&change, &mut self.sessions);
+                        self.flows.adopt(&mut self.ring, &change);
+                    }
+                    self.seat().plan_taken();
+                    self.shared.inbox.ring();
+                }
+                WorkerCommand::Listen(socket, sockets) => {
+                    if !self.quiescing {
+                        match socket.protocol {
+                            Protocol::Tcp => self.acceptors.listen(socket, sockets, &self.sessions),
+                            Protocol::Udp => self.flows.listen(&mut self.ring, socket, sockets),
+                        }
+                    }
+                }
+                WorkerCommand::Inspect(inquiry) => self.inspections.take_in(inquiry),
+                WorkerCommand::Quiesce => {
+                    self.quiescing = true;
+                    self.acceptors.close_all(&mut self.sessions);
+                    self.flows.quiesce();
+                }
+                WorkerCommand::Finish => {
+                    self.acceptors.close_all(&mut self.sessions);
+                    self.sessions.kill_all(CloseReason::NodeShutdown);
+                    self.bring_back();
+                    self.sessions.ledger.flush();
+                    self.flows.finish(&mut self.ring);
+                    self.finished = true;
+                }
+            }
+        }
+        self.flows.take_handed(&mut self.ring);
+    }
+
+    /// The end of a round for flows, and word to whoever waits until they were looked at under a new plan.
+    #[inline(never)]
+    fn settle_flows(&mut self) {
+        self.flows.end_round(&mut self.ring);
+        self.seat().holds_for_flows(self.flows.descriptors());
+        if !self.flows.is_walking() && self.seat().plan_walked() {
+            self.shared.inbox.ring();
+        }
+        self.has_flows = !self.flows.is_idle(self.ring.as_ref());
+    }
+
+    /// The end of a round: counters, memory and log lines, and word to whoever waits for the last session.
+    fn settle(&mut self) {
+        self.seat().holds(self.sessions.descriptors());
+        let now = self.clock.now();
+        let sessions = self.sessions.tidy(now);
+        let flows = self.flows.tidy(now);
+        self.seat().keeps(sessions + flows);
+        if self.rest.begins(now) {
+            self.release_buffers();
+        }
+        if self
+            .sessions
+            .ledger
+            .flush_deadline()
+            .is_some_and(|deadline| deadline <= self.clock.now())
+        {
+            self.sessions.ledger.flush();
+        }
+        if self.quiescing && self.shared.sessions.load(Ordering::Acquire) == 0 {
+            self.shared.inbox.ring();
+        }
+    }
+}
+
+/// The ring of this thread, where the driver is io_uring.
+fn ring(shared: &Shared) -> Option<Ring> {
+    if shared.driver.driver != Driver::IoUring {
+        return None;
+    }
+    let ring = Ring::new().inspect_err(|error| {
+        shared.metrics.rings_missing.increment(1);
+        tracing::warn!(%error, "this relay thread has no io_uring; it carries everything by system calls");
+    });
+    ring.ok()
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,191 @@
+use std::io::{Read, Write};
+use std::net::{Ipv4Addr, SocketAddr, TcpListener, TcpStream};
+
+use guideway_maglev::{Seed, Table, TableSize, Target, Weighted};
+use guideway_model::Plan;
+use guideway_model::meta::Uid;
+use guideway_model::node::{BindAddress, Protocol, SocketKey};
+use guideway_model::plan::{
+    Entry, Listener, ListenerName, ListenerService, OpaqueListener, Pool, PoolId, Route, Standing,
+};
+
+use super::*;
+use crate::config::Config;
+use crate::core::plan_change::PlanChange;
+use crate::io::sockets::tuning::Tuning;
+use crate::io::sockets::{self, Listen};
+
+const SEED: Seed = Seed([9; 16]);
+
+fn listener(socket: SocketKey, endpoint: SocketAddr) -> Listener {
+    let weighted = Weighted {
+        target: Target::Endpoint(endpoint),
+        weight: 1,
+    };
+    let id = PoolId {
+        route: Uid::default(),
+        rule: 0,
+    };
+    let table = Arc::new(Table::build(TableSize::DEFAULT, SEED, &[weighted]).expect("table"));
+    let entry = Entry::Endpoint {
+        address: endpoint,
+        origin: String::new(),
+        upstream: Arc::default(),
+        standing: Standing::Ready,
+    };
+    let pool = Pool::new(id, table, vec![entry]);
+    Listener {
+        socket,
+        service: ListenerService::Opaque(OpaqueListener {
+            name: ListenerName {
+                namespace: "default".into(),
+                gateway: "edge".into(),
+                listener: "tcp".into(),
+            },
+            settings: Arc::default(),
+            route: Some(Route {
+                namespace: "default".into(),
+                name: "route".into(),
+                pool: Arc::new(pool),
+            }),
+        }),
+    }
+}
+
+/// A seat whose thread is not started, with its orders to lead from a listener to an endpoint by this plan.
+fn ordered_to_listen() -> (Arc<Shared>, Arc<Plan>, SocketAddr, TcpListener) {
+    let endpoint = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).expect("bind");
+    let socket = sockets::listen(
+        Listen {
+            address: SocketAddr::from((Ipv4Addr::LOCALHOST, 0)),
+            freebind: false,
+            backlog: 128,
+        },
+        Tuning::default(),
+    );
+    let socket = socket.expect("listen");
+    let address = sockets::local_address(&socket);
+    let key = SocketKey {
+        protocol: Protocol::Tcp,
+        address: BindAddress::Exactly(address.ip()),
+        port: address.port(),
+    };
+    let shared = Arc::new(crate::control::plane::share(Config::default()).expect("shared"));
+    shared.size();
+    let first = Plan::new(1, SEED, vec![listener(key, endpoint.local_addr().expect("address"))]);
+    let first = Arc::new(first);
+    shared.seats[0].order(WorkerCommand::Plan(Arc::new(PlanChange::between(
+        None,
+        Arc::clone(&first),
+    ))));
+    shared.seats[0].order(WorkerCommand::Listen(key, vec![socket]));
+    (shared, first, address, endpoint)
+}
+
+/// The orders that remove a listener are given before its thread runs, so every client finds the thread with the listener
+/// and without it in one round, and is still in the queue when the listener goes.
+#[test]
+fn connections_that_wait_at_a_listener_that_goes_are_served_by_its_last_route() {
+    const CLIENTS: usize = 20;
+    let (shared, first, address, endpoint) = ordered_to_listen();
+    let second = PlanChange::between(Some(&first), Arc::new(Plan::new(2, SEED, Vec::new())));
+    let clients: Vec<TcpStream> = (0..CLIENTS)
+        .map(|_| TcpStream::connect(address).expect("a place in the queue"))
+        .collect();
+    shared.seats[0].order(WorkerCommand::Plan(Arc::new(second)));
+    let worker = spawn(&shared, 0).expect("thread");
+    for _ in 0..CLIENTS {
+        endpoint.accept().expect("accept").0.write_all(b"!").expect("write");
+    }
+    for mut client in clients {
+        client.set_read_timeout(Some(Duration::from_secs(30))).expect("timeout");
+        client.read_exact(&mut [0]).expect("the endpoint's word");
+    }
+    assert!(TcpStream::connect(address).is_err(), "the listener is gone");
+    shared.seats[0].order(WorkerCommand::Finish);
+    worker.join().expect("thread");
+}
+
+/// Three times as many begin in one round as a listener gives, which is more than the ring has room for connects.
+#[test]
+fn connects_beyond_the_room_of_the_ring_are_made_by_system_calls() {
+    let (shared, plan, _, endpoint) = ordered_to_listen();
+    rustix::net::listen(&endpoint, 1024).expect("a longer queue");
+    let door = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).expect("bind");
+    let pair = |number: u8| {
+        let mut client = TcpStream::connect(door.local_addr().expect("address")).expect("connect");
+        client.write_all(&[number]).expect("write");
+        let (socket, address) = door.accept().expect("accept");
+        socket.set_nonblocking(true).expect("O_NONBLOCK");
+        (client, (OwnedFd::from(socket), address))
+    };
+    let (_clients, accepted): (Vec<_>, Vec<_>) = (0..192).map(pair).unzip();
+    let seated = Arc::clone(&shared);
+    let worker = std::thread::spawn(move || {
+        let epoll = epoll::create(CreateFlags::CLOEXEC).expect("epoll");
+        let alarm = Alarm::new(&epoll).expect("alarm");
+        let service =
+            crate::listener::service::Service::of(&plan, plan.listeners[0].socket, None, &seated).expect("a service");
+        let mut thread = Worker::new(seated, 0, Arc::new(epoll), alarm);
+        assert!(thread.ring.is_some(), "the kernel has io_uring");
+        thread.sessions.in_rush(|sessions| {
+            for (socket, client) in accepted {
+                assert_eq!(sessions.shared.session_begins(), crate::state::Admission::Granted);
+                sessions.take_in(&service, socket, client);
+            }
+        });
+        thread.run();
+    });
+    rustix::net::sockopt::set_socket_timeout(
+        &endpoint,
+        rustix::net::sockopt::Timeout::Recv,
+        Some(Duration::from_secs(30)),
+    )
+    .expect("timeout");
+    let mut heard = [0; 192];
+    for number in heard.chunks_mut(1) {
+        endpoint
+            .accept()
+            .expect("accept")
+            .0
+            .read_exact(number)
+            .expect("its first byte");
+    }
+    heard.sort_unstable();
+    assert!(heard.into_iter().eq(0..192));
+    shared.seats[0].order(WorkerCommand::Finish);
+    worker.join().expect("thread");
+}
+
+#[test]
+fn a_change_touches_the_sockets_whose_listeners_differ() {
+    let endpoint = SocketAddr::from((Ipv4Addr::LOCALHOST, 9));
+    let keys = [1, 2, 3].map(|port| SocketKey {
+        protocol: Protocol::Tcp,
+        address: BindAddress::NodeDefault,
+        port,
+    });
+    let before = Plan::new(1, SEED, keys.map(|key| listener(key, endpoint)).into());
+    // One stays, one has another pool, one is gone.
+    let after = vec![Listener::clone(&before.listeners[0]), listener(keys[1], endpoint)];
+    for (seed, touched) in [(SEED, [false, true, true]), (Seed([1; 16]), [true; 3])] {
+        let change = PlanChange::between(Some(&before), Arc::new(Plan::new(2, seed, after.clone())));
+        assert_eq!(keys.map(|key| change.touches(key)), touched);
+    }
+}
+
+/// Left to the kernel's timer, every handshake would end after 200 ms, which the endpoint takes for the time of a round trip. A busy
+/// machine may make some as late, so one that is not is proof enough.
+#[test]
+fn the_handshake_for_a_silent_client_is_not_left_to_the_kernel() {
+    let (shared, _, address, endpoint) = ordered_to_listen();
+    let worker = spawn(&shared, 0).expect("thread");
+    let was_acknowledged = (0..200).any(|_| {
+        let _client = TcpStream::connect(address).expect("it listens");
+        let server = OwnedFd::from(endpoint.accept().expect("accept").0);
+        sockets::tcp_info::facts(&server).expect("TCP_INFO").rtt_us < 150_000
+    });
+    shared.seats[0].order(WorkerCommand::Finish);
+    worker.join().expect("the thread ends");
+    assert!(was_acknowledged);
+}
