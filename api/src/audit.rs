@@ -6,9 +6,9 @@
 //! written, when the last [`AuditLog`] is dropped. Whoever reads the log opens the files anew.
 
 mod file;
-mod reading;
+mod rate_limit;
+mod reader;
 mod record;
-mod spare;
 mod writer;
 
 use std::io;
@@ -20,15 +20,15 @@ use std::time::Duration;
 use guideway_model::errand::Errand;
 use tokio::sync::mpsc;
 
-use crate::caller::Caller;
-use crate::metrics::{self, AuditLoss};
+use self::file::RotatedFile;
+use self::rate_limit::RateLimiter;
+use self::writer::Writer;
+use crate::http::metrics::{self, AuditLoss};
+use crate::http::status::Status;
 use crate::ports::{AuditPage, AuditQuery};
-use crate::status::Status;
-use file::RotatedFile;
-use spare::SpareLines;
-use writer::Writer;
+use crate::request::caller::Caller;
 
-pub(crate) use record::{Event, Record};
+pub(crate) use self::record::{Event, Record};
 
 /// Where the audit log goes.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -67,7 +67,7 @@ struct Open {
     path: PathBuf,
     kept_files: u32,
     patience: Duration,
-    spare: Arc<SpareLines>,
+    spare: Arc<RateLimiter>,
     /// `None` only while it is dropped.
     lines: Option<mpsc::Sender<String>>,
     writer: Mutex<Option<JoinHandle<()>>>,
@@ -92,7 +92,7 @@ impl AuditLog {
         };
         let file = RotatedFile::open(&config.path, config.max_bytes, config.kept_files).map_err(failed)?;
         let (lines, queue) = mpsc::channel(config.queue.max(1));
-        let spare = Arc::new(SpareLines::default());
+        let spare = Arc::new(RateLimiter::default());
         let writer = Writer::new(file, queue, Arc::clone(&spare), config.node.clone());
         let writer = std::thread::Builder::new()
             .name("audit".to_owned())
@@ -120,7 +120,7 @@ impl AuditLog {
     /// A file cannot be read.
     pub fn newest(&self, query: &AuditQuery) -> io::Result<Option<AuditPage>> {
         let Some(open) = &self.0 else { return Ok(None) };
-        reading::newest(&open.path, open.kept_files, query).map(Some)
+        reader::newest(&open.path, open.kept_files, query).map(Some)
     }
 
     /// A place for the line of a request that is about to be carried out.

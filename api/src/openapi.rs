@@ -4,6 +4,7 @@
 //! content types before it sends a strategic merge patch, and into the schemas for `explain`.
 
 mod computed;
+pub(crate) mod discovery;
 mod operations;
 mod schemas;
 pub(crate) mod v2;
@@ -17,9 +18,8 @@ use axum::http::{HeaderMap, HeaderValue, Response, StatusCode};
 use bytes::Bytes;
 use serde_json::{Map, Value, json};
 
-use crate::answer;
-use crate::discovery;
-use crate::status::Status;
+use crate::http::response;
+use crate::http::status::Status;
 
 /// One document, written out once.
 struct Document {
@@ -69,7 +69,7 @@ pub(crate) fn document(path: &str, headers: &HeaderMap) -> Result<Response<Body>
         *response.status_mut() = StatusCode::NOT_MODIFIED;
         response
     } else {
-        answer::stream(Body::from(document.bytes.clone()))
+        response::stream(Body::from(document.bytes.clone()))
     };
     let headers = response.headers_mut();
     if let Ok(tag) = HeaderValue::from_str(&tag) {

@@ -24,11 +24,11 @@ mod merge;
 mod path;
 mod prune;
 
-pub(crate) use apply::{Apply, apply};
-pub(crate) use config::Config;
-pub(crate) use conflict::Conflict;
-pub(crate) use layout::Layout;
-pub(crate) use managers::{Manager, Managers, TooLarge};
+pub(crate) use self::apply::{Apply, apply};
+pub(crate) use self::config::Config;
+pub(crate) use self::conflict::Conflict;
+pub(crate) use self::layout::Layout;
+pub(crate) use self::managers::{Manager, Managers, TooLarge};
 
 #[cfg(test)]
 mod tests;

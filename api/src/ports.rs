@@ -9,14 +9,16 @@ use guideway_model::{Command, Outcome};
 use tokio::sync::watch;
 
 mod audit;
-mod deeds;
 mod probes;
 mod sessions;
+mod user_events;
 
-pub use audit::{AuditLine, AuditLogs, AuditPage, AuditPlace, AuditQuery, AuditTest, FoundAuditLines};
-pub use deeds::{Deeds, FoundDeeds};
-pub use probes::{FoundProbes, Probes};
-pub use sessions::{ClosedSessions, FoundEvents, FoundSessions, NodeSilent, SessionImpact, Sessions, TriedChange};
+pub use self::audit::{AuditLine, AuditLogs, AuditPage, AuditPlace, AuditQuery, AuditTest, FoundAuditLines};
+pub use self::probes::{FoundProbes, Probes};
+pub use self::sessions::{
+    ClosedSessions, FoundEvents, FoundSessions, NodeSilent, SessionImpact, Sessions, TriedChange,
+};
+pub use self::user_events::{Deeds, FoundDeeds};
 
 /// The cluster as one node sees it.
 pub trait Cluster: Sessions + Deeds + Probes + AuditLogs {

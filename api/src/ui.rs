@@ -12,11 +12,11 @@ use axum::http::{HeaderMap, HeaderValue, Response, StatusCode};
 use axum::response::IntoResponse;
 use bytes::Bytes;
 
-use crate::caller::Peer;
-use crate::dashboard;
-use crate::dashboard::UI_PATH;
-use crate::server::Server;
-use crate::status::Status;
+use crate::auth::login;
+use crate::auth::login::UI_PATH;
+use crate::context::Server;
+use crate::http::status::Status;
+use crate::request::caller::Peer;
 
 const INDEX: &str = "index.html";
 /// Names below it change with their contents, so that browsers may keep them for good.
@@ -57,7 +57,7 @@ pub(crate) async fn lead() -> Response<Body> {
 pub(crate) async fn page(State(server): State<Arc<Server>>, request: Request) -> Response<Body> {
     let (head, _body) = request.into_parts();
     // Where the other nodes are is told to nobody who has not signed in.
-    let known = dashboard::is_known(&server, head.extensions.get::<Peer>(), &head.headers);
+    let known = login::is_known(&server, head.extensions.get::<Peer>(), &head.headers);
     let others = match known {
         true => headers::origins(&server.cluster.watch().borrow().state),
         false => Vec::new(),

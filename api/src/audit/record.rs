@@ -6,13 +6,13 @@ use axum::http::StatusCode;
 use guideway_model::errand::Errand;
 use serde_json::{Map, Value};
 
-use super::spare::{LINES, LINES_IN_ALL, Whom};
-use crate::caller::Caller;
-use crate::client_address::counted_address;
-use crate::clock::now;
-use crate::resource::Verb;
-use crate::status::Status;
-use crate::target::Target;
+use super::rate_limit::{LINES, LINES_IN_ALL, Whom};
+use crate::catalog::Verb;
+use crate::http::client_address::counted_address;
+use crate::http::clock::now;
+use crate::http::status::Status;
+use crate::request::caller::Caller;
+use crate::request::target::Target;
 
 /// Bytes of one text in a line. Of a longer one the beginning is kept, and how long it was.
 const TEXT: usize = 512;

@@ -5,8 +5,8 @@ use std::path::Path;
 use guideway_model::meta::Timestamp;
 
 use super::*;
-use crate::caller::Caller;
 use crate::ports::AuditTest;
+use crate::request::caller::Caller;
 
 fn config(path: &Path) -> AuditConfig {
     AuditConfig {

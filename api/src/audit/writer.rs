@@ -8,18 +8,18 @@ use std::time::{Duration, Instant};
 use tokio::sync::mpsc;
 
 use super::file::RotatedFile;
+use super::rate_limit::RateLimiter;
 use super::record::Record;
-use super::spare::SpareLines;
-use crate::metrics::{self, AuditLoss};
+use crate::http::metrics::{self, AuditLoss};
 
-/// A span of [`SpareLines`].
+/// A span of [`RateLimiter`].
 const SPAN: Duration = Duration::from_secs(600);
 
 /// Writes lines to the file, and after each span how many were left out in it.
 pub(super) struct Writer {
     file: RotatedFile,
     queue: mpsc::Receiver<String>,
-    spare: Arc<SpareLines>,
+    spare: Arc<RateLimiter>,
     node: String,
     failing: bool,
 }
@@ -37,7 +37,7 @@ impl Writer {
     pub(super) fn new(
         file: RotatedFile,
         queue: mpsc::Receiver<String>,
-        spare: Arc<SpareLines>,
+        spare: Arc<RateLimiter>,
         node: String,
     ) -> Writer {
         Writer {

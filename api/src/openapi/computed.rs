@@ -14,7 +14,7 @@ mod session;
 
 use serde_json::{Map, Value, json};
 
-use crate::resource::{Computed, Resource};
+use crate::catalog::{Computed, Resource};
 
 /// Begins the name of every component here.
 const PREFIX: &str = "dev.guideway.v1alpha1.";

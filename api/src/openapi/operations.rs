@@ -2,9 +2,9 @@
 
 use serde_json::{Map, Value, json};
 
+use crate::catalog::{Computed, Resource, STATUS_VERBS, Source, Verb};
 use crate::openapi::schemas::component_name;
-use crate::patch;
-use crate::resource::{Computed, Resource, STATUS_VERBS, Source, Verb};
+use crate::rest::patch;
 
 /// Adds the paths of one resource, `prefix` being such as `apis/discovery.k8s.io/v1`.
 pub(super) fn add(resource: &Resource, version: &str, prefix: &str, paths: &mut Map<String, Value>) {

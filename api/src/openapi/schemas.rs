@@ -4,8 +4,8 @@ use guideway_model::schema;
 use serde_json::{Map, Value, json};
 
 use super::computed;
-use crate::patch::{Field, Merging, fields_of};
-use crate::resource::{Resource, Source};
+use crate::catalog::{Resource, Source};
+use crate::rest::patch::{Field, Merging, fields_of};
 
 const REFERENCE: &str = "#/components/schemas/";
 

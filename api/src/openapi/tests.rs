@@ -79,7 +79,7 @@ fn every_field_has_a_type_and_a_description() {
     }
     let mut faults = Vec::new();
     for kind in guideway_model::Kind::all() {
-        let resource = crate::resource::Resource::stored(kind);
+        let resource = crate::catalog::Resource::stored(kind);
         for version in resource.versions() {
             let document = parsed(&path_of(resource.group, version));
             let schemas = document["components"]["schemas"].as_object().expect("schemas");

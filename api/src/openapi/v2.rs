@@ -14,7 +14,7 @@ use bytes::Bytes;
 use serde_json::{Map, Value, json};
 
 use super::DOCUMENTS;
-use crate::answer;
+use crate::http::response;
 
 /// Clients ask for this with `@` before the version, which is not valid in the header of an answer.
 const PROTOBUF: &str = "application/com.github.proto-openapi.spec.v2.v1.0+protobuf";
@@ -33,7 +33,7 @@ pub(crate) fn document(headers: &HeaderMap) -> Response<Body> {
     } else {
         (&ENCODED.0, "application/json")
     };
-    let mut response = answer::stream(Body::from(body.clone()));
+    let mut response = response::stream(Body::from(body.clone()));
     response
         .headers_mut()
         .insert(CONTENT_TYPE, HeaderValue::from_static(content_type));

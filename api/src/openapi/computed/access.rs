@@ -3,7 +3,7 @@
 use serde_json::Value;
 
 use super::{Parts, boolean, list, object, parts, text};
-use crate::resource::AccessReview;
+use crate::catalog::AccessReview;
 
 /// What a review asks, and its answer.
 pub(super) fn parts_of(review: AccessReview) -> Parts {

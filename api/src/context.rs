@@ -1,0 +1,203 @@
+//! State that all requests share: the cluster, limits and per-object write locks.
+
+pub(crate) mod pollers;
+pub(crate) mod session_cache;
+
+use std::sync::Arc;
+
+use guideway_identity::CookieKey;
+use guideway_model::State;
+use guideway_model::authority::{Attributes, ResourceAttributes, authorize};
+use guideway_model::object::ObjectKey;
+use tokio::sync::{Mutex, MutexGuard};
+
+use crate::audit::AuditLog;
+use crate::context::pollers::Pollers;
+use crate::context::session_cache::SessionCache;
+use crate::http::errors::not_read;
+use crate::http::limits::{Exhausted, FairQueue, FairShare, Limits, Permit, Turn};
+use crate::http::login_throttle::LoginThrottle;
+use crate::http::metrics::{self, Bound};
+use crate::http::query::Freshness;
+use crate::http::status::Status;
+use crate::ports::Cluster;
+use crate::request::caller::Caller;
+
+/// Locks that spread the objects being patched; two objects may share one, which costs only time.
+const TURNS: usize = 64;
+
+/// Shared by all requests of one router.
+pub(crate) struct Server {
+    /// The cluster.
+    pub(crate) cluster: Arc<dyn Cluster>,
+    /// Version of the binary.
+    pub(crate) version: String,
+    /// Bounds.
+    pub(crate) limits: Limits,
+    /// Where what is done is written down.
+    pub(crate) audit: AuditLog,
+    /// Failed sign-ins.
+    pub(crate) sign_ins: LoginThrottle,
+    /// What the dashboard's cookies are signed with.
+    pub(crate) cookie_key: CookieKey,
+    /// What all nodes carried when they were last asked for groups of sessions.
+    pub(crate) census: SessionCache,
+    /// What is computed and followed.
+    pub(crate) looks: Pollers,
+    /// Text of `/metrics`.
+    pub(crate) metrics: MetricsText,
+    requests: FairShare,
+    watches: FairShare,
+    session_watches: FairShare,
+    turns: Vec<Mutex<()>>,
+    computed_watches: FairShare,
+    /// Dry runs go one at a time: each may build the tables of every pool that it touches, and must leave the other cores to the data
+    /// plane.
+    rehearsals: FairQueue,
+}
+
+impl Server {
+    /// Over a cluster, with the bounds of `options`.
+    pub(crate) fn new(cluster: Arc<dyn Cluster>, options: Options) -> Server {
+        Server {
+            cluster,
+            version: options.version,
+            requests: FairShare::new(options.limits.requests),
+            watches: FairShare::new(options.limits.watches),
+            session_watches: FairShare::new(options.limits.session_watches),
+            computed_watches: FairShare::new(options.limits.looks),
+            rehearsals: FairQueue::default(),
+            audit: options.audit,
+            sign_ins: LoginThrottle::new(options.limits.failed_sign_ins, options.limits.failed_sign_in_memory),
+            cookie_key: options.cookie_key,
+            census: SessionCache::default(),
+            looks: Pollers::new(),
+            metrics: options.metrics,
+            turns: (0..TURNS).map(|_| Mutex::new(())).collect(),
+            limits: options.limits,
+        }
+    }
+
+    /// A slot for a request in progress, or 429.
+    pub(crate) fn admit_request(&self, caller: &Caller) -> Result<Permit, Status> {
+        self.admit(&self.requests, caller, Bound::Requests, "requests in progress")
+    }
+
+    /// A slot for a watch, or 429.
+    pub(crate) fn admit_watch(&self, caller: &Caller) -> Result<Permit, Status> {
+        self.admit(&self.watches, caller, Bound::Watches, "open watches")
+    }
+
+    /// A slot for a watch of sessions, or 429.
+    pub(crate) fn admit_session_watch(&self, caller: &Caller) -> Result<Permit, Status> {
+        self.admit(
+            &self.session_watches,
+            caller,
+            Bound::SessionWatches,
+            "open watches of sessions",
+        )
+    }
+
+    /// A slot for a query on computed resources that nobody watches yet, or 429.
+    pub(crate) fn admit_computed_watch(&self, caller: &Caller) -> Result<Permit, Status> {
+        self.admit(
+            &self.computed_watches,
+            caller,
+            Bound::Pollers,
+            "distinct watches of computed resources",
+        )
+    }
+
+    fn admit(&self, slots: &FairShare, caller: &Caller, bound: Bound, what: &str) -> Result<Permit, Status> {
+        let user = caller.account();
+        let connection = caller.connection.as_ref().map(|connection| connection.in_use());
+        let permit = slots.acquire(user, connection, || is_administrator(self, caller));
+        permit.map_err(|exhausted| {
+            metrics::refused(bound);
+            Status::too_many_requests(match exhausted {
+                Exhausted::Node(limit) => format!("this node has {limit} {what}, which is the limit"),
+                Exhausted::Share(held) => format!(
+                    "user {user:?} has {held} {what} on this node, and the rest is kept for other users and administrators; \
+                     end some, or try again later"
+                ),
+            })
+        })
+    }
+
+    /// Waits for the turn to read, change and write one object through this node. Without turns, many patches of one
+    /// object would make each other conflict.
+    pub(crate) async fn turn(&self, key: &ObjectKey) -> MutexGuard<'_, ()> {
+        let spread = key
+            .namespace
+            .bytes()
+            .chain(key.name.bytes())
+            .fold(key.kind as usize, |hash, byte| {
+                hash.wrapping_mul(31).wrapping_add(usize::from(byte))
+            });
+        self.turns[spread % TURNS].lock().await
+    }
+
+    /// Waits for the turn to compile plans for a change that is only tried, within the time of the request.
+    pub(crate) async fn rehearsal_turn(&self, caller: &Caller) -> Turn<'_> {
+        let _waiting = metrics::DryRunWait::start();
+        self.rehearsals.turn(caller.account()).await
+    }
+
+    /// The state that a read wants.
+    pub(crate) async fn state(&self, freshness: Freshness) -> Result<Arc<State>, Status> {
+        match freshness {
+            Freshness::Linearizable => {
+                let applied = self
+                    .cluster
+                    .linearizable()
+                    .await
+                    .map_err(|failure| not_read(&failure))?;
+                Ok(applied.state)
+            }
+            Freshness::Local => Ok(Arc::clone(&self.cluster.watch().borrow().state)),
+            Freshness::NotOlderThan(version) | Freshness::Exact(version) => self.state_at_least(version).await,
+        }
+    }
+
+    async fn state_at_least(&self, version: u64) -> Result<Arc<State>, Status> {
+        let mut receiver = self.cluster.watch();
+        let reached = receiver.wait_for(|applied| applied.state.revision() >= version);
+        match tokio::time::timeout(self.limits.version_wait, reached).await {
+            Ok(Ok(applied)) => Ok(Arc::clone(&applied.state)),
+            Ok(Err(_closed)) => Err(Status::unavailable("this node shuts down")),
+            Err(_late) => {
+                let applied = self.cluster.watch().borrow().state.revision();
+                Err(Status::version_too_large(version, applied))
+            }
+        }
+    }
+}
+
+/// What the composition root decides about the API.
+#[derive(Clone)]
+pub struct Options {
+    /// Version of the binary, such as `0.1.0`.
+    pub version: String,
+    /// Bounds.
+    pub limits: Limits,
+    /// Where writes, closes, drains, failed sign-ins and refusals are written down.
+    pub audit: AuditLog,
+    /// What the dashboard's cookies are signed with: the same on every node.
+    pub cookie_key: CookieKey,
+    /// Text of `/metrics`, in the exposition format of Prometheus.
+    pub metrics: MetricsText,
+}
+
+/// Gives the metrics of the process as text; `None` serves no `/metrics`.
+pub type MetricsText = Option<Arc<dyn Fn() -> String + Send + Sync>>;
+
+/// Whether a caller may do everything to every resource, as `cluster-admin` may.
+fn is_administrator(server: &Server, caller: &Caller) -> bool {
+    let state = server.cluster.watch().borrow().state.clone();
+    let everything = ResourceAttributes {
+        group: "*",
+        resource: "*",
+        ..ResourceAttributes::default()
+    };
+    authorize(&state, &caller.user, &Attributes::resource("*", everything)).allowed
+}

@@ -1,0 +1,35 @@
+//! Names of nodes and routes, for responses and warnings.
+
+use guideway_model::meta::Uid;
+use guideway_model::node::Protocol;
+use guideway_model::{NodeId, State};
+
+/// The name of a member; the number of one that is gone.
+pub(crate) fn node_name(state: &State, id: NodeId) -> String {
+    match state.node(id) {
+        Some(record) => record.facts.name.clone(),
+        None => id.to_string(),
+    }
+}
+
+/// `TCP` or `UDP`.
+pub(crate) fn protocol_name(protocol: Protocol) -> &'static str {
+    match protocol {
+        Protocol::Tcp => "TCP",
+        Protocol::Udp => "UDP",
+    }
+}
+
+/// Identity of the `Node` of a member: its number is never given twice.
+pub(crate) fn uid(id: NodeId) -> Uid {
+    Uid(format!("node-{id}"))
+}
+
+/// What it means for a list that a node did not answer.
+pub(crate) const MISSING: &str = "their sessions are missing";
+
+/// What a list says of nodes that did not answer.
+pub(crate) fn not_answered(state: &State, nodes: &[NodeId], consequence: &str) -> Option<String> {
+    let names: Vec<String> = nodes.iter().map(|node| node_name(state, *node)).collect();
+    (!names.is_empty()).then(|| format!("no answer from {}: {consequence}", names.join(", ")))
+}

@@ -1,0 +1,15 @@
+//! Resources that are computed on request: sessions, nodes, pools, reviews and others.
+
+mod access_reviews;
+mod audit_records;
+mod change_sets;
+pub(crate) mod computed;
+mod custom_resources;
+mod endpoint_health;
+mod events;
+mod nodes;
+mod pins;
+mod pools;
+mod reviews;
+mod sessions;
+pub(crate) mod workloads;

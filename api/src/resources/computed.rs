@@ -1,0 +1,128 @@
+//! Requests on resources that are computed when they are asked for.
+
+mod watch;
+
+use std::sync::Arc;
+
+use axum::body::Body;
+use axum::extract::Request;
+use axum::http::Response;
+use serde_json::Value;
+
+use crate::catalog::{Computed, Verb};
+use crate::context::Server;
+use crate::http::blocking::blocking;
+use crate::http::body::Payload;
+use crate::http::query::Parameters;
+use crate::http::response;
+use crate::http::shutdown::ShutdownSignal;
+use crate::http::status::Status;
+use crate::request::target::Target;
+use crate::resources::{
+    access_reviews, audit_records, change_sets, custom_resources, endpoint_health, events, nodes, pins, pools, reviews,
+    sessions,
+};
+use crate::rest::delete::DeleteOptions;
+use crate::rest::list::list_metadata;
+
+/// The version of what has no past: a watch from there begins anew.
+const UNVERSIONED: &str = "0";
+
+/// Objects as they are at one moment.
+pub(crate) struct Listing {
+    /// Whole, in the order of their list.
+    pub(crate) items: Vec<Value>,
+    /// What is missing.
+    pub(crate) warnings: Vec<String>,
+    /// Token of the next page, if there is one.
+    pub(crate) next: Option<String>,
+}
+
+impl Listing {
+    /// The answer to a list.
+    async fn answer(self, target: &Target) -> Result<Response<Body>, Status> {
+        let Listing { items, warnings, next } = self;
+        let target = target.clone();
+        let list = blocking(move || {
+            let metadata = list_metadata(UNVERSIONED, next.as_deref());
+            target.view.list(&target, metadata, items).to_string()
+        });
+        let mut response = response::stream(Body::from(list.await?));
+        response::warn(&mut response, &warnings);
+        Ok(response)
+    }
+}
+
+/// The objects of a resource of which there are few enough to look at all of them again and again.
+async fn find(server: &Server, target: &Target, source: Computed, parameters: &Parameters) -> Result<Listing, Status> {
+    match source {
+        Computed::CustomResourceDefinition => custom_resources::find(parameters),
+        Computed::Node => nodes::find(server, target, parameters).await,
+        Computed::Event => events::find(server, target, parameters).await,
+        Computed::Pool => pools::find(server, target, parameters).await,
+        Computed::SessionGroup => sessions::groups::find(server, target, parameters).await,
+        Computed::EndpointHealth => endpoint_health::find(server, target, parameters).await,
+        _ => Err(Status::internal(format!(
+            "{} were looked at, and nothing says how",
+            target.resource.qualified()
+        ))),
+    }
+}
+
+/// Answers a request.
+pub(crate) async fn handle(
+    server: &Arc<Server>,
+    target: &Target,
+    (source, verb): (Computed, Verb),
+    parameters: &Parameters,
+    request: Request,
+) -> Result<Response<Body>, Status> {
+    if verb == Verb::Watch {
+        let shutdown = request.extensions().get::<ShutdownSignal>().cloned();
+        return match source {
+            Computed::Session => sessions::watch(server, target, parameters, shutdown).await,
+            _ => watch::watch(server, target, source, parameters, shutdown).await,
+        };
+    }
+    let _permit = server.admit_request(&target.caller)?;
+    let (head, body) = request.into_parts();
+    let payload = Payload::read(&head.headers, body, server.limits.body_bytes).await?;
+    match (source, verb) {
+        (Computed::CustomResourceDefinition, Verb::Get) => custom_resources::get(target),
+        (Computed::Node, Verb::Get) => nodes::get(server, target).await,
+        (Computed::Event, Verb::Get) => events::get(server, target, parameters).await,
+        (Computed::AuditRecord, Verb::List) => audit_records::list(server, target, parameters).await,
+        (Computed::Pin, Verb::Get) => pins::get(server, target, parameters).await,
+        (Computed::Pin, Verb::List) => pins::list(server, target, parameters).await,
+        (Computed::Pool, Verb::Get) => pools::get(server, target, parameters).await,
+        (Computed::EndpointHealth, Verb::Get) => endpoint_health::get(server, target, parameters).await,
+        (Computed::Session, Verb::Get) => sessions::get(server, target).await,
+        (Computed::Session, Verb::List) => sessions::list(server, target, parameters).await,
+        (_, Verb::List) => find(server, target, source, parameters).await?.answer(target).await,
+        (Computed::Session, Verb::Delete) => {
+            let options = DeleteOptions::read(parameters, &payload)?;
+            sessions::delete(server, target, options).await
+        }
+        (Computed::Session, Verb::DeleteCollection) => {
+            let options = DeleteOptions::read(parameters, &payload)?;
+            sessions::delete_collection(server, target, parameters, options).await
+        }
+        (Computed::RouteReview, Verb::Create) => {
+            reviews::create(server, target, &parameters.write(&head.headers)?, &payload).await
+        }
+        (Computed::PoolReview, Verb::Create) => {
+            reviews::pools::create(server, target, &parameters.write(&head.headers)?, &payload).await
+        }
+        (Computed::ChangeSet, Verb::Create) => {
+            change_sets::create(server, target, &parameters.write(&head.headers)?, &payload).await
+        }
+        (Computed::Access(review), Verb::Create) => {
+            access_reviews::create(server, target, review, &parameters.write(&head.headers)?, &payload)
+        }
+        _ => Err(Status::internal(format!(
+            "{} was let through on {}, which does not take it",
+            verb.as_str(),
+            target.resource.qualified()
+        ))),
+    }
+}

@@ -1,0 +1,264 @@
+//! `Event` of the core group: what has happened, or was done by a user, that no object shows. What has happened is as this
+//! node has applied it; what was done is asked of every node.
+
+mod addresses;
+mod health;
+mod names;
+
+use axum::body::Body;
+use axum::http::{Response, StatusCode};
+use guideway_model::deed::{About, Act, Deed, Deeds};
+use guideway_model::diagnosis::{advice, explain};
+use guideway_model::meta::{Timestamp, UnixMillis};
+use guideway_model::state::{DEFAULT_NAMESPACE, Event, Happening, Sighting};
+use guideway_model::{NodeId, Object, State};
+use serde_json::{Value, json};
+
+use crate::context::Server;
+use crate::http::names::not_answered;
+use crate::http::query::Parameters;
+use crate::http::response;
+use crate::http::status::Status;
+use crate::request::selection::Selection;
+use crate::request::target::Target;
+use crate::resources::computed::Listing;
+use crate::resources::nodes;
+use crate::rest::user_events::about;
+
+/// Fields that events can be selected by: those that kubectl asks for.
+const FIELDS: &[&str] = &[
+    "metadata.name",
+    "metadata.namespace",
+    "involvedObject.apiVersion",
+    "involvedObject.kind",
+    "involvedObject.name",
+    "involvedObject.namespace",
+    "involvedObject.uid",
+    "reason",
+    "type",
+];
+
+/// Answers `GET` on one event.
+pub(crate) async fn get(server: &Server, target: &Target, parameters: &Parameters) -> Result<Response<Body>, Status> {
+    let state = server.state(parameters.freshness()?).await?;
+    let (all, _) = objects(server, &state, target).await;
+    let found = all
+        .into_iter()
+        .find(|object| object["metadata"]["name"] == target.name());
+    let object = found.ok_or_else(|| Status::not_found(&target.resource, target.name()))?;
+    Ok(response::json(StatusCode::OK, &target.view.one(target, object)))
+}
+
+/// The events that are selected. There are few, so they come whole, whatever the limit.
+pub(crate) async fn find(server: &Server, target: &Target, parameters: &Parameters) -> Result<Listing, Status> {
+    let selection = Selection::read(parameters, FIELDS, State::EVENTS_KEPT + Deeds::KEPT)?;
+    let state = server.state(selection.freshness).await?;
+    let selected = |object: &Value| selection.matches(|field| values(object, field));
+    let (all, silent) = objects(server, &state, target).await;
+    Ok(Listing {
+        items: all.into_iter().filter(selected).collect(),
+        warnings: silent.into_iter().collect(),
+        next: None,
+    })
+}
+
+/// The events of the target's namespace, the newest last, and what is to be said of nodes that did not answer.
+async fn objects(server: &Server, state: &State, target: &Target) -> (Vec<Value>, Option<String>) {
+    let found = server.cluster.deeds().await;
+    let happened = state.events().flat_map(|event| {
+        let objects = happening(state, event).into_iter();
+        objects.map(|object| (event.time, object))
+    });
+    let done = found.deeds.iter().map(|deed| (deed.last, done(deed)));
+    let mut all: Vec<(UnixMillis, Value)> = happened.chain(done).collect();
+    if let Some(wanted) = &target.namespace {
+        all.retain(|(_, object)| object["metadata"]["namespace"] == wanted.as_str());
+    }
+    all.sort_by_key(|(time, _)| *time);
+    let silent = not_answered(state, &found.silent, "what was done through them is missing");
+    (all.into_iter().map(|(_, object)| object).collect(), silent)
+}
+
+fn values(object: &Value, field: &str) -> Vec<String> {
+    let pointer = format!("/{}", field.replace('.', "/"));
+    let value = object.pointer(&pointer).and_then(Value::as_str);
+    vec![value.unwrap_or_default().to_owned()]
+}
+
+fn happening(state: &State, event: &Event) -> Vec<Value> {
+    match &event.what {
+        Happening::Health { watched, down, reason } => {
+            let reason = down.then_some(reason.as_str());
+            health::changed(state, event.time, watched, reason)
+        }
+        Happening::Activated { generation, routes } => {
+            let routes = routes.iter().filter_map(|route| state.get(route));
+            routes.map(|route| activated(event.time, *generation, route)).collect()
+        }
+        Happening::Renamed(renaming) => names::changed(state, event.time, renaming),
+        _ => happened(event).into_iter().collect(),
+    }
+}
+
+/// What is one event; those of health, of tables and of names are one for each route or Backend.
+fn happened(event: &Event) -> Option<Value> {
+    let time = event.time.0;
+    Some(match &event.what {
+        Happening::Health { .. } | Happening::Activated { .. } | Happening::Renamed(_) => return None,
+        Happening::PassedOver { node, name, generation } => {
+            let message = format!(
+                "generation {generation} of the tables became active without this node, which made no progress: sessions through \
+                 it that the change moves, and that it has not pinned, may change their endpoint if it is lost; \
+                 guideway_node_sessions_unpinned_total counts them there"
+            );
+            let id = format!("passed-over-{generation}");
+            let uid = format!("event-passed-over-{node}-{generation}");
+            let told = ("Warning", "PassedOver", message.as_str());
+            encode((&id, &uid), &about_node(*node, name), told, (1, [event.time; 2]))
+        }
+        Happening::NodeLive { node, name, started } => {
+            let message = match started {
+                true => "the node has started and is live",
+                false => "the node is heard again",
+            };
+            let id = format!("live-{time}");
+            let uid = format!("event-live-{node}-{time}");
+            let told = ("Normal", "NodeLive", message);
+            encode((&id, &uid), &about_node(*node, name), told, (1, [event.time; 2]))
+        }
+        Happening::NodeLost { node, name } => {
+            let message = "the leader does not hear from this node; connections that it relayed are lost with it, and what \
+                           its clients try next reaches the same endpoints through others";
+            let id = format!("lost-{time}");
+            let uid = format!("event-lost-{node}-{time}");
+            let told = ("Warning", "NodeLost", message);
+            encode((&id, &uid), &about_node(*node, name), told, (1, [event.time; 2]))
+        }
+        Happening::Elected { node, name, term } => {
+            let message = format!("the node was elected in term {term} and orders writes");
+            let (id, uid) = (format!("elected-{term}"), format!("event-elected-{node}-{term}"));
+            let told = ("Normal", "LeaderElected", message.as_str());
+            encode((&id, &uid), &about_node(*node, name), told, (1, [event.time; 2]))
+        }
+        Happening::AddressMoved(address) => addresses::moved(event.time, address)?,
+        Happening::Found(sighting) => sighted(event.time, sighting, true),
+        Happening::Over(sighting) => sighted(event.time, sighting, false),
+    })
+}
+
+/// A node sees a cause of trouble, or sees it no more.
+fn sighted(time: UnixMillis, sighting: &Sighting, begins: bool) -> Value {
+    let Sighting {
+        node, name, listener, ..
+    } = sighting;
+    let info = sighting.about.kind.info();
+    let about = About {
+        api_version: info.api_version(),
+        kind: info.name.to_owned(),
+        namespace: sighting.about.namespace.clone(),
+        name: sighting.about.name.clone(),
+        uid: sighting.uid.clone(),
+    };
+    let cause = sighting.finding.cause;
+    let place = format!("node {name:?}, listener {listener:?}");
+    let (kind, phase, message) = if begins {
+        let message = format!("{place}: {}: {}", explain(&sighting.finding), advice(cause));
+        ("Warning", "found", message)
+    } else {
+        ("Normal", "over", format!("{place}: {} is over", cause.reason()))
+    };
+    let reason = if begins {
+        cause.reason().to_owned()
+    } else {
+        format!("{}Over", cause.reason())
+    };
+    let listener = listener.replace("*:", "port-");
+    let id = format!("{}-{phase}-{listener}-{node}-{}", reason.to_lowercase(), time.0);
+    let uid = format!("event-{}-{id}", sighting.uid.0);
+    encode((&id, &uid), &about, (kind, &reason, &message), (1, [time; 2]))
+}
+
+/// Who may see one route need not be one who may see the others.
+fn activated(time: UnixMillis, generation: u64, route: &Object) -> Value {
+    let about = about(route);
+    let message =
+        format!("generation {generation} of the tables, which changes those of this route, is active on all nodes");
+    let id = format!("active-{}-{generation}", about.kind.to_lowercase());
+    let uid = format!("event-active-{generation}-{}", about.uid.0);
+    let told = ("Normal", "TablesActive", message.as_str());
+    encode((&id, &uid), &about, told, (1, [time; 2]))
+}
+
+fn about_node(node: NodeId, name: &str) -> About {
+    About {
+        api_version: "guideway.dev/v1alpha1".to_owned(),
+        kind: "Node".to_owned(),
+        namespace: String::new(),
+        name: name.to_owned(),
+        uid: crate::http::names::uid(node),
+    }
+}
+
+fn done(deed: &Deed) -> Value {
+    let by = &deed.by;
+    let (kind, reason, message) = match &deed.act {
+        Act::ClosedSessions(1) => ("Normal", "SessionsClosed", format!("{by} closed 1 session")),
+        Act::ClosedSessions(count) => ("Normal", "SessionsClosed", format!("{by} closed {count} sessions")),
+        Act::BeganDrain(drain) => ("Normal", "DrainBegan", format!("{by} began the drain {drain:?}")),
+        Act::ChangedDrain(drain) => ("Normal", "DrainChanged", format!("{by} changed the drain {drain:?}")),
+        Act::EndedDrain(drain) => ("Normal", "DrainEnded", format!("{by} ended the drain {drain:?}")),
+        Act::Created => ("Normal", "Created", format!("{by} created it")),
+        Act::Changed => ("Normal", "Changed", format!("{by} changed it")),
+        Act::Deleted => ("Normal", "Deleted", format!("{by} deleted it")),
+        Act::Refused(verb) => ("Warning", "Refused", format!("{by} may not {verb} it, and was refused")),
+    };
+    encode(
+        (&deed.id, &format!("event-{}", deed.id)),
+        &deed.about,
+        (kind, reason, &message),
+        (deed.count, [deed.first, deed.last]),
+    )
+}
+
+fn encode(
+    (id, uid): (&str, &str),
+    about: &About,
+    (kind, reason, message): (&str, &str, &str),
+    (count, [first, last]): (u64, [UnixMillis; 2]),
+) -> Value {
+    // Events about what has no namespace are in the default one, as in Kubernetes.
+    let namespace = match about.namespace.as_str() {
+        "" => DEFAULT_NAMESPACE,
+        namespace => namespace,
+    };
+    let [first, last] = [first, last].map(|time| Timestamp::from(time).to_string());
+    let mut involved = json!({
+        "apiVersion": about.api_version,
+        "kind": about.kind,
+        "name": about.name,
+        "uid": about.uid.0,
+    });
+    if !about.namespace.is_empty() {
+        involved["namespace"] = Value::from(about.namespace.as_str());
+    }
+    json!({
+        "apiVersion": "v1",
+        "kind": "Event",
+        "metadata": {
+            "name": format!("{}.{id}", about.name),
+            "namespace": namespace,
+            "uid": uid,
+            "creationTimestamp": first,
+        },
+        "involvedObject": involved,
+        "type": kind,
+        "reason": reason,
+        "message": message,
+        "source": { "component": "guideway" },
+        "reportingComponent": "guideway.dev/guideway",
+        "reportingInstance": "",
+        "count": count,
+        "firstTimestamp": first,
+        "lastTimestamp": last,
+    })
+}

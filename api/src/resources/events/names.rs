@@ -1,0 +1,54 @@
+//! Events about what DNS names of endpoints stand for.
+
+use std::net::IpAddr;
+
+use guideway_model::State;
+use guideway_model::meta::UnixMillis;
+use guideway_model::state::Renaming;
+use serde_json::Value;
+
+use super::encode;
+use crate::rest::user_events::about;
+
+/// Addresses that one event names; of more it says how many there are.
+const NAMED: usize = 8;
+
+/// One for each Backend that has the name, since who may see one need not be one who may see the others.
+pub(super) fn changed(state: &State, time: UnixMillis, renaming: &Renaming) -> Vec<Value> {
+    let name = &renaming.name;
+    let joined = match renaming.joined.as_slice() {
+        [] => None,
+        joined => Some(format!("{name} stands for {} from now on", list(joined))),
+    };
+    let left = match renaming.left.as_slice() {
+        [] => None,
+        left => Some(format!(
+            "{name} no longer stands for {}: new sessions go elsewhere, and those that are there stay",
+            list(left)
+        )),
+    };
+    let message: Vec<String> = joined.into_iter().chain(left).collect();
+    let message = message.join("; ");
+    let backends = renaming.backends.iter().filter_map(|backend| state.get(backend));
+    let events = backends.map(|backend| {
+        let about = about(backend);
+        let id = format!("addresses-{name}-{}", time.0);
+        let uid = format!("event-{}-{id}", about.uid.0);
+        encode(
+            (&id, &uid),
+            &about,
+            ("Normal", "AddressesChanged", &message),
+            (1, [time; 2]),
+        )
+    });
+    events.collect()
+}
+
+fn list(addresses: &[IpAddr]) -> String {
+    let named: Vec<String> = addresses.iter().take(NAMED).map(IpAddr::to_string).collect();
+    let more = match addresses.len().saturating_sub(NAMED) {
+        0 => String::new(),
+        more => format!(" and {more} more"),
+    };
+    format!("{}{more}", named.join(", "))
+}

@@ -1,0 +1,193 @@
+//! `Pool` of `guideway.dev/v1alpha1`: the endpoints behind each rule of a route, and how much of its table each of them has;
+//! as this node has applied it.
+
+mod shares;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use axum::body::Body;
+use axum::http::{Response, StatusCode};
+use guideway_model::object::ObjectKey;
+use guideway_model::plan::{self, ListenerName, ListenerService, Plan, Pool, Route};
+use guideway_model::{Kind, Object, State};
+use serde_json::{Value, json};
+
+use crate::catalog::api_version;
+use crate::context::Server;
+use crate::http::blocking::blocking;
+use crate::http::query::Parameters;
+use crate::http::response;
+use crate::http::status::Status;
+use crate::request::selection::Selection;
+use crate::request::target::Target;
+use crate::resources::computed::Listing;
+
+pub(crate) use self::shares::{Share, shares};
+
+/// Fields that pools can be selected by.
+const FIELDS: &[&str] = &["metadata.name", "metadata.namespace", "spec.route", "spec.routeKind"];
+
+/// Pools of one list at most: each route has one, and there can be as many routes as objects.
+const MOST: usize = State::OBJECTS_KEPT;
+
+/// Kinds of routes.
+const ROUTES: [Kind; 3] = [Kind::TcpRoute, Kind::UdpRoute, Kind::TlsRoute];
+
+/// A pool and what leads to it.
+pub(crate) struct Found {
+    /// Its tables and endpoints.
+    pub(crate) pool: Arc<Pool>,
+    kind: Kind,
+    /// Namespace of the route.
+    pub(crate) namespace: String,
+    route: String,
+    listeners: Vec<ListenerName>,
+}
+
+/// Answers `GET` on one pool.
+pub(crate) async fn get(server: &Server, target: &Target, parameters: &Parameters) -> Result<Response<Body>, Status> {
+    let state = server.state(parameters.freshness()?).await?;
+    let running = server.cluster.plan();
+    let asked = target.clone();
+    let object = blocking(move || {
+        let plan = plan::compile(&state, running.as_deref());
+        let all = found(&state, &plan);
+        let mut own = all
+            .iter()
+            .filter(|found| asked.namespace.as_ref() == Some(&found.namespace));
+        let found = own.find(|found| found.name() == asked.name())?;
+        Some(found.encode(&asked, &plan))
+    });
+    let object = object.await?;
+    let object = object.ok_or_else(|| Status::not_found(&target.resource, target.name()))?;
+    Ok(response::json(StatusCode::OK, &target.view.one(target, object)))
+}
+
+/// The pools that are selected, in the order of namespace and name.
+pub(crate) async fn find(server: &Server, target: &Target, parameters: &Parameters) -> Result<Listing, Status> {
+    let selection = Selection::read(parameters, FIELDS, MOST)?;
+    let state = server.state(selection.freshness).await?;
+    let running = server.cluster.plan();
+    let target = target.clone();
+    let items = blocking(move || {
+        let plan = plan::compile(&state, running.as_deref());
+        let all = found(&state, &plan);
+        let wanted = |found: &&Found| {
+            let here = target
+                .namespace
+                .as_ref()
+                .is_none_or(|namespace| *namespace == found.namespace);
+            here && selection.matches(|field| found.values(field))
+        };
+        let wanted = all.iter().filter(wanted);
+        wanted.map(|found| found.encode(&target, &plan)).collect()
+    });
+    Ok(Listing {
+        items: items.await?,
+        warnings: Vec::new(),
+        next: None,
+    })
+}
+
+/// Every pool of a plan, by namespace and name.
+pub(crate) fn found(state: &State, plan: &Plan) -> Vec<Found> {
+    let mut all: BTreeMap<(String, String), Found> = BTreeMap::new();
+    for listener in &plan.listeners {
+        for (name, route) in carried(&listener.service) {
+            let Some(kind) = kind_of(state, route) else {
+                continue;
+            };
+            let found = Found {
+                pool: Arc::clone(&route.pool),
+                kind,
+                namespace: route.namespace.clone(),
+                route: route.name.clone(),
+                listeners: Vec::new(),
+            };
+            let key = (found.namespace.clone(), found.name());
+            let listeners = &mut all.entry(key).or_insert(found).listeners;
+            if !listeners.contains(name) {
+                listeners.push(name.clone());
+            }
+        }
+    }
+    all.into_values().collect()
+}
+
+/// Each route of a service with the listener that leads to it.
+fn carried(service: &ListenerService) -> Vec<(&ListenerName, &Route)> {
+    match service {
+        ListenerService::Opaque(listener) => listener.route.iter().map(|route| (&listener.name, route)).collect(),
+        ListenerService::Tls(port) => {
+            let listeners = port.listeners.iter();
+            listeners
+                .flat_map(|listener| listener.routes.iter().map(move |(_, route)| (&listener.name, route)))
+                .collect()
+        }
+    }
+}
+
+/// The kind of a route, by its name and identity.
+fn kind_of(state: &State, route: &Route) -> Option<Kind> {
+    ROUTES.into_iter().find(|kind| {
+        let key = ObjectKey {
+            kind: *kind,
+            namespace: route.namespace.clone(),
+            name: route.name.clone(),
+        };
+        let uid = state.get(&key).map(Object::meta).map(|meta| &meta.uid);
+        uid == Some(&route.pool.id.route)
+    })
+}
+
+impl Found {
+    /// `tcproute.NAME.RULE`
+    pub(crate) fn name(&self) -> String {
+        format!("{}.{}.{}", self.kind.info().singular, self.route, self.pool.id.rule)
+    }
+
+    /// `namespace/name` of the route.
+    pub(crate) fn route_name(&self) -> String {
+        format!("{}/{}", self.namespace, self.route)
+    }
+
+    fn values(&self, field: &str) -> Vec<String> {
+        match field {
+            "metadata.name" => vec![self.name()],
+            "metadata.namespace" => vec![self.namespace.clone()],
+            "spec.route" => vec![self.route.clone(), self.route_name()],
+            "spec.routeKind" => vec![self.kind.info().name.to_owned()],
+            _ => Vec::new(),
+        }
+    }
+
+    fn encode(&self, target: &Target, plan: &Plan) -> Value {
+        let listeners: Vec<Value> = self
+            .listeners
+            .iter()
+            .map(|name| json!({"namespace": name.namespace, "gateway": name.gateway, "name": name.listener}))
+            .collect();
+        let mut status = shares(&self.pool).encode();
+        status["generation"] = Value::from(plan.generation);
+        if let Some(prepared) = &self.pool.prepared {
+            status["preparedGeneration"] = Value::from(prepared.generation);
+        }
+        json!({
+            "apiVersion": api_version(target.resource.group, target.version),
+            "kind": target.resource.name,
+            "metadata": {
+                "name": self.name(),
+                "namespace": self.namespace,
+                "uid": format!("pool-{}-{}", self.pool.id.route.0, self.pool.id.rule),
+            },
+            "spec": {
+                "route": self.route_name(),
+                "routeKind": self.kind.info().name,
+                "rule": self.pool.id.rule,
+                "listeners": listeners,
+            },
+            "status": status,
+        })
+    }
+}

@@ -1,0 +1,244 @@
+//! `RouteReview` of `guideway.dev/v1alpha1`: where one client would go, and why. Only ever created, and never kept.
+
+pub(crate) mod pools;
+mod spec;
+
+use std::sync::Arc;
+
+use axum::body::Body;
+use axum::http::{Response, StatusCode};
+use guideway_model::node::Protocol;
+use guideway_model::object::FieldValidation;
+use guideway_model::outcome::{Cause, CauseReason, Refusal};
+use guideway_model::plan::{self, ListenerName, ListenerService, Plan};
+use guideway_model::review::{Review, ReviewListener, ReviewRequest, review_for};
+use guideway_model::{Object, State};
+use serde_json::{Value, json};
+
+use crate::auth::authorization;
+use crate::catalog::{Resource, Source};
+use crate::context::Server;
+use crate::http::blocking::blocking;
+use crate::http::body::Payload;
+use crate::http::clock::now;
+use crate::http::errors::refused;
+use crate::http::query::{Freshness, WriteParameters};
+use crate::http::response;
+use crate::http::status::Status;
+use crate::request::target::Target;
+use crate::rest::decode;
+use crate::rest::managed_fields::take_sent;
+
+use self::spec::{ListenerSelector, Spec};
+
+/// Begins the paths of faults in the manifest.
+const OBJECT: &str = "spec.withObject";
+
+/// Answers `POST`: the review with its status.
+pub(crate) async fn create(
+    server: &Server,
+    target: &Target,
+    parameters: &WriteParameters,
+    payload: &Payload,
+) -> Result<Response<Body>, Status> {
+    let Received {
+        mut body,
+        name,
+        warnings,
+    } = received(target, parameters, payload, spec::FIELDS)?;
+    let invalid = |causes| Status::invalid(&target.resource, &name, causes);
+    let spec = Spec::read(&body).map_err(invalid)?;
+    let namespace = target.namespace.clone().unwrap_or_default();
+    let object = spec.with_object.as_ref().map(|manifest| decode(manifest, &namespace));
+    let object = object.transpose().map_err(invalid)?;
+    if let Some(object) = &object {
+        // What would come of an object tells of what is there.
+        authorization::check_brought(server, target, object.kind(), object)?;
+    }
+    let _turn = server.rehearsal_turn(&target.caller).await;
+    let state = server.state(Freshness::Linearizable).await?;
+    let running = server.cluster.plan();
+    let (caller, roles) = (Arc::clone(&target.caller), Arc::clone(&state));
+    let found = blocking(move || {
+        // By the roles as they are: what is thought applied gives nothing.
+        let own = namespace.clone();
+        let sees = |other: &str| other == own || authorization::sees_routes(&roles, &caller, other);
+        let state = match object {
+            Some(object) => Arc::new(state.foresee_object(object).map_err(not_applied)?),
+            None => state,
+        };
+        let plan = plan::compile(&state, running.as_deref());
+        let request = request(spec, namespace, &plan)?;
+        Ok(status(&state, &review_for(&state, &plan, &request, &sees)))
+    });
+    let status = found.await?.map_err(|cause| invalid(vec![cause]))?;
+    complete(&mut body, status);
+    let mut response = response::json(StatusCode::CREATED, &target.view.one(target, body));
+    response::warn(&mut response, &warnings);
+    Ok(response)
+}
+
+/// A review, or something else that is only created, as it was sent.
+pub(crate) struct Received {
+    pub(crate) body: Value,
+    pub(crate) name: String,
+    /// What the client is told beside the answer.
+    pub(crate) warnings: Vec<String>,
+}
+
+/// Reads one whose `spec` has these fields.
+pub(crate) fn received(
+    target: &Target,
+    parameters: &WriteParameters,
+    payload: &Payload,
+    fields: &[&str],
+) -> Result<Received, Status> {
+    let mut warnings = Vec::new();
+    let (body, _) = decode::received(target, parameters, payload, &mut warnings)?;
+    let unknown = spec::unknown_fields(&body, fields);
+    match parameters.fields {
+        FieldValidation::Strict if !unknown.is_empty() => return Err(decode::unknown_fields(target, &unknown)),
+        FieldValidation::Warn => warnings.extend(unknown.iter().map(|path| format!("unknown field {path:?}"))),
+        FieldValidation::Strict | FieldValidation::Ignore => {}
+    }
+    let name = decode::metadata_text(&body, "name").to_owned();
+    if !body["metadata"].is_object() {
+        return Err(Status::invalid(&target.resource, &name, vec![wrong_type("metadata")]));
+    }
+    Ok(Received { body, name, warnings })
+}
+
+fn request(spec: Spec, namespace: String, plan: &Plan) -> Result<ReviewRequest, Cause> {
+    Ok(ReviewRequest {
+        listener: match spec.door {
+            ListenerSelector::Named(listener) => ReviewListener::Named(ListenerName {
+                namespace,
+                gateway: spec.gateway,
+                listener,
+            }),
+            ListenerSelector::At(protocol, port) => at_port(plan, (&namespace, &spec.gateway), protocol, port)?,
+        },
+        client: spec.client,
+        sni: spec.sni,
+        without: spec.without,
+    })
+}
+
+/// The listener of a Gateway that has a port. Gateways with addresses of their own may share it with others.
+fn at_port(
+    plan: &Plan,
+    (namespace, gateway): (&str, &str),
+    protocol: Protocol,
+    port: u16,
+) -> Result<ReviewListener, Cause> {
+    let all = plan
+        .listeners
+        .iter()
+        .filter(|listener| (listener.socket.protocol, listener.socket.port) == (protocol, port));
+    let own = all.clone().flat_map(|listener| names(&listener.service));
+    let mut own = own.filter(|name| name.namespace == namespace && name.gateway == gateway);
+    let Some(name) = own.next() else {
+        return Err(Cause {
+            field: "spec.port".to_owned(),
+            reason: CauseReason::FieldValueInvalid,
+            message: format!("Invalid value: {port}: {namespace}/{gateway} is not served on this port and protocol"),
+        });
+    };
+    Ok(match all.count() {
+        1 => ReviewListener::Port { protocol, port },
+        _ => ReviewListener::Named(name.clone()),
+    })
+}
+
+fn names(service: &ListenerService) -> Vec<&ListenerName> {
+    match service {
+        ListenerService::Opaque(listener) => vec![&listener.name],
+        ListenerService::Tls(port) => port.listeners.iter().map(|listener| &listener.name).collect(),
+    }
+}
+
+fn wrong_type(field: &str) -> Cause {
+    Cause {
+        field: field.to_owned(),
+        reason: CauseReason::FieldValueTypeInvalid,
+        message: "must be an object".to_owned(),
+    }
+}
+
+/// Reads the manifest that is to be thought applied; without a namespace it is of that of the review.
+fn decode(manifest: &Value, namespace: &str) -> Result<Object, Vec<Cause>> {
+    let text = |field: &str| manifest[field].as_str().unwrap_or_default();
+    let found = Resource::of_manifest(text("apiVersion"), text("kind"));
+    let Some((resource, Source::Stored(kind))) = found.map(|(resource, _)| (resource, resource.source)) else {
+        return Err(vec![Cause {
+            field: format!("{OBJECT}.kind"),
+            reason: CauseReason::FieldValueNotSupported,
+            message: "must be the apiVersion and kind of objects that are stored here".to_owned(),
+        }]);
+    };
+    let mut manifest = manifest.clone();
+    if !manifest["metadata"].is_object() {
+        return Err(vec![wrong_type(&format!("{OBJECT}.metadata"))]);
+    }
+    if resource.namespaced && decode::metadata_text(&manifest, "namespace").is_empty() {
+        manifest["metadata"]["namespace"] = Value::from(namespace);
+    }
+    take_sent(&mut manifest);
+    let decoded = Object::decode(kind, manifest, FieldValidation::Strict).map_err(|causes| {
+        let below = causes.into_iter().map(|cause| Cause {
+            field: match cause.field.as_str() {
+                "" => OBJECT.to_owned(),
+                field => format!("{OBJECT}.{field}"),
+            },
+            ..cause
+        });
+        below.collect::<Vec<Cause>>()
+    })?;
+    if decoded.object.meta().name.is_empty() {
+        return Err(vec![Cause {
+            field: format!("{OBJECT}.metadata.name"),
+            reason: CauseReason::FieldValueRequired,
+            message: "must be there: nothing is generated for a review".to_owned(),
+        }]);
+    }
+    Ok(decoded.object)
+}
+
+fn not_applied(refusal: Refusal) -> Cause {
+    Cause {
+        field: OBJECT.to_owned(),
+        reason: CauseReason::FieldValueForbidden,
+        message: format!("could not be applied: {}", refused(refusal).message()),
+    }
+}
+
+fn status(state: &State, found: &Review) -> Value {
+    let mut status = json!({ "generation": found.generation, "steps": found.steps });
+    if let Some(name) = &found.listener {
+        status["listener"] = json!({
+            "namespace": name.namespace,
+            "gateway": name.gateway,
+            "name": name.listener,
+        });
+    }
+    if let Some(route) = &found.route {
+        status["route"] = Value::from(route.as_str());
+    }
+    if let Some(endpoint) = found.endpoint {
+        status["endpoint"] = Value::from(endpoint.to_string());
+    }
+    if let Some(why) = found.why {
+        status["reason"] = json!(why);
+    }
+    if let Some(row) = found.row {
+        status["row"] = Value::from(row);
+    }
+    status["resourceVersion"] = Value::from(state.revision().to_string());
+    status
+}
+
+/// What was sent, with the answer in it.
+pub(crate) fn complete(body: &mut Value, status: Value) {
+    body["metadata"]["creationTimestamp"] = Value::from(now().to_string());
+    body["status"] = status;
+}

@@ -1,0 +1,138 @@
+//! `PoolReview` of `guideway.dev/v1alpha1`: what an object would do to the tables, endpoint by endpoint. Only ever created,
+//! and never kept.
+
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use axum::body::Body;
+use axum::http::{Response, StatusCode};
+use guideway_model::impact::moved_rows;
+use guideway_model::outcome::{Cause, CauseReason};
+use guideway_model::plan::{self, Plan};
+use guideway_model::{Object, State};
+use serde_json::{Value, json};
+
+use super::{Received, complete, decode, not_applied, received};
+use crate::auth::authorization;
+use crate::context::Server;
+use crate::http::blocking::blocking;
+use crate::http::body::Payload;
+use crate::http::query::{Freshness, WriteParameters};
+use crate::http::response;
+use crate::http::status::Status;
+use crate::request::target::Target;
+use crate::resources::pools::{Found, Share, found, shares};
+
+/// Answers `POST`: the review with its status.
+pub(crate) async fn create(
+    server: &Server,
+    target: &Target,
+    parameters: &WriteParameters,
+    payload: &Payload,
+) -> Result<Response<Body>, Status> {
+    let Received {
+        mut body,
+        name,
+        warnings,
+    } = received(target, parameters, payload, &["withObject"])?;
+    let invalid = |causes| Status::invalid(&target.resource, &name, causes);
+    let manifest = &body["spec"]["withObject"];
+    if !manifest.is_object() {
+        return Err(invalid(vec![Cause {
+            field: "spec.withObject".to_owned(),
+            reason: CauseReason::FieldValueRequired,
+            message: "is the manifest that is to be thought applied".to_owned(),
+        }]));
+    }
+    let namespace = target.namespace.clone().unwrap_or_default();
+    let object = decode(manifest, &namespace).map_err(invalid)?;
+    // What would come of an object tells of what is there.
+    authorization::check_brought(server, target, object.kind(), &object)?;
+    let _turn = server.rehearsal_turn(&target.caller).await;
+    let state = server.state(Freshness::Linearizable).await?;
+    let running = server.cluster.plan();
+    let status = blocking(move || answer_of(&state, running.as_deref(), object, &namespace)).await?;
+    let status = status.map_err(|cause| invalid(vec![cause]))?;
+    complete(&mut body, status);
+    let mut response = response::json(StatusCode::CREATED, &target.view.one(target, body));
+    response::warn(&mut response, &warnings);
+    Ok(response)
+}
+
+/// `status`: the pools of a namespace that the object would change.
+fn answer_of(state: &State, running: Option<&Plan>, object: Object, namespace: &str) -> Result<Value, Cause> {
+    let before = plan::compile(state, running);
+    let after_state = state.foresee_object(object).map_err(not_applied)?;
+    let after = plan::compile(&after_state, Some(&before));
+    let own = |found: &Found| found.namespace == namespace;
+    let olds = by_name(found(state, &before).into_iter().filter(own));
+    let news = by_name(found(&after_state, &after).into_iter().filter(own));
+    let mut pools = Vec::new();
+    for name in olds.keys().chain(news.keys().filter(|name| !olds.contains_key(*name))) {
+        let (old, new) = (olds.get(name), news.get(name));
+        // One that is untouched is shared between the plans.
+        if old.zip(new).is_some_and(|(old, new)| Arc::ptr_eq(&old.pool, &new.pool)) {
+            continue;
+        }
+        let Some(change) = Change::between(old, new) else {
+            continue;
+        };
+        let route = old.or(new).map(Found::route_name).unwrap_or_default();
+        let moved = old.zip(new).map(|(old, new)| moved_rows(&old.pool, &new.pool));
+        pools.push(json!({
+            "pool": name,
+            "route": route,
+            "rows": change.rows,
+            "movedRows": moved.unwrap_or(change.rows),
+            "endpoints": change.endpoints(),
+        }));
+    }
+    Ok(json!({ "pools": pools, "resourceVersion": state.revision().to_string() }))
+}
+
+fn by_name(all: impl Iterator<Item = Found>) -> BTreeMap<String, Found> {
+    all.map(|found| (found.name(), found)).collect()
+}
+
+/// Rows before and after, by endpoint.
+struct Change {
+    rows: u64,
+    endpoints: BTreeMap<SocketAddr, [Share; 2]>,
+}
+
+impl Change {
+    /// `None` if every endpoint keeps as many rows as it has.
+    fn between(old: Option<&Found>, new: Option<&Found>) -> Option<Change> {
+        let [old, new] = [old, new].map(|found| found.map(|found| shares(&found.pool)));
+        let rows = new.as_ref().or(old.as_ref()).map(|shares| shares.rows)?;
+        let mut endpoints: BTreeMap<SocketAddr, [Share; 2]> = BTreeMap::new();
+        for (side, shares) in [old, new].into_iter().enumerate() {
+            for (address, share) in shares.into_iter().flat_map(|shares| shares.endpoints) {
+                endpoints.entry(address).or_default()[side] = share;
+            }
+        }
+        let change = Change { rows, endpoints };
+        let differs = change.endpoints.values().any(|[old, new]| old.next != new.next);
+        differs.then_some(change)
+    }
+
+    fn endpoints(&self) -> Vec<Value> {
+        let endpoints = self.endpoints.iter();
+        endpoints
+            .map(|(address, [old, new])| {
+                let origin = if new.origin.is_empty() {
+                    &old.origin
+                } else {
+                    &new.origin
+                };
+                json!({
+                    "endpoint": address.to_string(),
+                    "origin": origin,
+                    "rowsBefore": old.next,
+                    "rowsAfter": new.next,
+                })
+            })
+            .collect()
+    }
+}

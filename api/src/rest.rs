@@ -1,0 +1,13 @@
+//! The verbs on stored objects.
+
+pub(crate) mod apply;
+pub(crate) mod decode;
+pub(crate) mod delete;
+pub(crate) mod dry_run;
+pub(crate) mod list;
+pub(crate) mod managed_fields;
+pub(crate) mod patch;
+mod secrets;
+pub(crate) mod user_events;
+pub(crate) mod watch;
+pub(crate) mod write;

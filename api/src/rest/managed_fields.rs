@@ -1,0 +1,69 @@
+//! Keeps `metadata.managedFields` up to date on writes.
+
+use std::collections::BTreeMap;
+use std::sync::LazyLock;
+
+use guideway_model::command::Part;
+use guideway_model::{Kind, Object, schema};
+use serde_json::{Map, Value};
+
+use crate::catalog::api_version;
+use crate::http::clock::now;
+use crate::http::metrics;
+use crate::http::status::Status;
+use crate::ownership::{Layout, Manager, Managers, TooLarge};
+use crate::request::target::Target;
+
+static LAYOUTS: LazyLock<BTreeMap<Kind, Layout>> = LazyLock::new(|| {
+    let compile = |kind: Kind| {
+        let root = schema::component_name(kind, kind.info().version);
+        (kind, Layout::compile(&schema::openapi(kind), &root))
+    };
+    Kind::all().map(compile).collect()
+});
+
+static NO_FIELDS: LazyLock<Layout> = LazyLock::new(|| Layout::compile(&Value::Null, ""));
+
+/// How objects of a kind merge; the same in each of its versions.
+pub(crate) fn layout(kind: Kind) -> &'static Layout {
+    LAYOUTS.get(&kind).unwrap_or(&NO_FIELDS)
+}
+
+/// Takes `metadata.managedFields` off a body: what the client says of them, if it says anything.
+pub(crate) fn take_sent(body: &mut Value) -> Option<Value> {
+    body.get_mut("metadata")?.as_object_mut()?.shift_remove("managedFields")
+}
+
+/// Notes in `object`, which a client other than an applier writes, who owns what after it.
+pub(crate) fn attribute(
+    target: &Target,
+    before: Option<&Object>,
+    object: &mut Object,
+    sent: Option<Value>,
+    (writer, part): (&str, Part),
+) -> Result<(), Status> {
+    // The sub-resource is no way to write them.
+    let sent = sent.filter(|_| part == Part::Main);
+    let stored = before.map_or(&[][..], |before| before.meta().managed_fields.as_slice());
+    let managers = Managers::before(stored, sent);
+    let earlier = before.map_or(Value::Object(Map::new()), |before| before.encode(target.version));
+    let later = object.encode(target.version);
+    let api_version = api_version(target.resource.group, target.version);
+    let manager = Manager::updater(writer, part, &api_version);
+    let managers = managers
+        .updated(earlier, later, layout(object.kind()), (manager, part), now())
+        .map_err(too_large)?;
+    set(object, &managers);
+    Ok(())
+}
+
+/// Writes the entries into an object.
+pub(crate) fn set(object: &mut Object, managers: &Managers) {
+    object.meta_mut().managed_fields = managers.encode();
+}
+
+/// A bound of the entries was met.
+pub(crate) fn too_large(fault: TooLarge) -> Status {
+    metrics::refused(metrics::Bound::Managers);
+    Status::object_too_large(fault.to_string())
+}

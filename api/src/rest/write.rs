@@ -1,0 +1,351 @@
+//! Create and update, and how every write reaches the cluster.
+
+use std::sync::Arc;
+
+use axum::body::Body;
+use axum::http::{Response, StatusCode};
+use guideway_model::command::Part;
+use guideway_model::meta::{ObjectMeta, Uid};
+use guideway_model::object::ObjectKey;
+use guideway_model::{Command, Kind, Object, State};
+use serde_json::Value;
+use uuid::Uuid;
+
+use crate::audit::{Event, Record};
+use crate::auth::authorization;
+use crate::catalog::Verb;
+use crate::context::Server;
+use crate::http::body::Payload;
+use crate::http::errors::{not_committed, object_of};
+use crate::http::query::{Freshness, WriteParameters};
+use crate::http::response;
+use crate::http::status::Status;
+use crate::request::target::Target;
+use crate::rest::decode::{self, Preconditions, metadata_text};
+use crate::rest::dry_run::DryRun;
+use crate::rest::patch::TRIES;
+use crate::rest::{managed_fields, user_events};
+
+/// Random characters behind `generateName`.
+const SUFFIX_LENGTH: usize = 5;
+/// Longest prefix taken from `generateName`, so that the name stays a DNS label.
+const PREFIX_LENGTH: usize = 63 - SUFFIX_LENGTH;
+/// Without vowels and look-alikes, so that no words come out.
+const SUFFIX_ALPHABET: &[u8] = b"bcdfghjklmnpqrstvwxz2456789";
+/// Names tried before `generateName` gives up.
+const NAME_TRIES: usize = 8;
+
+/// Answers `POST` on a collection.
+pub(crate) async fn create(
+    server: &Server,
+    target: &Target,
+    kind: Kind,
+    parameters: &WriteParameters,
+    payload: &Payload,
+) -> Result<Response<Body>, Status> {
+    let mut warnings = Vec::new();
+    let (mut body, sent) = decode::received(target, parameters, payload, &mut warnings)?;
+    let prefix = generate_prefix(&body);
+    if let Some(prefix) = &prefix {
+        body["metadata"]["name"] = Value::from(generated_name(prefix));
+    }
+    let mut object = decode::decode(target, kind, body, parameters.fields, &mut warnings)?;
+    if object.meta().resource_version != 0 {
+        return Err(Status::bad_request(
+            "resourceVersion should not be set on objects to be created",
+        ));
+    }
+    let writer = (parameters.writer.as_str(), Part::Main);
+    managed_fields::attribute(target, None, &mut object, sent, writer)?;
+    let mut tries = 1;
+    let created = loop {
+        let command = Command::Create {
+            object: object.clone(),
+            uid: Uid(Uuid::new_v4().to_string()),
+        };
+        match (submit(server, target, command, parameters.dry_run).await, &prefix) {
+            (Err(status), Some(prefix)) if status.is_already_exists() && tries < NAME_TRIES => {
+                tries += 1;
+                object.meta_mut().name = generated_name(prefix);
+            }
+            (result, _) => break result?,
+        }
+    };
+    Ok(answer_written(target, StatusCode::CREATED, &created, warnings))
+}
+
+/// Answers `PUT` on an object or its status.
+pub(crate) async fn update(
+    server: &Server,
+    target: &Target,
+    kind: Kind,
+    parameters: &WriteParameters,
+    payload: &Payload,
+) -> Result<Response<Body>, Status> {
+    let mut body_warnings = Vec::new();
+    let (body, sent) = decode::received(target, parameters, payload, &mut body_warnings)?;
+    let preconditions = decode::preconditions(&body)?;
+    let part = target.part();
+    let key = target.key(kind);
+    let _turn = server.turn(&key).await;
+    for _ in 0..TRIES {
+        let mut warnings = body_warnings.clone();
+        let (body, sent) = (body.clone(), sent.clone());
+        let state = seen_state(server, &key, &preconditions).await?;
+        let stored = &*server.opened(stored(&state, target, &key)?)?;
+        let mut object = match part {
+            Part::Status => decode::decode_status(target, stored, body, parameters.fields, &mut warnings)?,
+            Part::Main => decode::decode_update(target, stored, body, parameters.fields, &mut warnings)?,
+        };
+        decode::check_preconditions(target, &preconditions, stored.meta())?;
+        managed_fields::attribute(target, Some(stored), &mut object, sent, (&parameters.writer, part))?;
+        let command = Command::Replace {
+            object,
+            part,
+            expected: Some(stored.meta().resource_version),
+            uid: Some(stored.meta().uid.clone()),
+        };
+        match submit(server, target, command, parameters.dry_run).await {
+            // Who owns what was worked out from a version that is no longer there.
+            Err(status) if status.is_conflict() && preconditions.version.is_none() => {}
+            result => return Ok(answer_written(target, StatusCode::OK, &result?, warnings)),
+        }
+    }
+    Err(Status::too_many_requests(format!(
+        "{} {:?} was changed by others {TRIES} times while this update was worked out; nothing was written, try again",
+        target.resource.qualified(),
+        key.name
+    )))
+}
+
+/// A state with the object as the writer saw it, if this node has it; else one that holds every acknowledged write.
+async fn seen_state(server: &Server, key: &ObjectKey, seen: &Preconditions) -> Result<Arc<State>, Status> {
+    if let Some(version) = seen.version {
+        let local = server.state(Freshness::Local).await?;
+        let has = |object: &Object| object.meta().resource_version == version;
+        if local.get(key).is_some_and(has) {
+            return Ok(local);
+        }
+    }
+    server.state(Freshness::Linearizable).await
+}
+
+/// What a write gave.
+pub(crate) struct Written {
+    /// The object as it then is.
+    pub(crate) object: Object,
+    /// What the state has against it; for a dry run also what it would do to the traffic.
+    pub(crate) warnings: Vec<String>,
+}
+
+/// Has the cluster carry a command out, or tries it on a copy of the present state. What comes of it is in the audit log
+/// when this returns.
+pub(crate) async fn submit(
+    server: &Server,
+    target: &Target,
+    command: Command,
+    dry_run: bool,
+) -> Result<Written, Status> {
+    let mut warnings = Vec::new();
+    if let Command::Create { object, .. }
+    | Command::Replace {
+        object,
+        part: Part::Main,
+        ..
+    } = &command
+    {
+        let state = server.state(Freshness::Local).await?;
+        authorization::check_grant(&state, target, object)?;
+        warnings = state.warnings_for(object, &[]);
+    }
+    let command = {
+        let state = server.state(Freshness::Local).await?;
+        server.sealed(command, &state)?
+    };
+    if dry_run {
+        target.caller.set_audited();
+        let mut rehearsal = DryRun::begin(server.state(Freshness::Linearizable).await?);
+        let deletes = matches!(command, Command::Delete { .. });
+        let object = rehearsal.apply(command)?;
+        return Ok(Written {
+            object: if deletes {
+                server.opened_last(object)
+            } else {
+                server.opened(&object)?.into_owned()
+            },
+            warnings: [warnings, rehearsal.warnings(server, &target.caller).await?].concat(),
+        });
+    }
+    let mut slot = server.audit.admit().await?;
+    let planned = Planned::of(&command, &server.cluster.watch().borrow().state);
+    slot.begin(&target.caller, [planned.begun(target)]);
+    let committed = server.cluster.propose(command).await;
+    let result = match committed {
+        Ok(committed) => object_of(committed.outcome).map(|object| (object, committed.index)),
+        Err(failure) => Err(not_committed(&failure)),
+    };
+    let record = match &result {
+        Ok((object, index)) => planned.done(server, target, object, *index),
+        Err(status) => planned.failed(target, status),
+    };
+    if matches!(&result, Err(status) if status.is_conflict()) {
+        // One that is tried again with a newer version has not failed.
+        slot.give_back();
+    } else {
+        slot.write(record);
+        target.caller.set_audited();
+    }
+    Ok(Written {
+        object: match planned.verb {
+            Verb::Delete => server.opened_last(result?.0),
+            _ => server.opened(&result?.0)?.into_owned(),
+        },
+        warnings,
+    })
+}
+
+/// What a command is about to do, for the audit log.
+pub(crate) struct Planned {
+    verb: Verb,
+    name: String,
+    /// Version of the object that it is done to, as this node has it.
+    before: Option<u64>,
+    /// Its metadata then, if its main part is replaced.
+    replaced: Option<ObjectMeta>,
+}
+
+impl Planned {
+    /// By a state that is not newer than the command.
+    pub(crate) fn of(command: &Command, state: &State) -> Planned {
+        let (verb, key, expected) = match command {
+            Command::Create { object, .. } => (Verb::Create, object.key(), None),
+            Command::Delete { key, expected, .. } => (Verb::Delete, key.clone(), *expected),
+            Command::Replace { object, expected, .. } => (Verb::Update, object.key(), *expected),
+            // Nothing else is about an object.
+            _ => return Planned::of_nothing(),
+        };
+        let stored = || Some(state.get(&key)?.meta().resource_version);
+        let before = match verb {
+            Verb::Create => None,
+            _ => expected.or_else(stored),
+        };
+        let is_main = matches!(command, Command::Replace { part: Part::Main, .. });
+        Planned {
+            verb,
+            replaced: state.get(&key).filter(|_| is_main).map(|stored| stored.meta().clone()),
+            name: key.name,
+            before,
+        }
+    }
+
+    /// The line that says what is tried.
+    pub(crate) fn begun(&self, target: &Target) -> Record {
+        self.record(target).versions(self.before, None)
+    }
+
+    /// The line that says that it was done at an index of the log. Events tell of it, too.
+    pub(crate) fn done(&self, server: &Server, target: &Target, object: &Object, index: u64) -> Record {
+        // Of what is gone, the version at which it went.
+        let after = Some(object.meta().resource_version);
+        if self.before != after
+            && !(self.replaced.as_ref()).is_some_and(|old| is_same_configuration(old, object.meta()))
+        {
+            let state = server.cluster.watch().borrow().state.clone();
+            user_events::note_write(server, &state, &target.caller, (self.verb, object));
+        }
+        let code = match self.verb {
+            Verb::Create => StatusCode::CREATED,
+            _ => StatusCode::OK,
+        };
+        self.record(target).versions(self.before, after).at(index).done(code)
+    }
+
+    /// The line that says that it was not done, or is not known to be.
+    pub(crate) fn failed(&self, target: &Target, status: &Status) -> Record {
+        self.begun(target).answered(status)
+    }
+
+    fn record(&self, target: &Target) -> Record {
+        let record = Record::of(Event::Write, &target.caller).on_target(self.verb, target);
+        record.named(&self.name)
+    }
+
+    fn of_nothing() -> Planned {
+        Planned {
+            verb: Verb::Update,
+            name: String::new(),
+            before: None,
+            replaced: None,
+        }
+    }
+}
+
+/// Whether a write changed only the record of who applied the object, or its status.
+fn is_same_configuration(old: &ObjectMeta, new: &ObjectMeta) -> bool {
+    fn annotations(meta: &ObjectMeta) -> impl Iterator<Item = (&String, &String)> {
+        let all = meta.annotations.iter();
+        all.filter(|(name, _)| *name != "kubectl.kubernetes.io/last-applied-configuration")
+    }
+    (old.generation, &old.labels, &old.finalizers, &old.owner_references)
+        == (new.generation, &new.labels, &new.finalizers, &new.owner_references)
+        && annotations(old).eq(annotations(new))
+}
+
+/// A stored object, or 404.
+pub(crate) fn stored<'a>(state: &'a State, target: &Target, key: &ObjectKey) -> Result<&'a Object, Status> {
+    state
+        .get(key)
+        .ok_or_else(|| Status::not_found(&target.resource, &key.name))
+}
+
+/// What was written as the answer, with the warnings that came before.
+pub(crate) fn answer_written(
+    target: &Target,
+    code: StatusCode,
+    written: &Written,
+    mut warnings: Vec<String>,
+) -> Response<Body> {
+    warnings.extend_from_slice(&written.warnings);
+    answer_object(target, code, &written.object, &warnings)
+}
+
+/// An object as the answer, with warnings.
+pub(crate) fn answer_object(target: &Target, code: StatusCode, object: &Object, warnings: &[String]) -> Response<Body> {
+    let mut response = response::json(code, &target.view.one(target, object.encode(target.version)));
+    response::warn(&mut response, warnings);
+    response
+}
+
+/// The prefix for a name that the server makes; `None` if the body has a name, or no prefix either.
+fn generate_prefix(body: &Value) -> Option<String> {
+    let prefix = metadata_text(body, "generateName");
+    let wanted = metadata_text(body, "name").is_empty() && !prefix.is_empty();
+    wanted.then(|| prefix.chars().take(PREFIX_LENGTH).collect())
+}
+
+fn generated_name(prefix: &str) -> String {
+    let random = Uuid::new_v4().into_bytes();
+    let suffix = random
+        .iter()
+        .take(SUFFIX_LENGTH)
+        .map(|byte| char::from(SUFFIX_ALPHABET[usize::from(*byte) % SUFFIX_ALPHABET.len()]));
+    prefix.chars().chain(suffix).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn generated_names_are_prefix_and_suffix() {
+        let one = generated_name("web-");
+        assert_eq!(one.len(), "web-".len() + SUFFIX_LENGTH);
+        assert!(one.starts_with("web-"));
+        assert_ne!(one, generated_name("web-"));
+        let body = serde_json::json!({"metadata": {"generateName": "x".repeat(200)}});
+        let prefix = generate_prefix(&body).expect("wanted");
+        assert_eq!(generated_name(&prefix).len(), 63);
+        let named = serde_json::json!({"metadata": {"generateName": "x", "name": "y"}});
+        assert_eq!(generate_prefix(&named), None);
+    }
+}

@@ -1,0 +1,216 @@
+//! Entry point: which path is answered by which module.
+
+use std::convert::Infallible;
+use std::sync::Arc;
+
+use axum::body::Body;
+use axum::extract::{Path, Request, State};
+use axum::http::header::{CONTENT_TYPE, VARY};
+use axum::http::{HeaderMap, HeaderValue, Method, Response, StatusCode, Uri};
+use axum::response::IntoResponse;
+use axum::routing::{any, get, post};
+use axum::{Extension, Router};
+use bytes::Bytes;
+use futures_util::stream;
+use serde_json::Value;
+
+use crate::audit::{Event, Record};
+use crate::auth::{login, middleware};
+use crate::context::{Options, Server};
+use crate::http::errors::not_read;
+use crate::http::query::Parameters;
+use crate::http::status::Status;
+use crate::http::{metrics, response};
+use crate::openapi::{self, discovery};
+use crate::ports::{Cluster, ReadinessCheck};
+use crate::request::caller::Caller;
+use crate::server::{dispatch, health};
+use crate::ui;
+
+/// Where a backup is taken.
+const BACKUP: &str = "/backup";
+
+type Shared = State<Arc<Server>>;
+
+/// The API over `cluster`.
+pub fn router(cluster: Arc<dyn Cluster>, options: Options) -> Router {
+    metrics::describe();
+    let server = Arc::new(Server::new(cluster, options));
+    let discovery = [
+        ("/api", get(core_versions)),
+        ("/api/{version}", get(core_resources)),
+        ("/apis", get(groups)),
+        ("/apis/{group}", get(group)),
+        ("/apis/{group}/{version}", get(group_resources)),
+        ("/version", get(version)),
+    ];
+    // The official Python client ends these paths with a slash.
+    let routes = discovery.into_iter().fold(Router::new(), |routes, (path, handler)| {
+        routes.route(&format!("{path}/"), handler.clone()).route(path, handler)
+    });
+    routes
+        .route("/api/{version}/{*rest}", any(core_request))
+        .route("/apis/{group}/{version}/{*rest}", any(group_request))
+        .route("/openapi/v2", get(openapi_v2))
+        .route("/openapi/v3", get(openapi_index))
+        .route("/openapi/v3/{*path}", get(openapi_document))
+        .route("/healthz", get(alive))
+        .route("/livez", get(alive))
+        .route("/readyz", get(ready))
+        .route(
+            login::PATH,
+            get(login::show).post(login::sign_in).delete(login::sign_out),
+        )
+        .route(login::PASS_PATH, post(login::give_pass))
+        .route(login::BARE_PATH, get(ui::lead))
+        .route(login::UI_PATH, get(ui::page))
+        .route("/ui/{*name}", get(ui::file))
+        .route("/metrics", get(metrics_text))
+        .route(BACKUP, get(backup))
+        .fallback(no_such_path)
+        .method_not_allowed_fallback(method_not_allowed)
+        .layer(axum::middleware::from_fn_with_state(
+            Arc::clone(&server),
+            middleware::admit,
+        ))
+        .with_state(server)
+}
+
+async fn core_versions(headers: HeaderMap) -> Response<Body> {
+    discovered(&headers, true, discovery::core_versions)
+}
+
+async fn groups(headers: HeaderMap) -> Response<Body> {
+    discovered(&headers, false, discovery::group_list)
+}
+
+/// Discovery in the aggregated form if the client takes it.
+fn discovered(headers: &HeaderMap, core: bool, plain: fn() -> Value) -> Response<Body> {
+    let mut response = if discovery::wants_aggregated(headers) {
+        let mut response = response::json(StatusCode::OK, &discovery::aggregated(core));
+        let content_type = HeaderValue::from_static(discovery::AGGREGATED);
+        response.headers_mut().insert(CONTENT_TYPE, content_type);
+        response
+    } else {
+        response::json(StatusCode::OK, &plain())
+    };
+    response.headers_mut().insert(VARY, HeaderValue::from_static("Accept"));
+    response
+}
+
+async fn core_resources(Path(version): Path<String>) -> Response<Body> {
+    answered(discovery::resource_list("", &version))
+}
+
+async fn group(Path(group): Path<String>) -> Response<Body> {
+    answered(discovery::group(&group))
+}
+
+async fn group_resources(Path((group, version)): Path<(String, String)>) -> Response<Body> {
+    answered(discovery::resource_list(&group, &version))
+}
+
+fn answered(result: Result<Value, Status>) -> Response<Body> {
+    match result {
+        Ok(body) => response::json(StatusCode::OK, &body),
+        Err(status) => status.into_response(),
+    }
+}
+
+async fn core_request(
+    State(server): Shared,
+    Path((version, rest)): Path<(String, String)>,
+    request: Request,
+) -> Response<Body> {
+    dispatch::serve(server, "", &version, &rest, request).await
+}
+
+async fn group_request(
+    State(server): Shared,
+    Path((group, version, rest)): Path<(String, String, String)>,
+    request: Request,
+) -> Response<Body> {
+    dispatch::serve(server, &group, &version, &rest, request).await
+}
+
+async fn openapi_v2(headers: HeaderMap) -> Response<Body> {
+    openapi::v2::document(&headers)
+}
+
+async fn openapi_index() -> Response<Body> {
+    response::json(StatusCode::OK, &openapi::index())
+}
+
+async fn openapi_document(Path(path): Path<String>, headers: HeaderMap) -> Response<Body> {
+    openapi::document(&path, &headers).unwrap_or_else(IntoResponse::into_response)
+}
+
+async fn version(State(server): Shared) -> Response<Body> {
+    response::json(StatusCode::OK, &health::version(&server.version))
+}
+
+async fn metrics_text(State(server): Shared, uri: Uri) -> Response<Body> {
+    let Some(text) = &server.metrics else {
+        return no_such_path(uri).await.into_response();
+    };
+    ([(CONTENT_TYPE, "text/plain; version=0.0.4; charset=utf-8")], text()).into_response()
+}
+
+/// The replicated state as a file. The roles give it to `cluster-admin` alone: it holds the key of the flow hash, and the
+/// digests of tokens.
+async fn backup(State(server): Shared, Extension(caller): Extension<Arc<Caller>>) -> Result<Response<Body>, Status> {
+    let permit = server.admit_request(&caller)?;
+    let slot = server.audit.admit().await?;
+    let record = Record::of(Event::Backup, &caller).on_path("get", BACKUP);
+    let applied = match server.cluster.linearizable().await {
+        Ok(applied) => applied,
+        Err(failure) => {
+            let status = not_read(&failure);
+            slot.write(record.answered(&status));
+            return Err(status);
+        }
+    };
+    slot.write(record.at(applied.index).done(StatusCode::OK));
+    let pieces = server.cluster.backup(applied).map(move |piece| {
+        let _held = &permit;
+        Ok::<Bytes, Infallible>(Bytes::from(piece))
+    });
+    let mut response = response::stream(Body::from_stream(stream::iter(pieces)));
+    let binary = HeaderValue::from_static("application/octet-stream");
+    response.headers_mut().insert(CONTENT_TYPE, binary);
+    Ok(response)
+}
+
+async fn alive(uri: Uri) -> Response<Body> {
+    // That this runs is what is asked.
+    let ping = ReadinessCheck {
+        name: "ping",
+        result: Ok(String::new()),
+    };
+    let name = uri.path().trim_matches('/');
+    health::report(name, &[ping], is_verbose(&uri))
+}
+
+async fn ready(State(server): Shared, uri: Uri) -> Response<Body> {
+    health::report("readyz", &server.cluster.readiness(), is_verbose(&uri))
+}
+
+fn is_verbose(uri: &Uri) -> bool {
+    Parameters::of(uri).is_ok_and(|parameters| parameters.has("verbose"))
+}
+
+async fn no_such_path(uri: Uri) -> Status {
+    Status::no_such_path(format!(
+        "the server could not find the requested resource: nothing is served at {}",
+        uri.path()
+    ))
+}
+
+async fn method_not_allowed(method: Method, uri: Uri) -> Status {
+    let allowed: &[&str] = match uri.path() {
+        login::PATH => &["GET", "POST", "DELETE"],
+        login::PASS_PATH => &["POST"],
+        _ => &["GET"],
+    };
+    Status::method_not_allowed(method.as_str(), uri.path(), allowed)
+}
