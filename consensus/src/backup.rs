@@ -8,6 +8,10 @@
 //! ```
 //! Numbers are big-endian. Records are those of a snapshot: Secrets are sealed in them, and no key is in the file.
 
+pub(crate) mod offline;
+pub(crate) mod recover;
+pub(crate) mod restore;
+
 use std::path::{Path, PathBuf};
 
 use guideway_model::state::{Applied, SnapshotDecodeError};

@@ -2,6 +2,7 @@
 
 pub(crate) mod audit;
 pub(crate) mod error;
+pub(crate) mod latency;
 
 use std::fmt;
 use std::net::SocketAddr;
@@ -15,7 +16,7 @@ use guideway_model::Proposal;
 use guideway_model::node::{Incarnation, NodeFacts, NodeFigures};
 
 use crate::config::audit::Ledger;
-use crate::credentials::Names;
+use crate::identity::credentials::Names;
 
 /// Hands an entry of the log to the state.
 pub type Entries = Arc<dyn Fn(Proposal) -> Proposal + Send + Sync>;
@@ -28,7 +29,7 @@ pub fn as_written() -> Entries {
 /// What [`crate::Consensus::start`] needs.
 #[derive(Clone)]
 pub struct Config {
-    /// Folder of the store; made by [`crate::init`] or [`crate::join`].
+    /// Folder of the store; made by [`crate::init`] or [`crate::membership::join`].
     pub data_dir: PathBuf,
     /// Where the transport between nodes listens; port 0 takes any free one.
     pub peer_listen: SocketAddr,

@@ -9,15 +9,25 @@ use guideway_model::command::Command;
 use openraft::impls::BasicNode;
 use openraft::{ChangeMembers, ServerState};
 
-use crate::engine::{Engine, Running};
-use crate::messages::Pong;
-use crate::propose::ProposeError;
-use crate::raft_types::RaftMetrics;
+use crate::raft::messages::Pong;
+use crate::raft::propose::ProposeError;
+use crate::raft::shared::{Engine, Running};
+use crate::runtime::raft_types::RaftMetrics;
 
+mod admin;
+pub(crate) mod finalize;
 pub(crate) mod group;
+pub(crate) mod join;
+pub(crate) mod key_rotation;
+pub(crate) mod leader;
+mod liveness;
+mod log_throttle;
+pub(crate) mod refresh;
+pub(crate) mod registration;
+pub(crate) mod renewal;
 
 use self::group::{Group, Step};
-use crate::propose::Handover;
+use crate::raft::propose::Handover;
 
 /// Why a member was not promoted or removed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

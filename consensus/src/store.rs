@@ -12,8 +12,8 @@ use std::sync::Arc;
 
 use self::database::Database;
 pub(crate) use self::log::LogStore;
-use self::mark::MarkFile;
 pub(crate) use self::snapshot::{CHUNK_LIMIT, Snapshots, StoredSnapshot};
+use self::watermark::WatermarkFile;
 
 #[cfg(test)]
 mod bounded;
@@ -22,13 +22,11 @@ mod check;
 mod damage;
 mod database;
 mod log;
-mod mark;
 mod meta;
 pub(crate) mod record;
 mod snapshot;
-#[cfg(test)]
-mod suite;
 mod sync_timer;
+mod watermark;
 mod writer;
 
 /// The database's folder in the data folder.
@@ -65,9 +63,9 @@ impl Store {
             move |source| OpenError::Io { path, source }
         };
         if fresh && !mark_path.exists() {
-            MarkFile::create(&mark_path).map_err(io(&mark_path))?;
+            WatermarkFile::create(&mark_path).map_err(io(&mark_path))?;
         }
-        let mark = MarkFile::open(&mark_path).map_err(|source| match source.kind() {
+        let mark = WatermarkFile::open(&mark_path).map_err(|source| match source.kind() {
             std::io::ErrorKind::NotFound | std::io::ErrorKind::InvalidData => OpenError::Corrupted {
                 path: mark_path.clone(),
                 index: 0,

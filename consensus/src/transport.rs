@@ -15,12 +15,14 @@ pub(crate) use self::channel::Listener;
 pub(crate) use self::level::Levels;
 pub(crate) use self::peers::{CallError, Peers, Target};
 pub(crate) use self::server::{Answer, Service, serve};
-pub(crate) use self::tls::{Dialer, Doorway};
+pub(crate) use self::tls::{Dialer, PeerAcceptor};
 
+pub(crate) mod addresses;
 pub(crate) mod append;
+pub(crate) mod authentication;
 mod channel;
+mod handshake_limit;
 mod level;
-mod lobby;
 pub(crate) mod network;
 mod peers;
 mod server;
@@ -69,7 +71,7 @@ pub(crate) enum Call {
     /// A place in the cluster, for a node that has none.
     Join,
     /// Members and their keys.
-    Roster,
+    MemberList,
     /// A command, from beside the node, for whoever leads.
     Submit,
     /// A member's end, from beside a node.
@@ -102,7 +104,7 @@ impl Call {
         Call::Figures,
         Call::Ask,
         Call::Join,
-        Call::Roster,
+        Call::MemberList,
         Call::Submit,
         Call::Remove,
         Call::Rotate,
@@ -127,7 +129,7 @@ impl Call {
             Call::Figures => "figures",
             Call::Ask => "ask",
             Call::Join => "join",
-            Call::Roster => "roster",
+            Call::MemberList => "roster",
             Call::Submit => "submit",
             Call::Remove => "remove",
             Call::Rotate => "rotate",
@@ -158,7 +160,7 @@ impl Call {
             | Call::ReadIndex
             | Call::Figures
             | Call::Join
-            | Call::Roster
+            | Call::MemberList
             | Call::Remove
             | Call::Rotate
             | Call::Loss
@@ -183,7 +185,7 @@ impl Call {
             | Call::ReadIndex
             | Call::Figures
             | Call::Join
-            | Call::Roster
+            | Call::MemberList
             | Call::Submit
             | Call::Remove
             | Call::Rotate

@@ -3,8 +3,7 @@
 use std::net::SocketAddr;
 use std::path::PathBuf;
 
-use crate::credentials::{CredentialsError, folder};
-use crate::identity;
+use crate::identity::credentials::CredentialsError;
 
 /// Why a node did not start.
 #[derive(Debug, thiserror::Error)]

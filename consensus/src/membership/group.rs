@@ -7,8 +7,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use guideway_model::NodeId;
 use guideway_model::state::State;
 
-use crate::propose::Handover;
-use crate::raft_types::RaftMetrics;
+use crate::raft::propose::Handover;
+use crate::runtime::raft_types::RaftMetrics;
 
 /// Entries that a learner may lack when it becomes a voter: a moment's worth, so that it does not hold up a majority.
 const PROMOTION_LAG: u64 = 64;

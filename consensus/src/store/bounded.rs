@@ -10,7 +10,7 @@ use bytes::Bytes;
 use openraft::storage::{IOFlushed, RaftLogStorage, RaftLogStorageExt};
 
 use super::Store;
-use crate::raft_types::{Entry, EntryPayload, LeaderId, LogId, Payload, SnapshotMeta};
+use crate::runtime::raft_types::{Entry, EntryPayload, LeaderId, LogId, Payload, SnapshotMeta};
 
 const ENTRIES: u64 = 100_000;
 /// Entries that are kept behind the last purge.

@@ -5,13 +5,11 @@ use std::path::Path;
 
 use openraft::LogIdOptionExt;
 
-use super::OpenError;
 use super::database::Database;
-use super::mark::Promise;
-use super::meta;
-use super::record;
 use super::snapshot::{self, Manifest};
-use crate::raft_types::{LogId, Vote};
+use super::watermark::Promise;
+use super::{OpenError, meta, record};
+use crate::runtime::raft_types::{LogId, Vote};
 
 /// What a whole store holds.
 #[derive(Debug, Default)]

@@ -10,7 +10,7 @@ use tempfile::TempDir;
 
 use super::database::Database;
 use super::{FOLDER, OpenError, Store, meta, record};
-use crate::raft_types::{Entry, EntryPayload, LeaderId, LogId, Payload, SnapshotMeta, Vote};
+use crate::runtime::raft_types::{Entry, EntryPayload, LeaderId, LogId, Payload, SnapshotMeta, Vote};
 
 const LEADER: LeaderId = LeaderId { term: 2, node_id: 1 };
 

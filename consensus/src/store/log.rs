@@ -17,12 +17,12 @@ use tokio::sync::{mpsc, oneshot};
 
 use super::check::Found;
 use super::database::Database;
-use super::mark::MarkFile;
 use super::record;
 use super::sync_timer::SyncTimer;
+use super::watermark::WatermarkFile;
 use super::writer::{self, Command};
-use crate::latency::DiskLatency;
-use crate::raft_types::{Entry, LogId, Types, Vote};
+use crate::config::latency::DiskLatency;
+use crate::runtime::raft_types::{Entry, LogId, Types, Vote};
 
 /// How much of the tail is kept in memory once it is on the disk.
 const TAIL_BYTES: usize = 8 << 20;
@@ -59,7 +59,7 @@ struct Tail {
 }
 
 /// Starts the writer of a store that was found whole.
-pub(super) fn open(database: Arc<Database>, mark: MarkFile, found: Found) -> (LogStore, writer::Handle) {
+pub(super) fn open(database: Arc<Database>, mark: WatermarkFile, found: Found) -> (LogStore, writer::Handle) {
     let shared = Arc::new(Shared {
         database,
         tail: Mutex::new(Tail {

@@ -9,7 +9,7 @@
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 
-use crate::raft_types::{Entry, EntryPayload, LeaderId, LogId, Payload};
+use crate::runtime::raft_types::{Entry, EntryPayload, LeaderId, LogId, Payload};
 
 /// Length of a record less its body.
 pub(crate) const OVERHEAD: usize = HEADER + 4;
@@ -133,7 +133,7 @@ mod tests {
     use openraft::impls::BasicNode;
 
     use super::*;
-    use crate::raft_types::Membership;
+    use crate::runtime::raft_types::Membership;
 
     fn entries() -> Vec<Entry> {
         let nodes = BTreeMap::from([(7, BasicNode::new("127.0.0.1:1"))]);

@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 
 use super::database::Database;
 use super::meta;
-use crate::raft_types::SnapshotMeta;
+use crate::runtime::raft_types::SnapshotMeta;
 
 /// Longest chunk, its checksum included.
 pub(crate) const CHUNK_LIMIT: usize = 512 << 10;

@@ -3,7 +3,7 @@
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Instant;
 
-use crate::latency::{DiskLatency, Window};
+use crate::config::latency::{DiskLatency, Window};
 
 /// Written by the writer thread, read by anyone.
 #[derive(Debug, Default)]

@@ -17,10 +17,10 @@ use tokio::sync::mpsc::error::TryRecvError;
 use tokio::sync::{mpsc, oneshot};
 
 use super::log::Shared;
-use super::mark::{MarkFile, Promise};
+use super::watermark::{Promise, WatermarkFile};
 use super::{meta, record};
-use crate::metrics;
-use crate::raft_types::{Entry, LogId, Types, Vote};
+use crate::runtime::metrics;
+use crate::runtime::raft_types::{Entry, LogId, Types, Vote};
 
 /// Commands that are acknowledged by one sync at most.
 const GROUP: usize = 64;
@@ -81,7 +81,7 @@ pub(super) fn stopped() -> io::Error {
 /// Starts the writer.
 pub(super) fn start(
     shared: Arc<Shared>,
-    mark: MarkFile,
+    mark: WatermarkFile,
     last: Option<LogId>,
     vote: Option<Vote>,
     purged: Option<LogId>,
@@ -114,7 +114,7 @@ pub(super) fn start(
 
 struct Writer {
     shared: Arc<Shared>,
-    mark: MarkFile,
+    mark: WatermarkFile,
     last: Option<LogId>,
     vote: Option<Vote>,
     /// Purged entries that are still there: the next to remove and the last.

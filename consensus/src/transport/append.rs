@@ -8,7 +8,7 @@
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 
-use crate::raft_types::{LeaderId, LogId, Types, Vote};
+use crate::runtime::raft_types::{LeaderId, LogId, Types, Vote};
 use crate::store::record::{self, RecordError};
 
 type Request = openraft::raft::AppendEntriesRequest<Types>;
@@ -112,7 +112,7 @@ fn get_leader(bytes: &mut Bytes) -> LeaderId {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::raft_types::{Entry, EntryPayload, Payload};
+    use crate::runtime::raft_types::{Entry, EntryPayload, Payload};
 
     #[test]
     fn a_call_comes_back_and_every_cut_is_noticed() {

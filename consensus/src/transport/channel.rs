@@ -12,8 +12,8 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio_rustls::{TlsAcceptor, TlsConnector, TlsStream};
 
 use super::sockets::{TcpListener, TcpStream};
-use super::tls::{Dialer, Doorway};
-use crate::trust::{Caller, Stranger};
+use super::tls::{Dialer, PeerAcceptor};
+use crate::transport::authentication::{Caller, Rejection};
 
 /// How long the other end may take for the handshake.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -32,7 +32,7 @@ pub(super) enum DialError {
     Io(#[from] io::Error),
     /// Who answers is not whom we want.
     #[error("who answers there is not taken for a member: {0}")]
-    Stranger(Error),
+    Rejection(Error),
     /// The other end does not let this node in.
     #[error("it does not let this node in: {meaning} (alert {0:?})", meaning = meaning(*_0))]
     ShutOut(AlertDescription),
@@ -64,7 +64,7 @@ pub(super) async fn connect(address: &str, dialer: &Dialer) -> Result<(Channel, 
     match peer {
         Some(Ok(peer)) => Ok((TokioIo::new(stream.into()), Caller::Member(peer))),
         // The verifier has read it before.
-        Some(Err(_)) | None => Err(DialError::Stranger(Error::NoCertificatesPresented)),
+        Some(Err(_)) | None => Err(DialError::Rejection(Error::NoCertificatesPresented)),
     }
 }
 
@@ -72,7 +72,7 @@ fn of_tls(error: io::Error) -> DialError {
     let tls = error.get_ref().and_then(|source| source.downcast_ref::<Error>());
     match tls {
         Some(Error::AlertReceived(alert)) => DialError::ShutOut(*alert),
-        Some(own @ (Error::InvalidCertificate(_) | Error::General(_))) => DialError::Stranger(own.clone()),
+        Some(own @ (Error::InvalidCertificate(_) | Error::General(_))) => DialError::Rejection(own.clone()),
         _ => DialError::Io(error),
     }
 }
@@ -82,7 +82,7 @@ fn of_tls(error: io::Error) -> DialError {
 pub(super) enum Refused {
     /// It is not one of us.
     #[error(transparent)]
-    Stranger(Stranger),
+    Rejection(Rejection),
     /// It speaks no TLS, or not as nodes do.
     #[error("it does not shake hands as a node does: {0}")]
     Handshake(io::Error),
@@ -95,7 +95,7 @@ impl Refused {
     /// Name in metrics.
     pub(super) fn name(&self) -> &'static str {
         match self {
-            Refused::Stranger(stranger) => stranger.name(),
+            Refused::Rejection(stranger) => stranger.name(),
             Refused::Handshake(_) => "no_handshake",
             Refused::TimedOut => "timed_out",
         }
@@ -103,13 +103,13 @@ impl Refused {
 }
 
 /// Shakes hands with a caller.
-pub(super) async fn accept(stream: TcpStream, doorway: &Doorway) -> Result<(Channel, Caller), Refused> {
+pub(super) async fn accept(stream: TcpStream, doorway: &PeerAcceptor) -> Result<(Channel, Caller), Refused> {
     let shake = async {
         stream.set_nodelay(true).map_err(Refused::Handshake)?;
         let (config, verdict) = doorway.config();
         let accepted = TlsAcceptor::from(config).accept(stream).await;
         let (mut stream, caller) = match (accepted, verdict.get()) {
-            (_, Some(Err(stranger))) => return Err(Refused::Stranger(stranger.clone())),
+            (_, Some(Err(stranger))) => return Err(Refused::Rejection(stranger.clone())),
             (Ok(stream), Some(Ok(caller))) => (stream, caller.clone()),
             (Ok(_), None) => return Err(Refused::Handshake(io::ErrorKind::InvalidData.into())),
             (Err(error), _) => return Err(Refused::Handshake(error)),

@@ -22,10 +22,10 @@ use tokio::sync::watch;
 use super::peers::Target;
 use super::snapshot::{self, Preamble};
 use super::{Call, CallError, Peers, append};
-use crate::members::Members;
-use crate::raft_clock;
-use crate::raft_types::{Types, Vote};
+use crate::runtime::raft_clock;
+use crate::runtime::raft_types::{Types, Vote};
 use crate::store::StoredSnapshot;
+use crate::transport::addresses::Members;
 
 /// How long a follower may take to store entries.
 const APPEND_TIMEOUT: Duration = Duration::from_secs(2);
@@ -102,15 +102,11 @@ impl RaftNetworkV2<Types> for Client {
         _option: RPCOption,
     ) -> Result<AppendEntriesResponse<Types>, RPCError<Types>> {
         let body = append::encode(&request);
+        let timeout = APPEND_TIMEOUT + *self.network.extra_timeout.borrow();
         let answer = self
             .network
             .peers
-            .call_bytes(
-                &self.target(),
-                Call::Append,
-                body,
-                APPEND_TIMEOUT + *self.network.extra_timeout.borrow(),
-            )
+            .call_bytes(&self.target(), Call::Append, body, timeout)
             .await;
         answer.map_err(rpc_error)
     }

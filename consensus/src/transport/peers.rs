@@ -22,8 +22,8 @@ use tokio::task::{AbortHandle, JoinHandle};
 
 use super::channel::DialError;
 use super::{CONNECTION_WINDOW, Call, Dialer, HEADER_CLUSTER, HEADER_TO, KEEP_ALIVE, Levels, STREAM_WINDOW, channel};
-use crate::metrics;
-use crate::trust::{Caller, Stranger, Trust};
+use crate::runtime::metrics;
+use crate::transport::authentication::{Caller, Rejection, Trust};
 
 /// How long connecting may take, handshake included. A call that has less patience leaves the attempt to the next one.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
@@ -379,7 +379,7 @@ impl From<DialError> for Problem {
             shut_out: !matches!(error, DialError::Io(_)),
             alert: match error {
                 DialError::ShutOut(alert) => Some(alert),
-                DialError::Io(_) | DialError::Stranger(_) => None,
+                DialError::Io(_) | DialError::Rejection(_) => None,
             },
         }
     }
@@ -471,7 +471,7 @@ impl Link {
         let connected = state.connected.as_ref();
         match connected.map(|connected| trust.judge_called(&connected.peer)) {
             None | Some(Ok(())) => {}
-            Some(Err(Stranger::OtherKey(_))) => state.retire(),
+            Some(Err(Rejection::OtherKey(_))) => state.retire(),
             Some(Err(stranger)) => {
                 tracing::info!(address = self.address, %stranger, "a connection is ended");
                 state.connected = None;

@@ -23,14 +23,13 @@ use tokio::sync::{Semaphore, watch};
 use tokio::task::JoinSet;
 
 use super::channel::{self, Channel, Listener};
-use super::lobby::{Lobby, Place};
+use super::handshake_limit::{HandshakeLimiter, HandshakePermit};
 use super::snapshot::Frames;
 use super::sockets::TcpStream;
-use super::tls::Doorway;
+use super::tls::PeerAcceptor;
 use super::{CONNECTION_WINDOW, Call, HEADER_CLUSTER, HEADER_TO, KEEP_ALIVE, Levels, STREAM_WINDOW};
-use crate::metrics;
-use crate::trust::Visitor;
-use crate::trust::{Caller, Stranger};
+use crate::runtime::metrics;
+use crate::transport::authentication::{Caller, Rejection, RemotePeer};
 
 /// Connections of members at once; one more is closed.
 const CONNECTIONS: usize = 256;
@@ -100,7 +99,7 @@ pub(crate) trait Service: Send + Sync + 'static {
     /// Fires when members or their keys have changed.
     fn members_changed(&self) -> watch::Receiver<u64>;
     /// Answers a call that has a body of bounded length.
-    fn answer(&self, visitor: &Visitor, call: Call, body: Bytes) -> impl Future<Output = Answer> + Send;
+    fn answer(&self, visitor: &RemotePeer, call: Call, body: Bytes) -> impl Future<Output = Answer> + Send;
     /// Receives a snapshot.
     fn receive_snapshot(&self, frames: Frames) -> impl Future<Output = Answer> + Send;
 }
@@ -108,7 +107,7 @@ pub(crate) trait Service: Send + Sync + 'static {
 /// Serves until `stopping` turns true.
 pub(crate) async fn serve<S: Service>(
     listener: Listener,
-    doorway: Doorway,
+    doorway: PeerAcceptor,
     service: Arc<S>,
     mut stopping: watch::Receiver<bool>,
 ) {
@@ -148,15 +147,15 @@ async fn told_to_stop(stopping: &mut watch::Receiver<bool>) {
 
 /// What the connections share.
 struct House<S> {
-    doorway: Doorway,
+    doorway: PeerAcceptor,
     service: Arc<S>,
-    lobby: Arc<Lobby>,
+    lobby: Arc<HandshakeLimiter>,
     slots: Arc<Semaphore>,
 }
 
 impl<S: Service> House<S> {
     /// Shakes hands with a caller and, if it is let in, answers its calls.
-    async fn receive(&self, stream: TcpStream, place: Place, from: IpAddr) {
+    async fn receive(&self, stream: TcpStream, place: HandshakePermit, from: IpAddr) {
         let mut changed = self.service.members_changed();
         let shaken = channel::accept(stream, &self.doorway).await;
         drop(place);
@@ -168,7 +167,7 @@ impl<S: Service> House<S> {
             return self.turn_away(from, "full", "there are too many connections");
         };
         metrics::handshake("accepted");
-        let visitor = Arc::new(Visitor { caller, from });
+        let visitor = Arc::new(RemotePeer { caller, from });
         tokio::select! {
             () = connection(channel, self.service.clone(), visitor.clone(), self.lobby.clone()) => {}
             stranger = self.until_stranger(&visitor.caller, &mut changed) => {
@@ -179,12 +178,12 @@ impl<S: Service> House<S> {
 
     /// Returns when a caller that was let in would not be let in any more. One whose key was changed has time to end what
     /// it has begun: it calls anew with the other key.
-    async fn until_stranger(&self, caller: &Caller, changed: &mut watch::Receiver<u64>) -> Stranger {
+    async fn until_stranger(&self, caller: &Caller, changed: &mut watch::Receiver<u64>) -> Rejection {
         loop {
             let judged = self.doorway.trust().judge_again(caller);
             let patience = match judged {
                 Ok(()) => None,
-                Err(Stranger::OtherKey(_)) => Some(KEY_GRACE),
+                Err(Rejection::OtherKey(_)) => Some(KEY_GRACE),
                 Err(stranger) => return stranger,
             };
             let changed = tokio::time::timeout(patience.unwrap_or(Duration::MAX), changed.changed()).await;
@@ -204,7 +203,12 @@ impl<S: Service> House<S> {
     }
 }
 
-async fn connection<S: Service>(channel: Channel, service: Arc<S>, visitor: Arc<Visitor>, lobby: Arc<Lobby>) {
+async fn connection<S: Service>(
+    channel: Channel,
+    service: Arc<S>,
+    visitor: Arc<RemotePeer>,
+    lobby: Arc<HandshakeLimiter>,
+) {
     let call = service_fn(move |request| {
         let (service, visitor, lobby) = (service.clone(), visitor.clone(), lobby.clone());
         async move {
@@ -227,7 +231,12 @@ async fn connection<S: Service>(channel: Channel, service: Arc<S>, visitor: Arc<
     }
 }
 
-async fn handle<S: Service>(request: Request<Incoming>, service: &S, visitor: &Visitor, lobby: &Lobby) -> Answer {
+async fn handle<S: Service>(
+    request: Request<Incoming>,
+    service: &S,
+    visitor: &RemotePeer,
+    lobby: &HandshakeLimiter,
+) -> Answer {
     let Some(call) = Call::from_path(request.uri().path()) else {
         let problem = format!("{} is not a call of this release", request.uri().path());
         return Answer::NotDone {

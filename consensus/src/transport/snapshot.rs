@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 use super::Call;
 use super::peers::RequestBody;
 use super::server::BODY_TIMEOUT;
-use crate::raft_types::{SnapshotMeta, Vote};
+use crate::runtime::raft_types::{SnapshotMeta, Vote};
 use crate::store::StoredSnapshot;
 
 /// The first frame.

@@ -18,8 +18,8 @@ use rustls::{
 };
 use rustls_pki_types::{CertificateDer, DnsName, ServerName, UnixTime};
 
-use crate::credentials::Credentials;
-use crate::trust::{Caller, Stranger, Trust};
+use crate::identity::credentials::Credentials;
+use crate::transport::authentication::{Caller, Rejection, Trust};
 
 /// The protocol inside, with its version.
 const PROTOCOL: &[u8] = b"guideway-peer/1";
@@ -63,17 +63,17 @@ impl Dialer {
 
 /// What a member needs to be dialled.
 #[derive(Clone, Debug)]
-pub(crate) struct Doorway {
+pub(crate) struct PeerAcceptor {
     credentials: Credentials,
     trust: Arc<Trust>,
 }
 
 /// What became of one caller.
-pub(super) type Verdict = Arc<OnceLock<Result<Caller, Stranger>>>;
+pub(super) type Verdict = Arc<OnceLock<Result<Caller, Rejection>>>;
 
-impl Doorway {
-    pub(crate) fn new(credentials: Credentials, trust: Arc<Trust>) -> Doorway {
-        Doorway { credentials, trust }
+impl PeerAcceptor {
+    pub(crate) fn new(credentials: Credentials, trust: Arc<Trust>) -> PeerAcceptor {
+        PeerAcceptor { credentials, trust }
     }
 
     pub(crate) fn trust(&self) -> &Arc<Trust> {
@@ -203,25 +203,25 @@ impl ClientCertVerifier for AnyCaller {
 }
 
 /// The error whose alert says as much as the caller may know: why a member or a token is not let in any more.
-fn alert_for(stranger: &Stranger) -> Error {
+fn alert_for(stranger: &Rejection) -> Error {
     use guideway_model::outcome::TokenFault;
     Error::InvalidCertificate(match stranger {
-        Stranger::Removed(_) => CertificateError::Revoked,
-        Stranger::Token {
+        Rejection::Removed(_) => CertificateError::Revoked,
+        Rejection::Token {
             fault: TokenFault::Used,
             ..
         } => CertificateError::Revoked,
-        Stranger::Expired => CertificateError::Expired,
-        Stranger::Token {
+        Rejection::Expired => CertificateError::Expired,
+        Rejection::Token {
             fault: TokenFault::Expired,
             ..
         } => CertificateError::Expired,
-        Stranger::NoNode(_)
-        | Stranger::Authority(_)
-        | Stranger::OtherCluster(_)
-        | Stranger::NoMember(_)
-        | Stranger::OtherKey(_)
-        | Stranger::Token {
+        Rejection::NoNode(_)
+        | Rejection::Authority(_)
+        | Rejection::OtherCluster(_)
+        | Rejection::NoMember(_)
+        | Rejection::OtherKey(_)
+        | Rejection::Token {
             fault: TokenFault::Unknown,
             ..
         } => CertificateError::ApplicationVerificationFailure,

@@ -1,0 +1,59 @@
+//! The keys that encrypt Secrets at rest.
+
+use std::fmt;
+use std::sync::{Arc, PoisonError, RwLock};
+
+use guideway_identity::SealingKeys;
+use guideway_model::sealing::{Sealer, SealerFault};
+
+/// Seals and opens with the keys in this node's data folder; clones share them.
+#[derive(Clone)]
+pub struct Sealing {
+    initial: Arc<SealingKeys>,
+    current: Arc<RwLock<Arc<SealingKeys>>>,
+}
+
+impl Sealing {
+    /// With these keys.
+    pub fn new(keys: SealingKeys) -> Sealing {
+        Sealing::shared(Arc::new(keys))
+    }
+
+    /// The keys that it was created with. A rotation replaces those in use.
+    pub fn keys(&self) -> &SealingKeys {
+        &self.initial
+    }
+
+    pub(crate) fn shared(keys: Arc<SealingKeys>) -> Sealing {
+        Sealing {
+            initial: keys.clone(),
+            current: Arc::new(RwLock::new(keys)),
+        }
+    }
+
+    pub(crate) fn replace(&self, keys: Arc<SealingKeys>) {
+        *self.current.write().unwrap_or_else(PoisonError::into_inner) = keys;
+    }
+
+    fn current(&self) -> Arc<SealingKeys> {
+        self.current.read().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+}
+
+impl Sealer for Sealing {
+    fn seal(&self, plain: &[u8], place: &[u8]) -> Result<Vec<u8>, SealerFault> {
+        let sealed = self.current().seal(plain, place);
+        sealed.map_err(|error| SealerFault(error.to_string()))
+    }
+
+    fn open(&self, envelope: &[u8], place: &[u8]) -> Result<Vec<u8>, SealerFault> {
+        let opened = self.current().open(envelope, place);
+        opened.map_err(|error| SealerFault(error.to_string()))
+    }
+}
+
+impl fmt::Debug for Sealing {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.current().fmt(f)
+    }
+}

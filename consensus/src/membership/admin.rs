@@ -1,0 +1,150 @@
+//! Audited administrative requests from local commands and joining nodes.
+//!
+//! What a command on this node's machine, or a node that joins, may have the node do. Each is written down by whoever
+//! [`crate::Config::ledger`] leads to: a place for its line is taken first, so that nothing is done that could not be
+//! written down.
+
+use std::future::Future;
+use std::net::IpAddr;
+
+use bytes::Bytes;
+use guideway_model::command::Command;
+use guideway_model::errand::{Act, Errand};
+use guideway_model::{NodeId, Outcome, wire};
+
+use crate::config::audit::WriteErrand;
+use crate::raft::messages::Beside;
+use crate::raft::propose::Handed;
+use crate::raft::shared::Engine;
+use crate::transport::authentication::{Caller, RemotePeer};
+use crate::transport::{Answer, Call};
+
+/// What was done, and at which index of the log if at one.
+type Done<T> = Result<(T, Option<u64>), String>;
+
+impl Engine {
+    /// Answers what only a command on the node's own machine may ask.
+    pub(crate) async fn answer_beside(&self, visitor: &RemotePeer, call: Call, body: Bytes) -> Answer {
+        if !matches!(&visitor.caller, Caller::Member(member) if member.number == self.id()) {
+            return Answer::forbidden("this is for a command on the node's own machine");
+        }
+        let who = (self.config.facts.name.clone(), visitor.from);
+        match call {
+            Call::Submit => self.invite_for(who, &body).await,
+            Call::Rotate => {
+                let work = async { whole(self.rotate().await.map(|key| (key, None))) };
+                Answer::json(&self.errand(who, Act::RotateKey, work).await)
+            }
+            Call::Remove => match serde_json::from_slice::<NodeId>(&body) {
+                Ok(node) => {
+                    let work = async { whole(self.remove_node(node).await.map(|index| ((), Some(index)))) };
+                    Answer::json(&self.errand(who, Act::Remove { node }, work).await)
+                }
+                Err(error) => Answer::bad_request(error.to_string()),
+            },
+            Call::Recover => {
+                let work = async { whole(self.recover().await.map(|loss| (loss, None))) };
+                Answer::json(&self.errand(who, Act::Recover, work).await)
+            }
+            Call::Finalize => match serde_json::from_slice::<bool>(&body) {
+                Ok(true) => Answer::json(&whole(self.finalize(true).await).map(|(finalized, _)| finalized)),
+                Ok(false) => {
+                    let work = async { whole(self.finalize(false).await) };
+                    Answer::json(&self.errand(who, Act::Finalize, work).await)
+                }
+                Err(error) => Answer::bad_request(error.to_string()),
+            },
+            Call::RotateKeys => match serde_json::from_slice(&body) {
+                Ok(extent) => {
+                    let work = async { whole(self.rotate_keys(extent).await.map(|rotated| (rotated, None))) };
+                    Answer::json(&self.errand(who, Act::RotateClusterKeys, work).await)
+                }
+                Err(error) => Answer::bad_request(error.to_string()),
+            },
+            Call::Loss => {
+                let loss: Beside<_> = self.loss().await.map_err(|error| error.to_string());
+                Answer::json(&loss)
+            }
+            other => Answer::bad_request(format!("{} is no call of a command", other.name())),
+        }
+    }
+
+    /// Carries an errand out and has it written down, also if whoever asked goes away meanwhile.
+    pub(crate) async fn errand<T>(
+        &self,
+        (by, from): (String, IpAddr),
+        act: Act,
+        work: impl Future<Output = Done<T>>,
+    ) -> Beside<T> {
+        let write = (self.config.ledger)().await?;
+        let mut line = Line {
+            write: Some(write),
+            errand: Errand {
+                act,
+                by,
+                from,
+                index: None,
+                outcome: Err("whoever asked went away before the end; it may have been done".to_owned()),
+            },
+        };
+        let done = work.await;
+        line.errand.index = done.as_ref().ok().and_then(|(_, index)| *index);
+        line.errand.outcome = done.as_ref().map(|_| ()).map_err(Clone::clone);
+        done.map(|(answer, _)| answer)
+    }
+
+    /// Has a token to join with, which was made beside this node, told to the cluster.
+    async fn invite_for(&self, who: (String, IpAddr), bytes: &[u8]) -> Answer {
+        let command = match wire::decode_proposal(bytes) {
+            Ok(proposal) => proposal.command,
+            Err(error) => return Answer::bad_request(error.to_string()),
+        };
+        let Command::CreateJoinToken { id, .. } = &command else {
+            return Answer::bad_request("only tokens to join with are made in this way");
+        };
+        let act = Act::Invite { token: id.clone() };
+        let mut handed = None;
+        let told = async {
+            let committed = self.propose(&command).await;
+            let done = match &committed {
+                Ok(committed) => match &committed.outcome {
+                    Outcome::Refused(refusal) => Err(format!("{refusal:?}")),
+                    _ => Ok(((), Some(committed.index))),
+                },
+                Err(error) => Err(error.to_string()),
+            };
+            handed = Some(match committed {
+                Ok(committed) => {
+                    // Who asks next asks this node: a joining one with the token that this made.
+                    self.applied_here(committed.index).await;
+                    Handed::Committed(committed)
+                }
+                Err(error) => Handed::Failed(error),
+            });
+            done
+        };
+        let written = self.errand(who, act, told).await;
+        match (handed, written) {
+            (Some(handed), _) => Answer::json(&handed),
+            (None, written) => Answer::unavailable(written.err().unwrap_or_default()),
+        }
+    }
+}
+
+/// The line of an errand, which is written when it is dropped.
+struct Line {
+    write: Option<WriteErrand>,
+    errand: Errand,
+}
+
+impl Drop for Line {
+    fn drop(&mut self) {
+        if let Some(write) = self.write.take() {
+            write(self.errand.clone());
+        }
+    }
+}
+
+fn whole<T, E: std::fmt::Display>(done: Result<(T, Option<u64>), E>) -> Done<T> {
+    done.map_err(|error| error.to_string())
+}

@@ -1,0 +1,141 @@
+//! Finalizing an upgrade: raising the cluster level, and the version of the data directory with it.
+//!
+//! One task, [`mark_data_directory`], runs on every node. It owns nothing, and ends when it has written or the node stops.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use guideway_model::command::Command;
+use guideway_model::node::NodeRecord;
+use guideway_model::{NodeId, Outcome, Refusal, State};
+use serde::{Deserialize, Serialize};
+
+use crate::raft::propose::ProposeError;
+use crate::raft::read::ReadError;
+use crate::raft::shared::{Engine, blocking};
+
+/// How long a member may take to answer that it runs.
+const PING_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Pause before another attempt to write the identity file.
+const RETRY_PAUSE: Duration = Duration::from_secs(5);
+
+/// The cluster levels before and after finalizing; equal if there was nothing to do.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Finalized {
+    /// The level before.
+    pub from: u32,
+    /// The level after, or the one that a dry run would reach.
+    pub to: u32,
+}
+
+/// Why an upgrade was not finalized.
+#[derive(Debug, thiserror::Error)]
+pub enum FinalizeError {
+    /// Some members are down or run an older binary; nothing was changed.
+    #[error(
+        "cluster level {level} needs every member live on Guideway {version} or newer: {}. Upgrade and start these nodes, or remove them with `guideway remove`; nothing was changed",
+        .members.join("; ")
+    )]
+    NotReady {
+        /// The level that was requested.
+        level: u32,
+        /// The first version that supports it.
+        version: &'static str,
+        /// The name and state of each such member.
+        members: Vec<String>,
+    },
+    /// The current members could not be read; nothing was changed.
+    #[error(transparent)]
+    Read(#[from] ReadError),
+    /// The command was not committed.
+    #[error(transparent)]
+    Propose(#[from] ProposeError),
+}
+
+impl Engine {
+    /// Raises the cluster level to this binary's. Also returns the log index of the change, if there was one.
+    pub(crate) async fn finalize(&self, dry_run: bool) -> Result<(Finalized, Option<u64>), FinalizeError> {
+        let state = self.linearizable(self.request_timeout()).await?.state;
+        let from = state.level();
+        let level = self.config.facts.level.min(State::LEVEL).max(from);
+        let finalized = Finalized { from, to: level };
+        if level == from {
+            return Ok((finalized, None));
+        }
+        let not_ready = |members| FinalizeError::NotReady {
+            level,
+            version: State::first_version_of(level).unwrap_or_default(),
+            members,
+        };
+        let checks = state.nodes().map(|(node, record)| self.obstacle(node, record, level));
+        let members: Vec<String> = join_all(checks).await.into_iter().flatten().collect();
+        if !members.is_empty() {
+            return Err(not_ready(members));
+        }
+        if dry_run {
+            return Ok((finalized, None));
+        }
+        let committed = self.propose(&Command::Finalize { level }).await?;
+        match committed.outcome {
+            Outcome::Refused(Refusal::NodeTooOld { name, version, .. }) => {
+                Err(not_ready(vec![format!("{name} runs {version}")]))
+            }
+            Outcome::Refused(Refusal::NodeNotLive(name)) => Err(not_ready(vec![format!("{name} is down")])),
+            _ => {
+                self.applied_here(committed.index).await;
+                Ok((finalized, Some(committed.index)))
+            }
+        }
+    }
+
+    /// Why a member prevents finalizing, if it does. The state alone is not enough: a node that has just gone back to the
+    /// previous binary is still recorded with the new one, under the incarnation that it had.
+    async fn obstacle(&self, node: NodeId, record: &NodeRecord, level: u32) -> Option<String> {
+        let facts = &record.facts;
+        if facts.level < level {
+            return Some(format!("{} runs {}", facts.name, facts.version));
+        }
+        let running = match node == self.node_id() {
+            true => Some(self.config.incarnation),
+            false => self.ping(node, PING_TIMEOUT).await.map(|pong| pong.incarnation),
+        };
+        match running {
+            None => Some(format!("{} is down", facts.name)),
+            Some(_) if !record.live || running != record.incarnation => {
+                Some(format!("{} is still starting", facts.name))
+            }
+            Some(_) => None,
+        }
+    }
+}
+
+/// Raises the version of the identity file once the cluster level needs it, so that older binaries refuse the data directory.
+pub(crate) async fn mark_data_directory(engine: Arc<Engine>) {
+    let mut applied = engine.applied.subscribe();
+    let mut stopping = engine.stopping.subscribe();
+    let mut identity = engine.identity.clone();
+    identity.started = true;
+    loop {
+        let level = applied.borrow_and_update().state.level();
+        if identity.raise_to(level) {
+            break;
+        }
+        tokio::select! {
+            biased;
+            changed = applied.changed() => if changed.is_err() { return },
+            _ = stopping.wait_for(|stopping| *stopping) => return,
+        }
+    }
+    loop {
+        let (identity, data_dir) = (identity.clone(), engine.config.data_dir.clone());
+        let Ok(Err(error)) = blocking(move || identity.write(&data_dir)).await else {
+            return;
+        };
+        tracing::warn!(%error, path = ?engine.config.data_dir, "cannot write the new format version to identity.json; retrying");
+        if engine.pause(RETRY_PAUSE).await {
+            return;
+        }
+    }
+}

@@ -1,0 +1,140 @@
+//! Keeps a node's keyring in step with the replicated record, with keys from its peers.
+//!
+//! One task, [`follow_keys`], runs on every node. It owns nothing and ends when the node stops.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
+use guideway_model::State;
+use guideway_model::cluster_keys::ClusterKeys;
+
+use crate::identity::credentials::CredentialsError;
+use crate::identity::credentials::keyring::{Keyring, SentKeyring};
+use crate::raft::shared::{Engine, blocking};
+use crate::runtime::metrics;
+use crate::transport::{Call, Target};
+
+const FETCH_TIMEOUT: Duration = Duration::from_secs(3);
+
+const RETRY_PAUSE: Duration = Duration::from_millis(100);
+
+/// Failed attempts before the first warning, and between two warnings.
+const FIRST_WARNING: u32 = 50;
+const WARNING_PERIOD: u32 = 600;
+
+/// How long a state is held back for its encryption key, which takes one round trip to fetch.
+const KEY_TIMEOUT: Duration = Duration::from_secs(3);
+
+#[derive(Debug, thiserror::Error)]
+enum FollowError {
+    #[error(
+        "no reachable member has them; if the node that generated them is lost, run `guideway cluster rotate-keys` again"
+    )]
+    Missing,
+    #[error(transparent)]
+    Store(#[from] CredentialsError),
+}
+
+pub(crate) async fn follow_keys(engine: Arc<Engine>) {
+    let (mut applied, mut stopping) = (engine.applied.subscribe(), engine.stopping.subscribe());
+    let (mut done, mut failures) = (None, 0_u32);
+    loop {
+        metrics::trusted_authorities(engine.credentials.keyring().standby().is_some());
+        let record = tokio::select! {
+            _ = stopping.wait_for(|stopping| *stopping) => return,
+            changed = applied.wait_for(|applied| applied.state.cluster_keys() != done.as_ref()) => match changed {
+                Ok(applied) => applied.state.cluster_keys().cloned(),
+                Err(_) => return,
+            }
+        };
+        let followed = match &record {
+            Some(record) => follow(&engine, record).await,
+            None => Ok(()),
+        };
+        let Err(error) = followed else {
+            (done, failures) = (record, 0);
+            continue;
+        };
+        failures = failures.wrapping_add(1);
+        if failures % WARNING_PERIOD == FIRST_WARNING {
+            tracing::warn!("cannot install the cluster's new keys: {error}");
+        }
+        if engine.pause(RETRY_PAUSE).await {
+            return;
+        }
+    }
+}
+
+async fn follow(engine: &Engine, record: &ClusterKeys) -> Result<(), FollowError> {
+    let own = engine.credentials.keyring();
+    if own.follows(record) || own.is_ahead_of(record) {
+        return Ok(());
+    }
+    let keyring = gather(engine, &own, record).await.ok_or(FollowError::Missing)?;
+    let is_complete = keyring.follows(record);
+    // Without the standby keys it is still worth having, if it brings the active ones.
+    if is_complete || keyring.ids() != own.ids() {
+        let credentials = engine.credentials.clone();
+        let stored = blocking(move || credentials.set_keyring(keyring)).await;
+        stored.map_err(|_| FollowError::Missing)??;
+        tracing::info!(step = record.step, active = ?record.active, phase = ?record.phase, "cluster keys installed");
+    }
+    is_complete.then_some(()).ok_or(FollowError::Missing)
+}
+
+/// The keyring for a record. Peers are asked only for what this node lacks, and only keys with the record's ids are put to use.
+async fn gather(engine: &Engine, own: &Keyring, record: &ClusterKeys) -> Option<Keyring> {
+    let mut sources: Vec<Keyring> = engine
+        .new_keys
+        .borrow()
+        .iter()
+        .filter(|keys| keys.ids() == *record.newest())
+        .cloned()
+        .collect();
+    let peers = engine
+        .trust
+        .addresses()
+        .into_iter()
+        .filter(|(node, _)| *node != engine.id());
+    let mut fetches: FuturesUnordered<_> = peers.map(|(node, address)| fetch(engine, node, address)).collect();
+    loop {
+        let keyring = own.arranged(record, &sources);
+        if keyring.as_ref().is_some_and(|keyring| keyring.follows(record)) {
+            return keyring;
+        }
+        match fetches.next().await {
+            Some(fetched) => sources.extend(fetched),
+            None => return keyring,
+        }
+    }
+}
+
+async fn fetch(engine: &Engine, node: u64, address: String) -> Option<Keyring> {
+    let target = Target {
+        address,
+        node: Some(node),
+    };
+    let sent: SentKeyring = engine
+        .peers
+        .call(&target, Call::Keyring, &(), FETCH_TIMEOUT)
+        .await
+        .ok()?;
+    sent.parse()
+        .inspect_err(|error| tracing::warn!(node, %error, "a member sent an unreadable keyring"))
+        .ok()
+}
+
+impl Engine {
+    /// Waits until this node has the key that encrypts the Secrets of a state. Only a node that missed a rotation has to, and not for
+    /// long: without the key everything but Secrets still works.
+    pub(crate) async fn await_keys(&self, state: &State) {
+        if let Some(record) = state.cluster_keys() {
+            let mut keyring = self.credentials.watch_keyring();
+            let is_there = keyring
+                .wait_for(|keyring| keyring.is_ahead_of(record) || keyring.has_sealing_key(&record.active.sealing));
+            drop(tokio::time::timeout(self.timeouts.for_log(KEY_TIMEOUT), is_there).await);
+        }
+    }
+}

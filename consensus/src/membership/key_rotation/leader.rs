@@ -1,0 +1,120 @@
+//! The leader's part of a key rotation: it re-encrypts Secrets and advances the phases.
+//!
+//! One task, [`lead_rotation`], runs on every node and acts only while it leads. It owns nothing and ends when the node stops.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use guideway_identity::SealingKeyId;
+use guideway_model::cluster_keys::{ClusterKeys, RotationPhase};
+use guideway_model::command::{Command, Part};
+use guideway_model::{Kind, Object, State, sealing};
+
+use crate::raft::shared::Engine;
+
+/// Pause between two passes. Members also have this long to hand new keys to their API and heartbeat thread.
+const INTERVAL: Duration = Duration::from_millis(250);
+
+/// Secrets that are re-encrypted at once.
+const BATCH: usize = 32;
+
+pub(crate) async fn lead_rotation(engine: Arc<Engine>) {
+    let (mut applied, mut stopping) = (engine.applied.subscribe(), engine.stopping.subscribe());
+    let mut warned = None;
+    loop {
+        let state = applied.borrow_and_update().state.clone();
+        let mut is_idle = true;
+        if let Some(record) = state.cluster_keys().filter(|_| engine.leader() == Some(engine.id())) {
+            let is_quiet = warned == Some(record.step);
+            // Also when no rotation is in progress: a write that was encrypted before the switch may commit after it.
+            let pass = reencrypt(&engine, &state, record, is_quiet).await;
+            warned = warned.filter(|_| is_quiet).or(pass.has_skipped.then_some(record.step));
+            let is_running = matches!(
+                record.phase,
+                RotationPhase::Distributing(_) | RotationPhase::Switching(_)
+            );
+            if is_running && pass.is_done && is_followed(&engine, &state, record) {
+                advance(&engine, record).await;
+            }
+            is_idle = pass.is_done && !is_running;
+        }
+        if is_idle {
+            // Whoever begins to lead applies an entry of its term.
+            tokio::select! {
+                _ = stopping.wait_for(|stopping| *stopping) => return,
+                changed = applied.changed() => if changed.is_err() { return },
+            }
+        }
+        if engine.pause(INTERVAL).await {
+            return;
+        }
+    }
+}
+
+/// Whether every live member has completed the step, and a majority of the voters, so that the keys are as durable as the log.
+fn is_followed(engine: &Engine, state: &State, record: &ClusterKeys) -> bool {
+    let voters = engine.status().voters;
+    let followed = voters.iter().filter(|node| engine.has_followed(**node, record)).count();
+    engine.lagging_members(state, record).is_empty() && 2 * followed > voters.len()
+}
+
+async fn advance(engine: &Engine, record: &ClusterKeys) {
+    if !engine.pause(INTERVAL).await
+        && let Some(next) = record.advanced()
+        && let Err(error) = engine.propose(&Command::SetClusterKeys(next)).await
+    {
+        tracing::warn!(%error, "the key rotation did not advance; retrying");
+    }
+}
+
+struct Pass {
+    /// Nothing was left to re-encrypt.
+    is_done: bool,
+    /// Some Secret cannot be decrypted, and stays as it is.
+    has_skipped: bool,
+}
+
+/// Re-encrypts the Secrets that are not encrypted with the active key. One that changes meanwhile is left for the next pass.
+async fn reencrypt(engine: &Engine, state: &State, record: &ClusterKeys, is_quiet: bool) -> Pass {
+    let mut pass = Pass {
+        is_done: engine.credentials.keyring().ids() == record.active,
+        has_skipped: false,
+    };
+    if !pass.is_done {
+        return pass;
+    }
+    let active: Option<SealingKeyId> = record.active.sealing.parse().ok();
+    let stale = state.list(Kind::Secret, None, None).filter_map(|object| match object {
+        Object::Secret(secret) => {
+            (SealingKeyId::of_envelope(&secret.sealed.as_ref()?.envelope.0) != active).then(|| secret.clone())
+        }
+        _ => None,
+    });
+    let stale: Vec<_> = stale.collect();
+    for batch in stale.chunks(BATCH) {
+        let mut commands = Vec::new();
+        for secret in batch {
+            match sealing::reseal(secret, engine.credentials.sealing()) {
+                Ok(resealed) => commands.push(Command::Replace {
+                    object: Object::Secret(Arc::new(resealed)),
+                    part: Part::Main,
+                    expected: Some(secret.metadata.resource_version),
+                    uid: Some(secret.metadata.uid.clone()),
+                }),
+                Err(error) if !is_quiet => {
+                    tracing::warn!("{error}; it is not re-encrypted: replace or delete it");
+                    pass.has_skipped = true;
+                }
+                Err(_) => {}
+            }
+        }
+        pass.is_done &= commands.is_empty();
+        let results = join_all(commands.iter().map(|command| engine.propose(command))).await;
+        if let Some(error) = results.into_iter().find_map(Result::err) {
+            tracing::debug!(%error, "Secrets were not re-encrypted; retrying");
+            break;
+        }
+    }
+    pass
+}

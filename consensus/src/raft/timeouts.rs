@@ -1,0 +1,258 @@
+//! Adapts Raft's timeouts to the measured latency of disks and links, and warns when they are close.
+//!
+//! Two tasks run on every node, own nothing and end when it stops: [`adapt`] and [`send_heartbeats`]. Each node decides for itself, from
+//! its own disk and from pings of its peers, which report theirs. The nodes need not agree, because heartbeats keep their interval.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
+
+use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
+use guideway_model::NodeId;
+use tokio::sync::watch;
+use tokio::time::MissedTickBehavior;
+
+use crate::config::latency::{DiskLatency, Headroom, Latency, Window};
+use crate::raft::messages::Pong;
+use crate::raft::shared::Engine;
+use crate::runtime::metrics;
+use crate::runtime::raft_clock::ScaleRequest;
+
+const PING_INTERVAL: Duration = Duration::from_millis(500);
+
+/// A peer that takes longer is unreachable.
+const PING_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// An idle log is synced this often while its disk counts as slow, so that a recovery is noticed without writes.
+const DISK_PROBE_INTERVAL: Duration = Duration::from_secs(5);
+
+/// The shortest time between two log lines about latency, and the time after which an unchanged warning is repeated.
+const LOG_INTERVAL: Duration = Duration::from_secs(5);
+const REMINDER_INTERVAL: Duration = Duration::from_secs(600);
+
+/// Rounds that a request may take beyond its timeout on slow hardware: those ahead of it in the log, and its own.
+const EXTRA_ROUNDS: u32 = 4;
+
+/// The most that is added to a timeout.
+const MOST_EXTRA: Duration = Duration::from_secs(15);
+
+/// What a node has measured.
+#[derive(Debug, Default)]
+pub(crate) struct Timeouts {
+    /// The members that answered their last ping.
+    peers: Mutex<BTreeMap<NodeId, PeerLatency>>,
+    /// Added to request timeouts; zero unless Raft's timeouts are stretched.
+    extra: watch::Sender<Duration>,
+}
+
+/// A reachable peer.
+#[derive(Clone, Debug)]
+pub(crate) struct PeerLatency {
+    round_trips: Window,
+    answered: Instant,
+    pub(crate) pong: Pong,
+}
+
+impl Timeouts {
+    /// A timeout for something that waits for the log.
+    pub(crate) fn for_log(&self, base: Duration) -> Duration {
+        base + *self.extra.borrow()
+    }
+
+    /// What [`Timeouts::for_log`] adds.
+    pub(crate) fn extra(&self) -> watch::Receiver<Duration> {
+        self.extra.subscribe()
+    }
+
+    /// A timeout for a call that needs no disk.
+    pub(crate) fn for_call(&self, node: NodeId, base: Duration) -> Duration {
+        base + self
+            .peers()
+            .get(&node)
+            .map_or(Duration::ZERO, |peer| 2 * peer.round_trips.median())
+    }
+
+    pub(crate) fn has_answered_since(&self, node: NodeId, since: Instant) -> bool {
+        self.peers().get(&node).is_some_and(|peer| peer.answered > since)
+    }
+
+    pub(crate) fn peers(&self) -> MutexGuard<'_, BTreeMap<NodeId, PeerLatency>> {
+        self.peers.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn record(&self, node: NodeId, pong: Option<Pong>, took: Duration) {
+        let mut peers = self.peers();
+        let before = peers.remove(&node);
+        if let Some(pong) = pong {
+            // The first ping may have waited for a connection. Counting it as zero also keeps one slow sample from deciding alone.
+            let took = before.as_ref().map_or(Duration::ZERO, |_| took);
+            let mut round_trips = before.map(|peer| peer.round_trips).unwrap_or_default();
+            round_trips.push(took);
+            peers.insert(
+                node,
+                PeerLatency {
+                    round_trips,
+                    answered: Instant::now(),
+                    pong,
+                },
+            );
+        }
+    }
+}
+
+impl Engine {
+    /// How long a proposal or a linearizable read may take.
+    pub(crate) fn request_timeout(&self) -> Duration {
+        self.timeouts.for_log(self.config.tuning.request_deadline)
+    }
+
+    pub(crate) fn disk_latency(&self) -> DiskLatency {
+        self.running().map(|running| running.log.latency()).unwrap_or_default()
+    }
+
+    pub(crate) fn latency(&self) -> Latency {
+        let mut latency = Latency {
+            sync: self.disk_latency().median,
+            sync_node: self.config.facts.name.clone(),
+            ..Latency::default()
+        };
+        let peers = self.timeouts.peers().clone();
+        for (node, peer) in peers {
+            if peer.pong.disk.median > latency.sync {
+                (latency.sync, latency.sync_node) = (peer.pong.disk.median, self.name_of(node));
+            }
+            if peer.round_trips.median() > latency.round_trip {
+                (latency.round_trip, latency.round_trip_node) = (peer.round_trips.median(), self.name_of(node));
+            }
+        }
+        latency
+    }
+
+    pub(crate) fn name_of(&self, node: NodeId) -> String {
+        let state = self.applied_now().state;
+        state
+            .node(node)
+            .map_or_else(|| format!("node {node}"), |record| record.facts.name.clone())
+    }
+}
+
+/// Pings every member, and keeps the timeouts in step with the results.
+pub(crate) async fn adapt(engine: Arc<Engine>) {
+    let mut stopping = engine.stopping.subscribe();
+    let mut ticks = tokio::time::interval(PING_INTERVAL);
+    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let (mut pings, mut in_flight) = (FuturesUnordered::new(), BTreeSet::new());
+    let mut request = ScaleRequest::new(1);
+    let mut warnings = Warnings::default();
+    loop {
+        tokio::select! {
+            _ = stopping.wait_for(|stopping| *stopping) => return,
+            Some(node) = pings.next() => drop(in_flight.remove(&node)),
+            _ = ticks.tick() => {
+                let state = engine.applied_now().state;
+                engine.timeouts.peers().retain(|node, _| state.node(*node).is_some());
+                let others = state.nodes().map(|(node, _)| node).filter(|node| *node != engine.node_id());
+                pings.extend(others.filter(|node| in_flight.insert(*node)).map(|node| measure(&engine, node)));
+                probe_disk(&engine);
+            }
+        }
+        let (latency, tuning) = (engine.latency(), &engine.config.tuning);
+        let scale = latency.scale(tuning);
+        if scale != request.scale() {
+            request = ScaleRequest::new(scale);
+        }
+        let extra = if scale > 1 {
+            (EXTRA_ROUNDS * latency.round()).min(MOST_EXTRA)
+        } else {
+            Duration::ZERO
+        };
+        engine
+            .timeouts
+            .extra
+            .send_if_modified(|known| std::mem::replace(known, extra) != extra);
+        metrics::timeouts(scale, latency.usage(tuning), latency.round_trip);
+        warnings.log(latency.headroom(tuning), &latency, scale);
+    }
+}
+
+async fn measure(engine: &Engine, node: NodeId) -> NodeId {
+    let began = Instant::now();
+    let pong = engine.ping(node, PING_TIMEOUT).await;
+    engine.timeouts.record(node, pong, began.elapsed());
+    node
+}
+
+/// Takes another sample of an idle disk: at once if the last one contradicts the median, now and then if both are slow.
+fn probe_disk(engine: &Engine) {
+    let Some(running) = engine.running() else { return };
+    let disk = running.log.latency();
+    let is_slow = |sync| {
+        Latency {
+            sync,
+            ..Latency::default()
+        }
+        .headroom(&engine.config.tuning)
+            != Headroom::Ample
+    };
+    let interval = match (is_slow(disk.median), is_slow(disk.last)) {
+        (false, false) => return,
+        (true, true) => DISK_PROBE_INTERVAL,
+        (true, false) | (false, true) => PING_INTERVAL / 2,
+    };
+    if disk.running.is_zero() && disk.idle >= interval {
+        running.log.probe();
+    }
+}
+
+/// Keeps heartbeats at their configured interval while the Raft clock is slowed, for followers whose own clock is not.
+pub(crate) async fn send_heartbeats(engine: Arc<Engine>) {
+    let (mut extra, mut stopping) = (engine.timeouts.extra.subscribe(), engine.stopping.subscribe());
+    loop {
+        tokio::select! {
+            _ = stopping.wait_for(|stopping| *stopping) => return,
+            _ = extra.wait_for(|extra| !extra.is_zero()) => {}
+        }
+        if engine.pause(engine.config.tuning.heartbeat_interval).await {
+            return;
+        }
+        if let Some(running) = engine.running().filter(|_| engine.leader() == Some(engine.id())) {
+            // If Raft has stopped, the supervisor reports it.
+            drop(running.raft.trigger().heartbeat().await);
+        }
+    }
+}
+
+/// The last line that was logged about latency.
+#[derive(Default)]
+struct Warnings(Option<(Headroom, Instant)>);
+
+impl Warnings {
+    fn log(&mut self, headroom: Headroom, latency: &Latency, scale: u32) {
+        let is_due = match self.0 {
+            None => headroom != Headroom::Ample,
+            Some((logged, at)) if logged != headroom => at.elapsed() >= LOG_INTERVAL,
+            Some((_, at)) => headroom != Headroom::Ample && at.elapsed() >= REMINDER_INTERVAL,
+        };
+        if !is_due {
+            return;
+        }
+        self.0 = Some((headroom, Instant::now()));
+        match headroom {
+            Headroom::Ample => tracing::info!("latency is well within the Raft timeouts again: {latency}"),
+            Headroom::Close => tracing::warn!("latency is close to the Raft timeouts: {latency}"),
+            Headroom::Stretched => tracing::warn!(
+                scale,
+                "Raft timeouts are stretched, so replacing a failed leader takes longer: {latency}"
+            ),
+            Headroom::Exceeded => tracing::warn!(
+                scale,
+                "latency exceeds the Raft timeouts, so elections and writes may fail: {latency}; {REMEDY}"
+            ),
+        }
+    }
+}
+
+/// What to do when latency exceeds the timeouts.
+pub(crate) const REMEDY: &str =
+    "use faster disks or links, or raise raft.max_timeout_scale, or raft.election_timeout and raft.heartbeat_interval";

@@ -1,0 +1,7 @@
+//! What the other modules run on: clocks, tasks, metrics and openraft's type configuration.
+
+pub(crate) mod clock;
+pub(crate) mod metrics;
+pub(crate) mod raft_clock;
+pub(crate) mod raft_types;
+pub(crate) mod tasks;
