@@ -1,9 +1,19 @@
 //! The command line: what can be asked for, and which exit code each failure has.
 
-mod answer;
+mod address;
+mod apply;
+mod backup;
+mod bgp_config;
+mod check_host;
 mod cluster;
+mod egress_policy;
 mod exit;
-mod upkeep;
+mod maintenance;
+mod output;
+mod recover;
+mod sessions;
+pub(crate) mod status;
+mod tokens;
 
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -15,17 +25,17 @@ use clap_complete::Shell;
 use guideway_identity::JoinToken;
 use guideway_model::NodeId;
 
-use crate::admin_kubeconfig::ADMIN_KUBECONFIG;
-use crate::check_host::{self, CheckHostArgs};
+use self::exit::Failure;
+use self::output::print;
+use crate::cli::check_host::CheckHostArgs;
 use crate::client::{self, Access};
 use crate::config::{self, Config, LoadError};
 use crate::demo::{self, DemoOptions};
-use crate::parts::{Parts, Product};
-use crate::{
-    address_commands, apply, bgp_config, egress_policy, membership, owner, reference, run, sessions, status, tokens,
-};
-use answer::print;
-use exit::Failure;
+use crate::lifecycle::{membership, run};
+use crate::shared::admin_kubeconfig::ADMIN_KUBECONFIG;
+use crate::shared::hooks::{Parts, Product};
+use crate::system::file_owner;
+use crate::telemetry::reference;
 
 /// Where `--config` looks by default.
 const DEFAULT_CONFIG: &str = "/etc/guideway/guideway.toml";
@@ -64,7 +74,7 @@ enum Command {
     /// Remove a member for good; on the machine of another that runs
     Remove(RemoveArgs),
     #[command(flatten)]
-    Upkeep(upkeep::Task),
+    Upkeep(maintenance::Task),
     /// Manage the cluster as a whole
     Cluster {
         #[command(subcommand)]
@@ -169,7 +179,7 @@ struct AddressArgs {
     #[command(flatten)]
     server: ServerArgs,
     #[command(subcommand)]
-    task: address_commands::Task,
+    task: address::Task,
 }
 
 #[derive(Debug, Args)]
@@ -262,7 +272,7 @@ pub fn main_with(parts: Arc<dyn Parts>) -> ExitCode {
     };
     let result = runtime.block_on(execute(command, parts));
     // What is cut off next would complain of it, below the line that says why the process ends.
-    crate::logging::end();
+    crate::system::logging::end();
     // Lookups and drains that are still under way after a second signal must not hold the process.
     runtime.shutdown_background();
     match result {
@@ -277,25 +287,25 @@ async fn execute(command: Command, parts: Arc<dyn Parts>) -> Result<(), Failure>
         Command::Init(args) => {
             let config = load(&args.config)?;
             let node = handed_over(&config, membership::init(&config).await)?;
-            print(&answer::initialised(&config, &args.config, node))
+            print(&output::initialised(&config, &args.config, node))
         }
         Command::Join(args) => {
             let config = load(&args.config.config)?;
             let token = JoinToken::parse(&args.token).map_err(Failure::Token)?;
             let node = handed_over(&config, membership::join(&config, &token, args.member.as_deref()).await)?;
-            print(&answer::joined(&config, &args.config.config, node))
+            print(&output::joined(&config, &args.config.config, node))
         }
         Command::Invite(args) => {
             let life = Duration::from_secs(u64::from(args.minutes) * 60);
             let token = membership::invite(&load(&args.config.config)?, life).await?;
-            print(&answer::invited(&token, args.minutes))
+            print(&output::invited(&token, args.minutes))
         }
         Command::Remove(args) => {
             let node = NodeId(args.node);
             membership::beside(&load(&args.config.config)?)?.remove(node).await?;
-            print(&answer::removed(node))
+            print(&output::removed(node))
         }
-        Command::Upkeep(task) => upkeep::execute(task).await,
+        Command::Upkeep(task) => maintenance::execute(task).await,
         Command::Cluster { task } => cluster::execute(task).await,
         Command::Status(args) => {
             let report = status::fetch(access(&args.server)?).await?;
@@ -304,7 +314,7 @@ async fn execute(command: Command, parts: Arc<dyn Parts>) -> Result<(), Failure>
                 Output::Json => report.json(),
             })
         }
-        Command::Address(args) => print(&address_commands::execute(access(&args.server)?, args.task).await?),
+        Command::Address(args) => print(&address::execute(access(&args.server)?, args.task).await?),
         Command::BgpConfig(args) => print(&bgp_config::print(access(&args.server)?, &args.bgp).await?),
         Command::Apply(args) => {
             let report = apply::execute(access(&args.server)?, &args.objects).await?;
@@ -346,7 +356,7 @@ fn handed_over<T, E>(config: &Config, done: Result<T, E>) -> Result<T, Failure>
 where
     Failure: From<E>,
 {
-    let given = owner::hand_over(&config.data_dir);
+    let given = file_owner::hand_over(&config.data_dir);
     let done = done?;
     given?;
     Ok(done)

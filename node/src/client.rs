@@ -16,7 +16,7 @@ mod connection;
 pub(crate) mod nodes;
 pub(crate) mod tokens;
 
-pub use access::{Access, AccessError};
+pub use self::access::{Access, AccessError};
 
 /// Longest answer that is read; a longer one is an error.
 const MAX_ANSWER_BYTES: usize = 64 << 20;
@@ -265,7 +265,7 @@ pub(crate) fn warn(warnings: &[String]) {
         drop(writeln!(
             std::io::stderr().lock(),
             "warning: {}",
-            crate::terminal::field(warning)
+            crate::text::terminal::field(warning)
         ));
     }
 }

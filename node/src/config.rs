@@ -4,7 +4,7 @@
 //! is written before a whole file is valid.
 
 mod effective;
-mod fault;
+mod error;
 pub(crate) mod keys;
 mod raft;
 mod reader;
@@ -18,10 +18,10 @@ use std::time::Duration;
 use guideway_dataplane::Driver;
 use tracing_subscriber::filter::Targets;
 
-pub use effective::{Effective, explain};
-pub use fault::{Fault, Faults};
-pub use raft::Raft;
-use reader::Reader;
+pub use self::effective::{Effective, explain};
+pub use self::error::{Fault, Faults};
+pub use self::raft::Raft;
+use self::reader::Reader;
 
 /// A valid configuration of one node.
 #[derive(Clone, Debug, PartialEq)]

@@ -6,16 +6,16 @@
 
 mod banner;
 mod child;
+mod directory;
 mod endpoints;
-mod folder;
 mod kubeconfig;
 mod layout;
 mod objects;
 mod ready_file;
 mod setting;
-mod sign_in;
 mod startup;
 mod stragglers;
+mod token;
 mod traffic;
 
 use std::io::{self, Write};
@@ -27,18 +27,18 @@ use clap::Args;
 use guideway_consensus::InviteError;
 use guideway_identity::TokenError;
 
-use crate::admin_kubeconfig::AdminError;
+use self::child::Children;
+use self::directory::Folder;
+use self::endpoints::Endpoints;
+use self::layout::{Busy, Layout};
+use self::ready_file::ReadyFile;
+use self::setting::Setting;
+use self::traffic::{SecureError, Traffic};
 use crate::client::{AccessError, RequestError};
 use crate::config::LoadError;
-use crate::membership::{InitError, JoinError};
-use crate::signals::Stop;
-use child::Children;
-use endpoints::Endpoints;
-use folder::Folder;
-use layout::{Busy, Layout};
-use ready_file::ReadyFile;
-use setting::Setting;
-use traffic::{SecureError, Traffic};
+use crate::lifecycle::membership::{InitError, JoinError};
+use crate::shared::admin_kubeconfig::AdminError;
+use crate::system::signals::Stop;
 
 /// How long nodes may take to end before they are killed. With the time to notice and clean up, a demo is gone within
 /// eight seconds.
@@ -190,7 +190,7 @@ pub(crate) async fn run(options: DemoOptions) -> Result<(), DemoError> {
     let result = match started {
         Some(Ok(nodes)) => {
             let kubeconfig = kubeconfig::write(&layout)?;
-            let sign_in = sign_in::prepare(&layout).await?;
+            let sign_in = token::prepare(&layout).await?;
             if let Some(traffic) = &mut traffic {
                 traffic.begin(&layout);
             }

@@ -4,10 +4,10 @@ use clap::{Args, Subcommand};
 use guideway_consensus::{Finalized, RotatedKeys, Rotation};
 use guideway_model::State;
 
-use super::answer::print;
 use super::exit::Failure;
+use super::output::print;
 use super::{ConfigArg, load};
-use crate::membership;
+use crate::lifecycle::membership;
 
 #[derive(Debug, Subcommand)]
 pub(super) enum Task {

@@ -6,25 +6,25 @@ use std::process::ExitCode;
 use guideway_consensus::{BesideError, InviteError, StartError as ConsensusStartError};
 use guideway_identity::TokenError;
 
-use crate::address_commands::AddressError;
-use crate::admin_kubeconfig::AdminError;
-use crate::apply::ApplyError;
-use crate::backup::BackupCommandError;
-use crate::bgp_config::BgpError;
-use crate::check_host::HostError;
+use crate::cli::address::AddressError;
+use crate::cli::apply::ApplyError;
+use crate::cli::backup::BackupCommandError;
+use crate::cli::bgp_config::BgpError;
+use crate::cli::check_host::HostError;
+use crate::cli::egress_policy::PolicyError;
+use crate::cli::recover::RecoverCommandError;
+use crate::cli::sessions::SessionsError;
+use crate::cli::status::StatusError;
+use crate::cli::tokens::TokensError;
 use crate::client::AccessError;
 use crate::config::LoadError;
 use crate::demo::DemoError;
-use crate::egress_policy::PolicyError;
-use crate::exporter::ExporterError;
-use crate::membership::{InitError, JoinError, KubeconfigError};
-use crate::node::StartError;
-use crate::owner::OwnerError;
-use crate::recover::RecoverCommandError;
-use crate::run::RunError;
-use crate::sessions::SessionsError;
-use crate::status::StatusError;
-use crate::tokens::TokensError;
+use crate::lifecycle::StartError;
+use crate::lifecycle::membership::{InitError, JoinError, KubeconfigError};
+use crate::lifecycle::run::RunError;
+use crate::shared::admin_kubeconfig::AdminError;
+use crate::system::file_owner::OwnerError;
+use crate::telemetry::exporter::ExporterError;
 
 const FAILED: u8 = 1;
 const USAGE: u8 = 2;
@@ -146,7 +146,7 @@ fn start_code(error: &StartError) -> u8 {
 
 /// Writes the failure to standard error and gives its code.
 pub(super) fn report(failure: &Failure) -> ExitCode {
-    let line = format!("guideway: {}\n", crate::terminal::lines(&failure.to_string()));
+    let line = format!("guideway: {}\n", crate::text::terminal::lines(&failure.to_string()));
     let code = ExitCode::from(failure.code());
     match io::stderr().lock().write_all(line.as_bytes()) {
         // Without a standard error the code alone says what it can.

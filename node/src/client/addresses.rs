@@ -4,7 +4,7 @@ use guideway_model::resource::FloatingAddress;
 use hyper::StatusCode;
 use serde::de::DeserializeOwned;
 
-use crate::client::{self, Client, RequestError};
+use crate::client::{Client, RequestError};
 
 pub(crate) const GROUP: &str = "/apis/guideway.dev/v1alpha1";
 

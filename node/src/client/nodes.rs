@@ -36,7 +36,7 @@ pub(crate) struct NodeRow {
 }
 
 impl NodeRow {
-    fn of(object: &Value) -> NodeRow {
+    pub(crate) fn of(object: &Value) -> NodeRow {
         let status = &object["status"];
         let text = |field: &str| status[field].as_str().map(str::to_owned);
         NodeRow {
@@ -65,7 +65,7 @@ impl NodeRow {
         self.leads() || self.role == "follower"
     }
 
-    fn cells(&self) -> [String; 10] {
+    pub(crate) fn cells(&self) -> [String; 10] {
         let number = |value: Option<u64>| value.map_or_else(|| "-".to_owned(), |number| number.to_string());
         let text = |value: &Option<String>| value.clone().unwrap_or_else(|| "-".to_owned());
         let live = match self.live {

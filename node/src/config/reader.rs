@@ -7,7 +7,7 @@ use toml::Spanned;
 use toml::de::{DeTable, DeValue};
 
 use super::effective::Effective;
-use super::fault::{Fault, Faults};
+use super::error::{Fault, Faults};
 use super::keys::{self, Key};
 
 /// Longest piece of a file that a fault repeats, in characters.

@@ -5,12 +5,12 @@ use std::process::ExitStatus;
 use std::time::Duration;
 
 use super::child::{Children, run_arguments};
-use super::folder::Folder;
+use super::directory::Folder;
 use super::layout::{LISTENER_PORT, Layout};
-use super::sign_in::SignIn;
+use super::token::SignIn;
 use crate::client::nodes::NodeRow;
-use crate::columns;
-use crate::shell::word;
+use crate::text::columns;
+use crate::text::shell::word;
 
 /// Everything is up.
 pub(super) fn ready(

@@ -15,7 +15,7 @@ use tokio::process::{Child, Command};
 use tokio::time::timeout;
 
 use super::DemoError;
-use super::folder::failed;
+use super::directory::failed;
 use super::layout::DemoNode;
 
 /// Bytes of a log's end that are looked at for its last lines.

@@ -16,7 +16,7 @@ use tokio::task::JoinSet;
 use tokio::time::timeout;
 
 use super::DemoError;
-use super::folder::failed;
+use super::directory::failed;
 
 /// Names of the endpoints; also what they greet with.
 const NAMES: [&str; 3] = ["red", "green", "blue"];

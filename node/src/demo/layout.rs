@@ -1,9 +1,8 @@
 //! Who has which address, port and folder in a demo.
 
-use std::fmt;
-use std::io;
 use std::net::{Ipv4Addr, SocketAddr, TcpListener};
 use std::path::{Path, PathBuf};
+use std::{fmt, io};
 
 use super::setting::Setting;
 use super::{DemoError, DemoOptions, traffic};

@@ -8,7 +8,7 @@ use tempfile::NamedTempFile;
 
 use super::DemoError;
 use super::child::Children;
-use super::folder::failed;
+use super::directory::failed;
 use super::layout::Layout;
 
 /// The file a tool waits for.

@@ -8,14 +8,13 @@ use tokio::net::TcpStream;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::child::{self, Children};
-use super::folder::{Folder, failed};
+use super::directory::{Folder, failed};
 use super::layout::{DemoNode, Layout};
 use super::{DemoError, kubeconfig, say};
 use crate::client::nodes::NodeRow;
 use crate::client::{Access, Client, RequestError};
 use crate::config::Config;
-use crate::membership;
-use crate::status;
+use crate::lifecycle::membership;
 
 /// How long the whole start may take; it takes a few seconds on a machine that is not busy.
 const START_DEADLINE: Duration = Duration::from_secs(60);

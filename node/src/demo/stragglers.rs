@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use rustix::process::{Pid, Signal, kill_process};
 
-use crate::guardian::Guardian;
+use crate::system::parent_watch::ParentWatch;
 
 /// SIGTERM to every node that was told to end with this process, then waits for their end.
 ///
@@ -13,7 +13,7 @@ use crate::guardian::Guardian;
 pub(super) async fn stop(deadline: Duration) {
     let found = find().unwrap_or_default();
     let gone = found.into_iter().map(|pid| async move {
-        if let Ok(watch) = Guardian::watch(pid)
+        if let Ok(watch) = ParentWatch::watch(pid)
             && kill_process(pid, Signal::TERM).is_ok()
         {
             watch.gone().await;

@@ -14,13 +14,13 @@ use std::net::Ipv4Addr;
 
 use tokio::task::JoinSet;
 
+use self::secure::Secure;
+use self::servers::Servers;
 use super::DemoError;
 use super::layout::Layout;
-use secure::Secure;
-use servers::Servers;
 
-pub(super) use objects::all as objects;
-pub(crate) use secure::SecureError;
+pub(super) use self::objects::all as objects;
+pub(crate) use self::secure::SecureError;
 
 /// Port of the listener for short requests.
 pub(super) const WEB_PORT: u16 = 7410;

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use guideway_model::Plan;
 use guideway_node::config::Config;
-use guideway_node::node::Node;
+use guideway_node::lifecycle::Node;
 use guideway_node::parts::Parts;
 
 use crate::addresses::Block;

@@ -13,8 +13,8 @@ use tokio_rustls::TlsAcceptor;
 
 use super::secure::Secure;
 use crate::demo::DemoError;
+use crate::demo::directory::failed;
 use crate::demo::endpoints::serve;
-use crate::demo::folder::failed;
 
 /// Connections of one endpoint at once; further ones wait in the listen queue.
 const MOST_CONNECTIONS: usize = 1024;

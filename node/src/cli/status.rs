@@ -1,0 +1,268 @@
+//! `guideway status`: the nodes of a cluster and what is wrong with its listeners, read through the
+//! public API.
+
+use std::time::Duration;
+
+use guideway_dataplane::Driver;
+use guideway_model::resource::FloatingAddress;
+use serde::Serialize;
+use serde_json::Value;
+
+use crate::cli::address;
+use crate::client::nodes::{NodeRow, items, nodes};
+use crate::client::{Access, Client, RequestError};
+use crate::text::{columns, terminal};
+
+const GATEWAYS: &str = "/apis/gateway.networking.k8s.io/v1/gateways";
+
+/// Longer than the API waits for a quorum.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Listener conditions that are bad news when they are not `True`.
+const WANTED_CONDITIONS: [&str; 3] = ["Accepted", "ResolvedRefs", "Programmed"];
+
+/// Why there is no status.
+#[derive(Debug, thiserror::Error)]
+#[error("{source}\nName the API of a running node with --server URL, or its configuration with --config FILE.")]
+pub(crate) struct StatusError {
+    #[from]
+    source: RequestError,
+}
+
+/// What one node's API says of the cluster.
+#[derive(Debug, Serialize)]
+pub(crate) struct Report {
+    server: String,
+    nodes: Vec<NodeRow>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    addresses: Vec<FloatingAddress>,
+    problems: Vec<Problem>,
+}
+
+/// A condition of a listener that should not be so.
+#[derive(Clone, Debug, PartialEq, Serialize)]
+struct Problem {
+    gateway: String,
+    listener: String,
+    condition: String,
+    status: String,
+    reason: String,
+    message: String,
+}
+
+/// Asks the API that `access` leads to.
+pub(crate) async fn fetch(access: Access) -> Result<Report, StatusError> {
+    let client = Client::new(access, REQUEST_TIMEOUT);
+    let nodes = nodes(&client).await?;
+    // Local state is enough, and it is there also without a quorum, when the status is wanted most.
+    let gateways = client.get(&format!("{GATEWAYS}?resourceVersion=0")).await?;
+    let addresses = crate::client::addresses::visible(&client).await?;
+    Ok(Report {
+        server: client.server().to_owned(),
+        nodes,
+        addresses,
+        problems: items(&gateways).flat_map(problems).collect(),
+    })
+}
+
+impl Report {
+    /// For people.
+    pub(crate) fn table(&self) -> String {
+        let head = [
+            "NAME", "ID", "ROLE", "LIVE", "ADDRESS", "VERSION", "APPLIED", "SESSIONS", "DRIVER", "DRAIN",
+        ];
+        let mut rows = vec![head.map(str::to_owned)];
+        rows.extend(self.nodes.iter().map(NodeRow::cells));
+        let mut text = columns::aligned(&rows, "");
+        for node in &self.nodes {
+            // The better one needs no explanation.
+            if let Some(driver) = node
+                .driver
+                .as_ref()
+                .filter(|driver| driver.name != Driver::IoUring.name())
+            {
+                text += &format!("{} runs on {}: {}.\n", node.name, driver.name, driver.reason);
+            }
+        }
+        text += &self.upgrade_notice().unwrap_or_default();
+        if !self.addresses.is_empty() {
+            text += &format!("\n{}", address::table(&self.addresses));
+        }
+        if self.problems.is_empty() {
+            return text + "\nNo listener has a problem.\n";
+        }
+        text += "\nListeners with problems:\n";
+        for problem in &self.problems {
+            text += &format!(
+                "  {} {}: {}={} ({}): {}\n",
+                problem.gateway,
+                problem.listener,
+                problem.condition,
+                problem.status,
+                terminal::field(&problem.reason),
+                terminal::field(&problem.message)
+            );
+        }
+        text
+    }
+
+    /// The next step of an upgrade that is not finalized.
+    fn upgrade_notice(&self) -> Option<String> {
+        let level = self.nodes.first()?.cluster_level?;
+        let newest = self.nodes.iter().filter_map(|node| node.supported_level).max();
+        let newest = newest.filter(|newest| *newest > level)?;
+        let older = self.nodes.iter().filter(|node| node.supported_level < Some(newest));
+        let older: Vec<&str> = older.map(|node| node.name.as_str()).collect();
+        let next = match older.as_slice() {
+            [] => "Run".to_owned(),
+            names => format!("Upgrade {}, then run", names.join(", ")),
+        };
+        Some(format!(
+            "The cluster is at level {level}. {next} `guideway cluster finalize` to enable level {newest}.\n"
+        ))
+    }
+
+    /// For programs.
+    pub(crate) fn json(&self) -> String {
+        serde_json::to_string_pretty(self).unwrap_or_default() + "\n"
+    }
+}
+
+fn problems(gateway: &Value) -> Vec<Problem> {
+    let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
+    let metadata = &gateway["metadata"];
+    let name = format!("{}/{}", text(&metadata["namespace"]), text(&metadata["name"]));
+    let listeners = gateway["status"]["listeners"].as_array().into_iter().flatten();
+    listeners
+        .flat_map(|listener| {
+            let conditions = listener["conditions"].as_array().into_iter().flatten();
+            conditions.map(move |condition| (listener, condition))
+        })
+        .filter(|(_, condition)| is_bad(condition))
+        .map(|(listener, condition)| Problem {
+            gateway: name.clone(),
+            listener: text(&listener["name"]),
+            condition: text(&condition["type"]),
+            status: text(&condition["status"]),
+            reason: text(&condition["reason"]),
+            message: text(&condition["message"]),
+        })
+        .collect()
+}
+
+fn is_bad(condition: &Value) -> bool {
+    let holds = condition["status"] == "True";
+    match condition["type"].as_str() {
+        Some("Conflicted") => holds,
+        Some(wanted) => !holds && WANTED_CONDITIONS.contains(&wanted),
+        None => false,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use serde_json::json;
+
+    #[test]
+    fn a_node_that_does_not_answer_shows_dashes() {
+        let row = NodeRow::of(&json!({
+            "metadata": {"name": "node-2"},
+            "status": {"id": 2, "role": "follower", "live": false, "dataAddress": "127.0.0.2", "version": "0.1.0"}
+        }));
+        assert!(row.votes() && !row.leads());
+        assert_eq!(
+            row.cells(),
+            [
+                "node-2",
+                "2",
+                "follower",
+                "NO",
+                "127.0.0.2",
+                "0.1.0",
+                "-",
+                "-",
+                "-",
+                "-"
+            ]
+        );
+    }
+
+    #[test]
+    fn a_node_without_io_uring_says_why() {
+        let node = |name: &str, driver: &str, reason: &str| {
+            NodeRow::of(&json!({
+                "metadata": {"name": name},
+                "status": {"driver": {"name": driver, "reason": reason}}
+            }))
+        };
+        let report = Report {
+            server: String::new(),
+            nodes: vec![
+                node("node-1", "io_uring", "the kernel has all it needs"),
+                node("node-2", "epoll", "io_uring cannot be had: Operation not permitted"),
+            ],
+            addresses: Vec::new(),
+            problems: Vec::new(),
+        };
+        let table = report.table();
+        assert!(
+            table.contains("node-2 runs on epoll: io_uring cannot be had: Operation not permitted.\n"),
+            "{table}"
+        );
+        assert!(!table.contains("node-1 runs"), "{table}");
+    }
+
+    #[test]
+    fn an_unfinished_upgrade_names_its_next_step() {
+        let notice = |cluster: u32, supported: [u32; 2]| {
+            let node = |(name, level)| {
+                let status = json!({"clusterLevel": cluster, "supportedLevel": level});
+                NodeRow::of(&json!({"metadata": {"name": name}, "status": status}))
+            };
+            let report = Report {
+                server: String::new(),
+                nodes: ["a", "b"].into_iter().zip(supported).map(node).collect(),
+                addresses: Vec::new(),
+                problems: Vec::new(),
+            };
+            report.upgrade_notice()
+        };
+        assert_eq!(
+            notice(6, [7, 6]).expect("a notice"),
+            "The cluster is at level 6. Upgrade b, then run `guideway cluster finalize` to enable level 7.\n"
+        );
+        assert!(
+            notice(6, [7, 7])
+                .expect("a notice")
+                .contains("6. Run `guideway cluster finalize`")
+        );
+        assert_eq!((notice(6, [6, 6]), notice(7, [7, 7])), (None, None));
+    }
+
+    #[test]
+    fn only_bad_conditions_are_problems() {
+        let condition =
+            |kind: &str, status: &str| json!({"type": kind, "status": status, "reason": "R", "message": "M"});
+        let gateway = json!({
+            "metadata": {"namespace": "shop", "name": "front"},
+            "status": {"listeners": [
+                {"name": "good", "conditions": [
+                    condition("Accepted", "True"), condition("Conflicted", "False"), condition("Programmed", "True")
+                ]},
+                {"name": "bad", "conditions": [condition("Conflicted", "True"), condition("Programmed", "False")]},
+            ]}
+        });
+        let found: Vec<_> = problems(&gateway)
+            .into_iter()
+            .map(|problem| (problem.gateway, problem.listener, problem.condition))
+            .collect();
+        let expected = [("shop/front", "bad", "Conflicted"), ("shop/front", "bad", "Programmed")];
+        assert_eq!(
+            found,
+            expected.map(|(gateway, listener, condition)| {
+                (gateway.to_owned(), listener.to_owned(), condition.to_owned())
+            })
+        );
+    }
+}

@@ -1,0 +1,156 @@
+//! `guideway token`: bearer tokens of the API. The secret is drawn here and shown once; the cluster gets its hash.
+
+use std::io;
+use std::time::Duration;
+
+use clap::builder::NonEmptyStringValueParser;
+use clap::{Args, Subcommand};
+use guideway_identity::TokenError;
+use guideway_model::meta::{Timestamp, UnixMillis};
+use hyper::StatusCode;
+use serde_json::Value;
+
+use crate::client::tokens::{PATH, draw, now};
+use crate::client::{Access, Client, RequestError};
+use crate::text::percent::encoded;
+use crate::text::{columns, stdout};
+
+/// How long one request may take.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// What is to be done with tokens.
+#[derive(Debug, Subcommand)]
+pub(crate) enum Task {
+    /// Make a token and print it; it is not shown again
+    Create(CreateArgs),
+    /// Show the tokens there are, without their secrets
+    List,
+    /// End tokens now
+    Revoke {
+        /// Ids, as `list` shows them
+        #[arg(required = true, value_name = "ID", value_parser = NonEmptyStringValueParser::new())]
+        ids: Vec<String>,
+    },
+}
+
+/// Whom a token speaks for.
+#[derive(Debug, Args)]
+pub(crate) struct CreateArgs {
+    /// Name of the user
+    user: String,
+    /// A group of the user; may be given several times
+    #[arg(long = "group", value_name = "GROUP")]
+    groups: Vec<String>,
+    /// How long it is good for: a number of minutes (m), hours (h) or days (d)
+    #[arg(long, value_name = "DURATION", default_value = "12h", value_parser = lifetime)]
+    lifetime: Duration,
+}
+
+/// Why a command about tokens failed.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum TokensError {
+    /// The API.
+    #[error("{0}")]
+    Request(#[from] RequestError),
+    /// A token could not be drawn.
+    #[error(transparent)]
+    Token(#[from] TokenError),
+    /// Tokens that were to be revoked are not there.
+    #[error("no such token: {}; `guideway token list` shows those there are", ids.join(", "))]
+    NotFound {
+        /// Their ids.
+        ids: Vec<String>,
+    },
+    /// Standard output.
+    #[error("cannot write to standard output: {0}")]
+    Output(#[from] io::Error),
+}
+
+/// Does what was asked, with the API that `access` leads to.
+pub(crate) async fn execute(access: Access, task: Task) -> Result<(), TokensError> {
+    let client = Client::new(access, REQUEST_TIMEOUT);
+    match task {
+        Task::Create(arguments) => stdout::write(&create(&client, &arguments).await?)?,
+        Task::List => stdout::write(&list(&client).await?)?,
+        Task::Revoke { ids } => return revoke(&client, ids).await,
+    };
+    Ok(())
+}
+
+async fn create(client: &Client, arguments: &CreateArgs) -> Result<String, TokensError> {
+    let token = draw(&arguments.user, &arguments.groups, arguments.lifetime)?;
+    client.post(PATH, &token.record).await?;
+    Ok(format!("{}\n", token.text))
+}
+
+async fn list(client: &Client) -> Result<String, TokensError> {
+    let list = client.get(PATH).await?;
+    let now = Timestamp::from(UnixMillis(u64::try_from(now().as_millis()).unwrap_or(u64::MAX)));
+    let mut rows = vec![["ID", "USER", "GROUPS", "EXPIRES"].map(str::to_owned)];
+    for token in list["items"].as_array().map(Vec::as_slice).unwrap_or_default() {
+        let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
+        let spec = &token["spec"];
+        let groups = spec["groups"].as_array().map(Vec::as_slice).unwrap_or_default();
+        let groups: Vec<String> = groups.iter().map(text).collect();
+        let mut expires = text(&spec["expirationTimestamp"]);
+        // Both are written alike, so the order of the texts is that of the times.
+        if expires <= now.to_string() {
+            expires += " (expired)";
+        }
+        rows.push([
+            text(&token["metadata"]["name"]),
+            text(&spec["user"]),
+            groups.join(","),
+            expires,
+        ]);
+    }
+    Ok(columns::aligned(&rows, ""))
+}
+
+async fn revoke(client: &Client, ids: Vec<String>) -> Result<(), TokensError> {
+    let mut missing = Vec::new();
+    for id in ids {
+        match client.delete(&format!("{PATH}/{}", encoded(&id))).await {
+            Ok(_) => drop(stdout::write(&format!("{id} is revoked\n"))?),
+            Err(RequestError::Refused { status, .. }) if status == StatusCode::NOT_FOUND => missing.push(id),
+            Err(error) => return Err(error.into()),
+        }
+    }
+    if missing.is_empty() {
+        Ok(())
+    } else {
+        Err(TokensError::NotFound { ids: missing })
+    }
+}
+
+fn lifetime(text: &str) -> Result<Duration, String> {
+    const RULE: &str = "must be a duration from 1m to 3650d, such as 12h, 1h30m or 30d";
+    const MOST: Duration = Duration::from_secs(3650 * 24 * 3600);
+    guideway_model::duration::parse(text)
+        .filter(|found| (Duration::from_secs(60)..=MOST).contains(found))
+        .ok_or_else(|| RULE.to_owned())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_lifetime_is_a_number_and_a_unit() {
+        for (text, minutes) in [
+            ("5m", Some(5)),
+            ("12h", Some(720)),
+            ("1d", Some(1440)),
+            ("1.5h", Some(90)),
+            ("1h30m", Some(90)),
+            ("0h", None),
+            ("4000d", None),
+        ] {
+            let expected = minutes.map(|minutes: u64| Duration::from_secs(minutes * 60));
+            assert_eq!(lifetime(text).ok(), expected, "{text}");
+        }
+        for text in ["", "h", "1", "30s", "-1h"] {
+            assert!(lifetime(text).is_err(), "{text}");
+        }
+    }
+}

@@ -1,0 +1,15 @@
+//! The tasks that reconcile this node with the replicated state.
+
+pub(crate) mod binds;
+pub(crate) mod diagnosis;
+pub(crate) mod drains;
+pub(crate) mod floating;
+pub(crate) mod health;
+pub(crate) mod key_rotation;
+pub(crate) mod leader;
+pub(crate) mod observer;
+pub(crate) mod own_sockets;
+pub(crate) mod pins;
+pub(crate) mod planner;
+pub(crate) mod reserved;
+pub(crate) mod resolver;

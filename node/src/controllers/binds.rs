@@ -1,0 +1,151 @@
+//! Tells the cluster which listeners this node has bound and which it could not, and which of their addresses
+//! its machine lacks.
+//!
+//! One task lives here. It is level-triggered: it compares what the data plane holds with what is
+//! recorded under this node and proposes the difference, until there is none. So a lost report, a
+//! restart or a snapshot needs no case of its own. It ends when the stop signal fires.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+use std::net::IpAddr;
+use std::time::Duration;
+
+use guideway_consensus::Consensus;
+use guideway_model::node::{BindAddress, BindResult, SocketKey};
+use guideway_model::{Command, Incarnation, State};
+use tokio::sync::watch;
+
+use crate::controllers::reserved::Binds;
+use crate::system::routing::RoutingTable;
+use crate::telemetry::metrics::NodeMetrics;
+
+/// How often the routing table is asked again; the kernel's addresses change without the node's doing.
+const LOCALITY_INTERVAL: Duration = Duration::from_secs(1);
+
+/// What the task works with.
+pub(crate) struct BindReporter {
+    pub(crate) consensus: Consensus,
+    pub(crate) incarnation: Incarnation,
+    pub(crate) binds: Binds,
+    pub(crate) changed: watch::Receiver<u64>,
+    pub(crate) metrics: NodeMetrics,
+}
+
+impl BindReporter {
+    /// Reports until `stop`.
+    pub(crate) async fn run(mut self, mut stop: watch::Receiver<bool>) {
+        tokio::select! {
+            () = self.report() => {}
+            _ = stop.wait_for(|stop| *stop) => {}
+        }
+    }
+
+    async fn report(&mut self) {
+        let mut applied = self.consensus.watch();
+        let mut reporter = self.metrics.bind_reports(&self.consensus);
+        let mut locality = Locality::default();
+        let mut ticks = tokio::time::interval(LOCALITY_INTERVAL);
+        ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+        loop {
+            self.changed.mark_unchanged();
+            self.binds.refused.mark_unchanged();
+            let state = applied.borrow_and_update().state.clone();
+            if let Some(command) = self.difference(&state, &mut locality) {
+                reporter.report(command).await;
+                continue;
+            }
+            reporter.settled();
+            tokio::select! {
+                changed = self.changed.changed() => if changed.is_err() { return },
+                Ok(()) = self.binds.refused.changed() => {}
+                changed = applied.changed() => if changed.is_err() { return },
+                _ = ticks.tick(), if !locality.known.is_empty() => locality.known.clear(),
+            }
+        }
+    }
+
+    /// The next report. None as long as the cluster does not know this start of the node: it would be refused.
+    fn difference(&self, state: &State, locality: &mut Locality) -> Option<Command> {
+        let (node, incarnation) = (self.consensus.node_id(), self.incarnation);
+        let record = state
+            .node(node)
+            .filter(|record| record.incarnation == Some(incarnation))?;
+        let actual = self.binds.all();
+        // Before the binds, so that a Gateway whose address nobody has is not Programmed for a moment.
+        if state.level() >= State::NONLOCAL_ADDRESSES {
+            let addresses = locality.nonlocal(actual.keys().filter(|socket| match socket.address {
+                BindAddress::Exactly(address) => !state.is_announced(address),
+                BindAddress::NodeDefault => false,
+            }));
+            if addresses != *record.nonlocal_addresses {
+                return Some(Command::ReportNonlocal {
+                    node,
+                    incarnation,
+                    addresses,
+                });
+            }
+        }
+        let binds = state.bind_report(node, &actual);
+        log_failures(&binds);
+        (!binds.is_empty()).then_some(Command::ReportBinds {
+            node,
+            incarnation,
+            binds,
+        })
+    }
+}
+
+/// The routing table's answers, kept for one [`LOCALITY_INTERVAL`].
+#[derive(Default)]
+struct Locality {
+    known: BTreeMap<IpAddr, bool>,
+    has_warned: bool,
+}
+
+impl Locality {
+    /// The addresses of these sockets that are not local. One that cannot be looked up counts as local: no false alarm.
+    fn nonlocal<'a>(&mut self, sockets: impl Iterator<Item = &'a SocketKey>) -> BTreeSet<IpAddr> {
+        let addresses = sockets.filter_map(|socket| match socket.address {
+            BindAddress::Exactly(address) => Some(address),
+            BindAddress::NodeDefault => None,
+        });
+        let addresses: BTreeSet<IpAddr> = addresses.collect();
+        let unknown: Vec<IpAddr> = addresses
+            .iter()
+            .filter(|address| !self.known.contains_key(address))
+            .copied()
+            .collect();
+        if !unknown.is_empty() {
+            let answers = look_up(&unknown).unwrap_or_else(|error| {
+                if !std::mem::replace(&mut self.has_warned, true) {
+                    tracing::warn!(%error, "route lookup failed, so Gateway addresses are assumed to be local; allow AF_NETLINK");
+                }
+                vec![true; unknown.len()]
+            });
+            self.known.extend(unknown.into_iter().zip(answers));
+        }
+        let nonlocal = addresses
+            .into_iter()
+            .filter(|address| self.known.get(address) == Some(&false));
+        nonlocal.take(State::NONLOCAL_ADDRESSES_KEPT).collect()
+    }
+}
+
+fn look_up(addresses: &[IpAddr]) -> io::Result<Vec<bool>> {
+    let table = RoutingTable::open()?;
+    addresses.iter().map(|address| table.is_local(*address)).collect()
+}
+
+fn log_failures(binds: &[(SocketKey, Option<BindResult>)]) {
+    for (socket, result) in binds {
+        if let Some(BindResult::Failed(failure)) = result {
+            tracing::warn!(
+                port = socket.port,
+                address = failure.address,
+                errno = failure.errno,
+                "a listener cannot be bound: {}; it is retried",
+                failure.message
+            );
+        }
+    }
+}

@@ -1,0 +1,108 @@
+//! Wires floating addresses into the node.
+//!
+//! Four tasks live here, and end when the stop signal fires: two give the announcer its key and its settings (`settings.rs`), one reports the
+//! announcer's view to the cluster (`reports.rs`), and one resets connections whose address has left (`stranded.rs`). The
+//! announcer's own threads outlive them, so that an address which no other node can take stays until the sessions have drained.
+
+pub(crate) mod api;
+mod reports;
+mod settings;
+mod stranded;
+
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use guideway_consensus::Consensus;
+use guideway_model::{Incarnation, NodeId};
+use guideway_vip::{Announcer, View};
+use tokio::sync::watch;
+use tokio::task::JoinSet;
+
+pub(crate) use self::settings::Sources;
+use crate::config::Failover;
+use crate::controllers::key_rotation;
+use crate::shared::data_plane::DataPlaneSlot;
+use crate::telemetry::metrics::NodeMetrics;
+
+/// How long a node that shuts down waits for other nodes to take its addresses. After that they fail over.
+const HANDOVER_DEADLINE: Duration = Duration::from_secs(1);
+
+/// The floating addresses of a running node. Dropping the last reference to its announcer releases them.
+pub(crate) struct Floating {
+    _announcer: Arc<Announcer>,
+    node: NodeId,
+    view: watch::Receiver<View>,
+    stopping: watch::Sender<bool>,
+}
+
+impl Floating {
+    pub(crate) fn start(
+        (failover, incarnation): (Failover, Incarnation),
+        sources: Sources,
+        tasks: &mut JoinSet<()>,
+        stop: &watch::Sender<bool>,
+    ) -> io::Result<Floating> {
+        let consensus: Consensus = sources.consensus.clone();
+        let node = consensus.node_id();
+        let mut keyrings = consensus.credentials().watch_keyring();
+        let config = guideway_vip::Config {
+            identity: (node, incarnation),
+            key: key_rotation::heartbeat_key(&keyrings.borrow_and_update()),
+            port: failover.port,
+            interval: failover.heartbeat_interval,
+        };
+        let (publisher, view) = watch::channel(View::default());
+        let announcer = Arc::new(Announcer::start(config, move |view| {
+            drop(publisher.send_replace(view))
+        })?);
+        tasks.spawn(until(
+            stop,
+            key_rotation::update_heartbeats(keyrings, Arc::clone(&announcer)),
+        ));
+        let stopping = watch::Sender::new(false);
+        let reporter = NodeMetrics::address_reports(&consensus);
+        tasks.spawn(until(stop, stranded::reset(node, sources.slot.clone(), view.clone())));
+        tasks.spawn(until(
+            stop,
+            reports::report(consensus, incarnation, reporter, view.clone()),
+        ));
+        tasks.spawn(until(
+            stop,
+            settings::follow(sources, Arc::clone(&announcer), stopping.subscribe()),
+        ));
+        Ok(Floating {
+            _announcer: announcer,
+            node,
+            view,
+            stopping,
+        })
+    }
+
+    /// Hands the addresses to other nodes and resets their connections. The tasks must still run.
+    pub(crate) async fn leave(&mut self, slot: &DataPlaneSlot) {
+        self.stopping.send_replace(true);
+        if self.view.borrow().reports.is_empty() {
+            return;
+        }
+        let left = self.view.wait_for(|view| view.has_left);
+        if tokio::time::timeout(HANDOVER_DEADLINE, left).await.is_err() {
+            tracing::warn!(
+                "floating addresses were not handed over in time; they fail over when this node has stopped"
+            );
+        }
+        let addresses = stranded::addresses(self.node, &self.view.borrow(), true);
+        stranded::close_connections(slot, addresses).await;
+    }
+}
+
+/// `work`, until the stop signal fires.
+fn until<F: Future<Output = ()>>(stop: &watch::Sender<bool>, work: F) -> impl Future<Output = ()> + use<F> {
+    let mut stop = stop.subscribe();
+    async move {
+        tokio::select! {
+            () = work => {}
+            _ = stop.wait_for(|stop| *stop) => {}
+        }
+    }
+}

@@ -1,0 +1,151 @@
+//! Tells the announcer which addresses there are, and whether this node is fit to serve each.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use guideway_consensus::Consensus;
+use guideway_model::floating::{Assignment, MoveReason};
+use guideway_model::node::{BindAddress, BindResult};
+use guideway_model::state::Applied;
+use guideway_vip::core::Membership;
+use guideway_vip::{Announcer, Listening, Settings};
+use tokio::sync::watch;
+
+use crate::controllers::reserved::Binds;
+use crate::shared::data_plane::DataPlaneSlot;
+use crate::shared::hooks::Parts;
+use crate::telemetry::readiness::Readiness;
+
+/// How often what sends no notification is read again: voters, readiness and bind results.
+const REFRESH: Duration = Duration::from_millis(500);
+
+/// The same while a new address waits for its listeners.
+const PENDING: Duration = Duration::from_millis(20);
+
+/// A node that has not caught up waits while log entries arrive. After this long without one it has no leader, and serves its last plan.
+const NO_LEADER: Duration = Duration::from_secs(2);
+
+/// Where the settings come from.
+pub(crate) struct Sources {
+    pub(crate) consensus: Consensus,
+    pub(crate) binds: Binds,
+    pub(crate) slot: DataPlaneSlot,
+    pub(crate) parts: Arc<dyn Parts>,
+    pub(crate) readiness: Readiness,
+    /// The floating addresses on which the API is served.
+    pub(crate) api: watch::Receiver<BTreeSet<IpAddr>>,
+}
+
+/// How far the listeners of an address are.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Listeners {
+    /// They are in the plans from this log index on.
+    Awaited(u64),
+    /// They have been bound once. A listener that is added later does not make the node give the address up.
+    Started,
+}
+
+/// Runs until the announcer or consensus has ended.
+pub(super) async fn follow(sources: Sources, announcer: Arc<Announcer>, mut stopping: watch::Receiver<bool>) {
+    let mut states = sources.consensus.watch();
+    let mut listeners: BTreeMap<IpAddr, Listeners> = BTreeMap::new();
+    let mut addresses = Arc::default();
+    let (mut revision, mut refresh) = (None, Instant::now());
+    let (mut index, mut advanced) = (None, Instant::now());
+    while !announcer.has_failed() {
+        let applied = states.borrow_and_update().clone();
+        if index.replace(applied.index) != Some(applied.index) {
+            advanced = Instant::now();
+        }
+        // Most log entries are pins, which change no object.
+        if revision.replace(applied.state.revision()) != Some(applied.state.revision()) || Instant::now() >= refresh {
+            let is_current = sources.readiness.is_caught_up() || advanced.elapsed() >= NO_LEADER;
+            let current = sources.addresses(&applied, is_current, &mut listeners);
+            if current != *addresses {
+                addresses = Arc::new(current);
+            }
+            let is_pending = listeners.values().any(|state| *state != Listeners::Started);
+            refresh = Instant::now() + if is_pending { PENDING } else { REFRESH };
+        }
+        let is_stopping = *stopping.borrow_and_update();
+        announcer.configure(Settings {
+            membership: sources.membership(&applied, is_stopping),
+            addresses: Arc::clone(&addresses),
+        });
+        tokio::select! {
+            changed = states.changed() => if changed.is_err() { return },
+            Ok(()) = stopping.changed() => {}
+            () = tokio::time::sleep_until(refresh.into()), if !addresses.is_empty() => {}
+        }
+    }
+}
+
+impl Sources {
+    fn membership(&self, applied: &Applied, is_stopping: bool) -> Membership {
+        let node = self.consensus.node_id();
+        let is_drained = applied.state.draining_nodes().any(|(drained, _)| drained == node);
+        Membership {
+            members: applied.state.nodes().map(|(member, _)| member).collect(),
+            voters: self.consensus.status().voters.into_iter().collect(),
+            applied: applied.index,
+            caught_up: self.readiness.is_caught_up(),
+            leaving: (is_stopping.then_some(MoveReason::Shutdown)).or(is_drained.then_some(MoveReason::Drained)),
+        }
+    }
+
+    /// Each announced address, with whether this node listens on it: it has tried every port and bound at least one.
+    fn addresses(
+        &self,
+        applied: &Applied,
+        is_current: bool,
+        listeners: &mut BTreeMap<IpAddr, Listeners>,
+    ) -> Vec<(Assignment, Listening)> {
+        let assignments = self.parts.assignments(applied.state.address_assignments());
+        let before = std::mem::take(listeners);
+        if assignments.is_empty() {
+            return Vec::new();
+        }
+        let planned = self.slot.planned();
+        let (plan, binds) = (self.slot.plan(), self.binds.all());
+        let mut results: BTreeMap<IpAddr, Vec<Option<bool>>> = BTreeMap::new();
+        for socket in plan
+            .iter()
+            .flat_map(|plan| &plan.listeners)
+            .map(|listener| listener.socket)
+        {
+            if let BindAddress::Exactly(address) = socket.address {
+                let result = binds.get(&socket).map(|result| *result == BindResult::Bound);
+                results.entry(address).or_default().push(result);
+            }
+        }
+        for address in applied.state.api_addresses() {
+            results
+                .entry(address)
+                .or_default()
+                .push(Some(self.api.borrow().contains(&address)));
+        }
+        let judge = |assignment: Assignment| {
+            let results = results.remove(&assignment.address).unwrap_or_default();
+            let state = match before
+                .get(&assignment.address)
+                .copied()
+                .unwrap_or(Listeners::Awaited(applied.index))
+            {
+                Listeners::Awaited(index) if is_current && planned >= index && !results.contains(&None) => {
+                    Listeners::Started
+                }
+                state => state,
+            };
+            listeners.insert(assignment.address, state);
+            let has_failed = !results.is_empty() && results.iter().all(|result| *result == Some(false));
+            match state {
+                Listeners::Awaited(_) => (assignment, Listening::NotYet),
+                Listeners::Started if has_failed => (assignment, Listening::Failed),
+                Listeners::Started => (assignment, Listening::Yes),
+            }
+        };
+        assignments.into_iter().map(judge).collect()
+    }
+}

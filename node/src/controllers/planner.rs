@@ -1,0 +1,245 @@
+//! From applied state to the data plane.
+//!
+//! One task lives here. It owns the last plan and works on a blocking thread, since compiling may take
+//! milliseconds that other tasks of the runtime need. States that arrive while it works are coalesced by
+//! the watch: only the newest is compiled. It ends when the stop signal fires; a plan that is then being
+//! compiled is still handed over.
+//!
+//! Whether a plan has [forwarding loops](loops) also depends on which addresses and ports the nodes have, so while it could have one, it is
+//! checked again every [`LOOP_CHECK_INTERVAL`].
+
+mod loops;
+mod yielding;
+
+use std::num::NonZeroUsize;
+use std::sync::Arc;
+use std::thread::available_parallelism;
+use std::time::{Duration, Instant};
+
+use guideway_consensus::Sealing;
+use guideway_dataplane::DataPlane;
+use guideway_model::diagnosis::{advice, explain};
+use guideway_model::plan::{self, Means};
+use guideway_model::sealing::{Sealer, SealerFault};
+use guideway_model::state::Applied;
+use guideway_model::{NodeId, Plan};
+use tokio::sync::watch;
+use tokio::task::JoinError;
+use tokio::time::MissedTickBehavior;
+
+pub(crate) use self::loops::Loops;
+use self::yielding::Yielder;
+use crate::controllers::own_sockets::{OwnSockets, Refused};
+use crate::controllers::pins::PinOutlet;
+use crate::shared::data_plane::DataPlaneSlot;
+use crate::shared::hooks::Parts;
+use crate::telemetry::metrics::NodeMetrics;
+
+const LOOP_CHECK_INTERVAL: Duration = Duration::from_secs(2);
+
+/// Follows the applied state.
+pub(crate) struct Planner {
+    applied: watch::Receiver<Applied>,
+    data_plane: Arc<DataPlane>,
+    pins: PinOutlet,
+    slot: DataPlaneSlot,
+    metrics: NodeMetrics,
+    parts: Arc<dyn Parts>,
+    sealing: Sealing,
+    own: OwnSockets,
+    /// Endpoints that are one of them, of the plan that was handed over last.
+    refused: Refused,
+    node: NodeId,
+    /// Those that are broken in the plan that was handed over last.
+    loops: watch::Sender<Arc<Loops>>,
+    /// They have changed although the plan may not have.
+    are_loops_outdated: bool,
+    previous: Option<Arc<Plan>>,
+    /// No endpoint of `previous` has the port of one of them.
+    is_clear: bool,
+    /// That build tables. Asked once: it takes several files to tell.
+    threads: NonZeroUsize,
+}
+
+impl Planner {
+    pub(crate) fn new(
+        (node, applied): (NodeId, watch::Receiver<Applied>),
+        data_plane: Arc<DataPlane>,
+        pins: PinOutlet,
+        slot: DataPlaneSlot,
+        metrics: NodeMetrics,
+        (parts, sealing, own): (Arc<dyn Parts>, Sealing, OwnSockets),
+    ) -> Planner {
+        Planner {
+            applied,
+            data_plane,
+            pins,
+            slot,
+            metrics,
+            parts,
+            sealing,
+            own,
+            refused: Refused::new(),
+            node,
+            loops: watch::Sender::default(),
+            are_loops_outdated: false,
+            previous: None,
+            is_clear: false,
+            threads: available_parallelism().unwrap_or(NonZeroUsize::MIN),
+        }
+    }
+
+    /// The forwarding loops that are broken in the plan that this node serves.
+    pub(crate) fn loops(&self) -> watch::Receiver<Arc<Loops>> {
+        self.loops.subscribe()
+    }
+
+    /// Compiles the newest state and hands the plan over. An error is a panic of the compiler.
+    pub(crate) async fn activate(&mut self) -> Result<(), JoinError> {
+        let applied = self.applied.borrow_and_update().clone();
+        let index = applied.index;
+        let previous = self.previous.clone();
+        let data_plane = self.data_plane.clone();
+        let pins = self.pins.clone();
+        let metrics = self.metrics.clone();
+        let parts = self.parts.clone();
+        let sealing = ReportedSealing(self.sealing.clone());
+        let (own, was_clear, threads) = (self.own.clone(), self.is_clear, self.threads);
+        let (node, are_loops_outdated) = (self.node, std::mem::take(&mut self.are_loops_outdated));
+        let work = move || {
+            let started = Instant::now();
+            let courtesy = Yielder::default();
+            let means = Means {
+                threads,
+                pause: &|| courtesy.give_way(),
+            };
+            let plan = Arc::new(plan::compile_opened(
+                &applied.state,
+                previous.as_deref(),
+                means,
+                &sealing,
+            ));
+            metrics.plan_compile_seconds.record(started.elapsed());
+            metrics.listeners_refused(applied.state.listeners_beyond());
+            // Most changes of the state, those of pins among them, change no plan; a data plane that is given one looks at
+            // all of its sessions.
+            if previous.as_ref() == Some(&plan) && !are_loops_outdated {
+                return (plan, None);
+            }
+            let built = plan.tables_built(previous.as_deref());
+            metrics.plan_tables_built.increment(built as u64);
+            metrics.plan_generation.set(gauge_value(plan.generation));
+            tracing::debug!(
+                index = applied.index,
+                generation = plan.generation,
+                listeners = plan.listeners.len(),
+                tables_built = built,
+                elapsed = ?started.elapsed(),
+                "plan handed to the data plane"
+            );
+            // The pins that keep sessions through this change were committed before it.
+            pins.hand_over(&applied);
+            let is_clear = !own.have_port_in(&plan, previous.as_deref().filter(|_| was_clear));
+            let (served, refused) = if is_clear {
+                (plan.clone(), Refused::new())
+            } else {
+                own.refuse(plan.clone())
+            };
+            let loops = Loops::find(&plan, &applied.state, node);
+            data_plane.apply(parts.serve(loops.break_in(served)));
+            (plan, Some((refused, is_clear, loops)))
+        };
+        let (plan, handed_over) = tokio::task::spawn_blocking(work).await?;
+        if let Some((refused, is_clear, loops)) = handed_over {
+            self.is_clear = is_clear;
+            self.tell_refused(refused);
+            self.publish_loops(loops);
+        }
+        self.slot.set_plan(plan.clone(), index);
+        self.previous = Some(plan);
+        Ok(())
+    }
+
+    /// Names endpoints that nobody is led to, once each.
+    fn tell_refused(&mut self, refused: Refused) {
+        self.metrics.endpoints_refused(refused.len());
+        for (endpoint, key) in refused
+            .iter()
+            .filter(|(endpoint, _)| !self.refused.contains_key(endpoint))
+        {
+            tracing::warn!(
+                %endpoint,
+                "an endpoint is {key} of this node, by which it is managed: sessions that would go there are refused here"
+            );
+        }
+        self.refused = refused;
+    }
+
+    /// Logs the loops that are new.
+    fn publish_loops(&self, loops: Loops) {
+        let findings = loops.findings();
+        let known = self.loops.send_replace(Arc::new(loops)).findings();
+        for (subject, finding) in findings.iter().filter(|(subject, _)| !known.contains_key(subject)) {
+            let (route, listener) = (&subject.route, &subject.listener.listener);
+            tracing::warn!(
+                route,
+                listener,
+                "forwarding loop: {}: {}",
+                explain(finding),
+                advice(finding.cause)
+            );
+        }
+    }
+
+    /// Whether the last plan has other loops now than those that are broken in it.
+    async fn have_loops_changed(&self) -> bool {
+        let known = Arc::clone(&self.loops.borrow());
+        let (plan, state, node) = (self.previous.clone(), self.applied.borrow().state.clone(), self.node);
+        let compare = move || plan.is_some_and(|plan| Loops::find(&plan, &state, node) != *known);
+        tokio::task::spawn_blocking(compare).await.unwrap_or(false)
+    }
+
+    /// Activates the newest state after each change, until `stop`.
+    pub(crate) async fn run(mut self, mut stop: watch::Receiver<bool>) {
+        let mut checks = tokio::time::interval(LOOP_CHECK_INTERVAL);
+        checks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        loop {
+            let can_loop = self.loops.borrow().is_possible();
+            let is_check = tokio::select! {
+                changed = self.applied.changed() => if changed.is_err() { return } else { false },
+                _ = checks.tick(), if can_loop => true,
+                _ = stop.wait_for(|stop| *stop) => return,
+            };
+            if is_check {
+                self.are_loops_outdated = self.have_loops_changed().await;
+                if !self.are_loops_outdated {
+                    continue;
+                }
+            }
+            if let Err(error) = self.activate().await {
+                tracing::error!(%error, "compiling a plan failed; the data plane goes on with the one before");
+            }
+        }
+    }
+}
+
+/// Says of each Secret that does not open that it does not: traffic that needs it is refused on this node.
+struct ReportedSealing(Sealing);
+
+impl Sealer for ReportedSealing {
+    fn seal(&self, plain: &[u8], place: &[u8]) -> Result<Vec<u8>, SealerFault> {
+        self.0.seal(plain, place)
+    }
+
+    fn open(&self, envelope: &[u8], place: &[u8]) -> Result<Vec<u8>, SealerFault> {
+        self.0.open(envelope, place).inspect_err(|problem| {
+            let secret = String::from_utf8_lossy(place).replace('\0', " ");
+            tracing::error!(secret, %problem, "a Secret does not open; what is served with it is refused on this node");
+        })
+    }
+}
+
+/// Gauges are floats; generations stay below 2^53 for longer than a cluster lives.
+fn gauge_value(generation: u64) -> f64 {
+    generation as f64
+}

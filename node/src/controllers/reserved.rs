@@ -1,0 +1,223 @@
+//! Keeps listeners off the ports and file descriptors that a node needs for itself.
+//!
+//! The kernel gives a port to whoever binds first. Without this filter a stored Gateway could take the failover port before the heartbeats
+//! do, or the API port of another member on the same machine while that member restarts. A refused listener is reported as a failed bind.
+
+use std::collections::BTreeMap;
+use std::net::{IpAddr, Ipv6Addr, SocketAddr};
+use std::sync::Arc;
+
+use guideway_dataplane::DataPlane;
+use guideway_model::node::{BindFailure, BindResult, Protocol, SocketKey};
+use guideway_model::resource::Announce;
+use guideway_model::state::Applied;
+use guideway_model::{Plan, State};
+use rustix::io::Errno;
+use rustix::process::{Resource, getrlimit};
+use tokio::sync::watch;
+
+use crate::config::Config;
+use crate::shared::egress::chosen_for;
+use crate::shared::hooks::Parts;
+
+/// File descriptors that listeners leave to the store, peers and the API; half of the limit if that is less.
+const RESERVED_DESCRIPTORS: u64 = 256;
+
+/// Listeners that were not given to the data plane, and why.
+type Refused = BTreeMap<SocketKey, BindFailure>;
+
+/// Filters each plan on its way to the data plane.
+pub(crate) struct ListenerFilter {
+    config: Config,
+    applied: watch::Receiver<Applied>,
+    data_plane: Arc<DataPlane>,
+    next: Arc<dyn Parts>,
+    refused: watch::Sender<Refused>,
+}
+
+/// The bind result of every listener, whether the data plane tried it or the filter refused it.
+#[derive(Clone)]
+pub(crate) struct Binds {
+    data_plane: Arc<DataPlane>,
+    pub(crate) refused: watch::Receiver<Refused>,
+}
+
+impl Binds {
+    pub(crate) fn all(&self) -> BTreeMap<SocketKey, BindResult> {
+        let mut binds = self.data_plane.binds();
+        let refused = self.refused.borrow();
+        binds.extend(
+            refused
+                .iter()
+                .map(|(socket, failure)| (*socket, BindResult::Failed(failure.clone()))),
+        );
+        binds
+    }
+}
+
+/// A socket that no listener may overlap.
+struct Reservation {
+    protocol: Protocol,
+    address: SocketAddr,
+    purpose: String,
+}
+
+impl ListenerFilter {
+    pub(crate) fn new(
+        config: &Config,
+        applied: watch::Receiver<Applied>,
+        data_plane: Arc<DataPlane>,
+        next: Arc<dyn Parts>,
+    ) -> ListenerFilter {
+        ListenerFilter {
+            config: config.clone(),
+            applied,
+            data_plane,
+            next,
+            refused: watch::Sender::default(),
+        }
+    }
+
+    pub(crate) fn binds(&self) -> Binds {
+        Binds {
+            data_plane: self.data_plane.clone(),
+            refused: self.refused.subscribe(),
+        }
+    }
+
+    fn reservations(&self, state: &State) -> Vec<Reservation> {
+        let config = &self.config;
+        let tcp = |key: &str, node: &str, address| Reservation {
+            protocol: Protocol::Tcp,
+            address,
+            purpose: format!("{key} of node {node}"),
+        };
+        let mut all = vec![
+            tcp("api.listen", &config.name, config.api_listen),
+            tcp("peer.listen", &config.name, config.peer_listen),
+            tcp("metrics.listen", &config.name, config.metrics_listen),
+        ];
+        let floating = state
+            .api_addresses()
+            .map(|address| SocketAddr::new(address, config.api_listen.port()));
+        all.extend(floating.map(|address| tcp("the floating API address", &config.name, address)));
+        for (_, record) in state.nodes().filter(|(_, record)| record.facts.name != config.name) {
+            let facts = &record.facts;
+            if socket_of(&facts.peer_address).is_some_and(|peer| is_local(peer.ip())) {
+                let urls = [
+                    ("api.listen", &facts.api_url),
+                    ("peer.listen", &facts.peer_address),
+                    ("metrics.listen", &facts.metrics_url),
+                ];
+                all.extend(
+                    urls.into_iter()
+                        .filter_map(|(key, url)| Some(tcp(key, &facts.name, socket_of(url)?))),
+                );
+            }
+        }
+        if state.address_pools().any(|pool| pool.spec.announce == Announce::Layer2) {
+            all.push(Reservation {
+                protocol: Protocol::Udp,
+                address: SocketAddr::new(Ipv6Addr::UNSPECIFIED.into(), config.failover.port),
+                purpose: "failover.port".to_owned(),
+            });
+        }
+        all
+    }
+
+    /// Where a listener binds; `[::]` stands for every address of both families.
+    fn address(&self, socket: SocketKey) -> SocketAddr {
+        let address = socket.address.resolve(self.config.data.address);
+        SocketAddr::new(address.unwrap_or(Ipv6Addr::UNSPECIFIED.into()), socket.port)
+    }
+
+    fn failure(&self, socket: SocketKey, errno: Errno, message: String) -> (SocketKey, BindFailure) {
+        let address = self.address(socket).to_string();
+        (
+            socket,
+            BindFailure {
+                address,
+                errno: errno.raw_os_error(),
+                message,
+            },
+        )
+    }
+
+    fn on_reserved_ports(&self, plan: &Plan) -> Refused {
+        let state = self.applied.borrow().state.clone();
+        let reservations = self.reservations(&state);
+        let refuse = |socket: SocketKey| {
+            let mut all = reservations.iter();
+            let hit =
+                all.find(|other| other.protocol == socket.protocol && overlap(other.address, self.address(socket)))?;
+            let message = format!(
+                "EADDRINUSE: the port is reserved for {}; choose another port",
+                hit.purpose
+            );
+            Some(self.failure(socket, Errno::ADDRINUSE, message))
+        };
+        plan.listeners
+            .iter()
+            .filter_map(|listener| refuse(listener.socket))
+            .collect()
+    }
+
+    /// The listeners that do not fit into the limit of file descriptors. Those that are bound already come first.
+    fn beyond_descriptors(&self, plan: &Plan) -> Refused {
+        let limit = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
+        let budget = limit - RESERVED_DESCRIPTORS.min(limit / 2);
+        let threads = self.config.data.threads.get() as u64;
+        let cost = |socket: &SocketKey| threads * socket.address.resolve(self.config.data.address).map_or(2, |_| 1);
+        let mut sockets: Vec<SocketKey> = plan.listeners.iter().map(|listener| listener.socket).collect();
+        if sockets.iter().map(cost).sum::<u64>() <= budget {
+            return Refused::new();
+        }
+        let binds = self.data_plane.binds();
+        sockets.sort_by_key(|socket| binds.get(socket) != Some(&BindResult::Bound));
+        let message = format!(
+            "EMFILE: listeners may use {budget} of this node's {limit} file descriptors; raise LimitNOFILE or delete listeners"
+        );
+        let mut used = 0;
+        let beyond = sockets.into_iter().filter(|socket| {
+            used += cost(socket);
+            used > budget
+        });
+        beyond
+            .map(|socket| self.failure(socket, Errno::MFILE, message.clone()))
+            .collect()
+    }
+}
+
+impl Parts for ListenerFilter {
+    fn serve(&self, mut plan: Arc<Plan>) -> Arc<Plan> {
+        let mut refused = self.beyond_descriptors(&plan);
+        refused.append(&mut self.on_reserved_ports(&plan));
+        if !refused.is_empty() {
+            Arc::make_mut(&mut plan)
+                .listeners
+                .retain(|listener| !refused.contains_key(&listener.socket));
+        }
+        self.refused.send_if_modified(|known| {
+            let has_changed = *known != refused;
+            *known = refused;
+            has_changed
+        });
+        self.next.serve(plan)
+    }
+}
+
+/// The socket in `HOST:PORT` or in a URL.
+fn socket_of(url: &str) -> Option<SocketAddr> {
+    let rest = url.split_once("://").map_or(url, |(_, rest)| rest);
+    rest.split('/').next()?.parse().ok()
+}
+
+fn is_local(address: IpAddr) -> bool {
+    address.is_loopback() || chosen_for(address) == Some(address)
+}
+
+/// Whether the kernel lets only one of the two listen. `[::]` includes IPv4.
+fn overlap(a: SocketAddr, b: SocketAddr) -> bool {
+    let covers = |wide: IpAddr, other: IpAddr| wide.is_unspecified() && (wide.is_ipv6() || other.is_ipv4());
+    a.port() == b.port() && (a.ip() == b.ip() || covers(a.ip(), b.ip()) || covers(b.ip(), a.ip()))
+}

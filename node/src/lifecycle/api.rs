@@ -1,0 +1,84 @@
+//! Starts the API server.
+
+use std::collections::BTreeSet;
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use guideway_api::{AuditLog, Limits, Options, ServerTls, Transport};
+use guideway_consensus::Consensus;
+use tokio::net::TcpListener;
+use tokio::sync::watch;
+
+use super::{StartError, Tasks};
+use crate::config::Config;
+use crate::controllers::floating::api::ApiAddresses;
+use crate::controllers::key_rotation;
+use crate::lifecycle::api_backend::ConsensusCluster;
+use crate::lifecycle::node_info::VERSION;
+
+/// Takes the API's port, before any listener can.
+pub(super) async fn bind(config: &Config) -> Result<TcpListener, StartError> {
+    let address = config.api_listen;
+    let bound = TcpListener::bind(address).await;
+    bound.map_err(|source| StartError::ApiBind { address, source })
+}
+
+/// Serves the API on `listener`, and on the floating addresses that it publishes to `served`.
+pub(super) fn serve(
+    config: &Config,
+    consensus: &Consensus,
+    (listener, served): (TcpListener, watch::Sender<BTreeSet<IpAddr>>),
+    (cluster, metrics, audit): (ConsensusCluster, Arc<dyn Fn() -> String + Send + Sync>, AuditLog),
+    servers: &mut Tasks,
+) -> Result<(), StartError> {
+    let (credentials, keyring) = (consensus.credentials(), consensus.credentials().keyring());
+    let tls = ServerTls::new(&keyring.bundle_pem(), Arc::clone(&credentials.current().certified))?;
+    let cookie_key = keyring.active().cookie_key();
+    servers.spawn(key_rotation::update_api(
+        credentials.clone(),
+        tls.clone(),
+        cookie_key.clone(),
+    ));
+    servers.spawn(key_rotation::update_kubeconfig(
+        credentials.clone(),
+        config.data_dir.clone(),
+    ));
+    let transport = if config.api_plain_http {
+        tracing::warn!(address = %config.api_listen, "the API is served without TLS, too, as api.plain_http asks");
+        Transport::Both(tls.clone())
+    } else {
+        Transport::Tls(tls.clone())
+    };
+    let limits = Limits::default();
+    let options = Options {
+        version: VERSION.to_owned(),
+        limits: limits.clone(),
+        audit: audit.clone(),
+        cookie_key,
+        metrics: Some(metrics),
+    };
+    let router = guideway_api::router(Arc::new(cluster), options);
+    let parts = ((router.clone(), Transport::Tls(tls), audit.clone()), limits.clone());
+    let addresses = ApiAddresses {
+        consensus: consensus.clone(),
+        listen: config.api_listen,
+        serve: Box::new(move |listener, mut alive| {
+            let (parts, limits) = parts.clone();
+            let stopped = async move { while alive.changed().await.is_ok() {} };
+            Box::pin(guideway_api::serve(listener, parts, limits, stopped))
+        }),
+        served,
+    };
+    servers.running.spawn(addresses.run(servers.stop.subscribe()));
+    let mut stop = servers.stop.subscribe();
+    servers.running.spawn(async move {
+        let stopped = async move {
+            // A sender that is gone means the node is gone.
+            if stop.wait_for(|stop| *stop).await.is_err() {
+                tracing::debug!("API: the node went away without saying stop");
+            }
+        };
+        guideway_api::serve(listener, (router, transport, audit), limits, stopped).await;
+    });
+    Ok(())
+}

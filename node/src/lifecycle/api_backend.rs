@@ -1,0 +1,235 @@
+//! The API's view of the cluster, over consensus.
+
+mod sessions;
+
+use std::sync::Arc;
+
+use futures_util::FutureExt;
+use futures_util::future::BoxFuture;
+use guideway_api::ports::{
+    AuditLogs, AuditQuery, BackupPieces, Cluster, Committed, Deeds, FoundAuditLines, FoundDeeds, FoundProbes, Probes,
+    ProposeFailure, ReadFailure, ReadinessCheck,
+};
+use guideway_consensus::{Consensus, ProposeError, Quorum, ReadError};
+use guideway_model::deed::{About, Act};
+use guideway_model::health::Watched;
+use guideway_model::node::NodeView;
+use guideway_model::sealing::Sealer;
+use guideway_model::state::Applied;
+use guideway_model::{Command, NodeId};
+use tokio::sync::watch;
+
+use crate::rpc::{RpcClient, RpcRequest, RpcResponse};
+use crate::shared::data_plane::DataPlaneSlot;
+use crate::shared::hooks::Parts;
+use crate::telemetry::readiness::Readiness;
+use crate::telemetry::user_events::UserEventLog;
+
+/// Implements the API's port; translates errors and nothing else.
+pub(crate) struct ConsensusCluster {
+    consensus: Consensus,
+    readiness: Readiness,
+    asker: RpcClient,
+    slot: DataPlaneSlot,
+    deeds: UserEventLog,
+    parts: Arc<dyn Parts>,
+}
+
+impl ConsensusCluster {
+    pub(crate) fn new(
+        consensus: Consensus,
+        readiness: Readiness,
+        slot: DataPlaneSlot,
+        deeds: UserEventLog,
+        parts: Arc<dyn Parts>,
+    ) -> ConsensusCluster {
+        ConsensusCluster {
+            asker: RpcClient::new(consensus.clone()),
+            consensus,
+            readiness,
+            slot,
+            deeds,
+            parts,
+        }
+    }
+
+    fn propose_failure(&self, error: ProposeError) -> ProposeFailure {
+        match error {
+            ProposeError::NoLeader { .. } => {
+                let Quorum {
+                    reachable,
+                    voters,
+                    cause,
+                } = self.consensus.quorum();
+                match cause {
+                    Some(cause) => ProposeFailure::NoLeader {
+                        reachable,
+                        voters,
+                        cause,
+                    },
+                    None => ProposeFailure::NoQuorum { reachable, voters },
+                }
+            }
+            ProposeError::Unconfirmed { .. } => ProposeFailure::Timeout {
+                may_have_happened: true,
+            },
+            ProposeError::DiskFull {
+                node,
+                path,
+                free_bytes,
+                mark_bytes,
+            } => ProposeFailure::DiskFull {
+                node: self.name_of(NodeId(node)),
+                path: path.display().to_string(),
+                free_bytes,
+                needed_bytes: mark_bytes,
+            },
+            ProposeError::TooLarge { bytes, limit } => ProposeFailure::TooLarge {
+                bytes: bytes as u64,
+                limit_bytes: limit as u64,
+            },
+            ProposeError::StoreFailed { .. } | ProposeError::ShuttingDown => ProposeFailure::Stopped {
+                reason: error.to_string(),
+            },
+        }
+    }
+
+    fn read_failure(&self, error: ReadError) -> ReadFailure {
+        match error {
+            ReadError::NoLeader { .. } => {
+                let Quorum {
+                    reachable,
+                    voters,
+                    cause,
+                } = self.consensus.quorum();
+                match cause {
+                    Some(cause) => ReadFailure::NoLeader {
+                        reachable,
+                        voters,
+                        cause,
+                    },
+                    None => ReadFailure::NoQuorum { reachable, voters },
+                }
+            }
+            ReadError::Behind { .. } => ReadFailure::Timeout,
+            ReadError::StoreFailed { .. } | ReadError::ShuttingDown => ReadFailure::Stopped {
+                reason: error.to_string(),
+            },
+        }
+    }
+
+    fn name_of(&self, id: NodeId) -> String {
+        let applied = self.consensus.watch();
+        let applied = applied.borrow();
+        let mut nodes = applied.state.nodes();
+        nodes
+            .find(|(node, _)| *node == id)
+            .map_or_else(|| id.to_string(), |(_, record)| record.facts.name.clone())
+    }
+}
+
+impl Cluster for ConsensusCluster {
+    fn watch(&self) -> watch::Receiver<Applied> {
+        self.consensus.watch()
+    }
+
+    fn propose(&self, command: Command) -> BoxFuture<'_, Result<Committed, ProposeFailure>> {
+        async move {
+            let committed = self.consensus.propose(command).await;
+            committed
+                .map(|committed| Committed {
+                    index: committed.index,
+                    outcome: committed.outcome,
+                })
+                .map_err(|error| self.propose_failure(error))
+        }
+        .boxed()
+    }
+
+    fn sealer(&self) -> &dyn Sealer {
+        self.consensus.credentials().sealing()
+    }
+
+    fn backup(&self, applied: Applied) -> BackupPieces {
+        Box::new(guideway_consensus::backup(&applied))
+    }
+
+    fn linearizable(&self) -> BoxFuture<'_, Result<Applied, ReadFailure>> {
+        async move {
+            let own = self.consensus.watch().borrow().clone();
+            if let Some(applied) = self.parts.unconfirmed(own) {
+                return Ok(applied);
+            }
+            let applied = self.consensus.linearizable().await;
+            applied.map_err(|error| self.read_failure(error))
+        }
+        .boxed()
+    }
+
+    fn nodes(&self) -> BoxFuture<'_, Vec<NodeView>> {
+        self.consensus.nodes().boxed()
+    }
+
+    fn readiness(&self) -> Vec<ReadinessCheck> {
+        self.readiness.checks()
+    }
+}
+
+impl Probes for ConsensusCluster {
+    fn met(&self, watched: Watched) -> BoxFuture<'_, FoundProbes> {
+        async move {
+            let question = RpcRequest::Met(watched);
+            let answers = self.asker.ask_all(&question, |answer| match answer {
+                RpcResponse::Met(met) => Some(met),
+                _ => None,
+            });
+            let answers = answers.await;
+            FoundProbes {
+                met: answers.heard,
+                silent: answers.silent,
+            }
+        }
+        .boxed()
+    }
+}
+
+impl AuditLogs for ConsensusCluster {
+    fn audit_lines(&self, asked: Vec<(NodeId, AuditQuery)>) -> BoxFuture<'_, FoundAuditLines> {
+        async move {
+            let questions = asked
+                .into_iter()
+                .map(|(node, query)| (node, RpcRequest::AuditLines(query)));
+            let answers = self.asker.ask_each(questions.collect(), |answer| match answer {
+                RpcResponse::AuditLines(page) => Some(page),
+                _ => None,
+            });
+            let answers = answers.await;
+            FoundAuditLines {
+                pages: answers.heard,
+                silent: answers.silent,
+            }
+        }
+        .boxed()
+    }
+}
+
+impl Deeds for ConsensusCluster {
+    fn note(&self, about: About, act: Act, by: &str) {
+        self.deeds.note(about, act, by);
+    }
+
+    fn deeds(&self) -> BoxFuture<'_, FoundDeeds> {
+        async move {
+            let answers = self.asker.ask_all(&RpcRequest::Deeds, |answer| match answer {
+                RpcResponse::Deeds(deeds) => Some(deeds),
+                _ => None,
+            });
+            let answers = answers.await;
+            FoundDeeds {
+                deeds: answers.heard.into_iter().flat_map(|(_, deeds)| deeds).collect(),
+                silent: answers.silent,
+            }
+        }
+        .boxed()
+    }
+}

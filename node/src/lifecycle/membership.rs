@@ -1,0 +1,250 @@
+//! `guideway init`, `join` and `invite`.
+
+use std::fs;
+use std::io::{self, Write};
+use std::net::SocketAddr;
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use guideway_consensus::{self as consensus, Beside, BesideError, Founding, InviteError, Joining};
+use guideway_identity::{JoinToken, KubeconfigServer};
+use guideway_model::meta::Uid;
+use guideway_model::{Command, NodeId, Refusal};
+use rustix::rand::{GetRandomFlags, getrandom};
+use uuid::Uuid;
+
+use guideway_model::resource::AddressUserKind;
+
+use crate::client::{Access, AccessError, Client, RequestError};
+use crate::config::Config;
+use crate::lifecycle::node_info;
+use crate::shared::admin_kubeconfig::{
+    ADMIN_KUBECONFIG, AdminError, administrator, write_private, write_private_bytes,
+};
+
+/// Why no cluster was made.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum InitError {
+    /// The folder or the store in it.
+    #[error(transparent)]
+    Store(#[from] consensus::InitError),
+    /// The system gave no random bytes for the cluster's hash seed.
+    #[error("no random bytes for the cluster's secret seed: {0}")]
+    Random(io::Error),
+    /// The administrator's kubeconfig could not be made.
+    #[error(transparent)]
+    Admin(#[from] AdminError),
+}
+
+/// Why there is no kubeconfig with all nodes.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum KubeconfigError {
+    /// What was made to ask the node with cannot be used.
+    #[error(transparent)]
+    Access(#[from] AccessError),
+    /// The node does not say who the others are.
+    #[error("{0}\nThe node of this configuration must run.")]
+    Request(#[from] RequestError),
+    /// The new one cannot be made or written.
+    #[error(transparent)]
+    Admin(#[from] AdminError),
+}
+
+/// Why this node has no place in the cluster.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum JoinError {
+    /// The folder is not one that a joining node can use.
+    #[error("{problem}")]
+    Folder {
+        /// The folder.
+        path: PathBuf,
+        /// What is wrong with it, with what to do.
+        problem: String,
+    },
+    /// A node of this name is a member already.
+    #[error(
+        "asked member {member}: the cluster has a node named {name} already; set another `name` in the configuration, or remove the old node first"
+    )]
+    NameTaken {
+        /// Who was asked.
+        member: String,
+        /// The name.
+        name: String,
+    },
+    /// The member did not answer or the cluster did not agree.
+    #[error(
+        "asked member {member}: {problem}\nCheck that this is the peer.listen of a running node (`guideway status` lists them), then try again."
+    )]
+    Member {
+        /// Who was asked.
+        member: String,
+        /// Why it failed.
+        problem: String,
+    },
+    /// The token does not open.
+    #[error("{0}")]
+    Token(String),
+    /// The node has its place, and its administrator has no kubeconfig.
+    #[error(transparent)]
+    Admin(#[from] AdminError),
+}
+
+/// Where the API lists nodes.
+const NODES: &str = "/apis/guideway.dev/v1alpha1/nodes";
+/// How long that may take.
+const NODES_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Creates a cluster in `data_dir`, with this node as its first.
+pub(crate) async fn init(config: &Config) -> Result<NodeId, InitError> {
+    let mut hash_seed = [0; 16];
+    getrandom(&mut hash_seed, GetRandomFlags::empty()).map_err(|errno| InitError::Random(errno.into()))?;
+    let command = Command::InitCluster {
+        cluster: uid(),
+        hash_seed,
+        uids: [uid(), uid()],
+        node: node_info::facts(config),
+    };
+    let node = consensus::init(&config.data_dir, command, founding(config)).await?;
+    write_admin(config)?;
+    Ok(node)
+}
+
+/// What is said of this node when it is the first of a cluster.
+pub(crate) fn founding(config: &Config) -> Founding {
+    Founding {
+        peer_address: config.peer_listen.to_string(),
+        names: node_info::names(config),
+        certificate_life: config.certificate_life,
+    }
+}
+
+/// Makes a token with which one node can join within `life`, through the node that runs with this configuration.
+pub(crate) async fn invite(config: &Config, life: Duration) -> Result<JoinToken, InviteError> {
+    let address = config.peer_listen.to_string();
+    beside(config)?.invite(&address, life).await
+}
+
+/// The node that runs with this configuration.
+pub(crate) fn beside(config: &Config) -> Result<Beside, BesideError> {
+    Beside::new(&config.data_dir, config.peer_listen)
+}
+
+/// Asks `member`, a peer address, or else those in the token, for a place and writes it to the data folder.
+pub(crate) async fn join(config: &Config, token: &JoinToken, member: Option<&str>) -> Result<NodeId, JoinError> {
+    let joining = Joining {
+        token: token.clone(),
+        member: member.map(str::to_owned),
+        facts: node_info::facts(config),
+        names: node_info::names(config),
+    };
+    let joined = consensus::join(&config.data_dir, joining).await;
+    let asked = member.map_or_else(|| token.members().join(", "), str::to_owned);
+    let node = joined.map_err(|error| join_error(config, &asked, error))?;
+    write_admin(config)?;
+    Ok(node)
+}
+
+/// Writes a kubeconfig with which whoever can read it may do everything: the owner of the data folder, who has the
+/// authority's key anyway.
+pub(crate) fn write_admin(config: &Config) -> Result<(), AdminError> {
+    write_private(&config.data_dir.join(ADMIN_KUBECONFIG), &administrator_here(config)?)
+}
+
+/// A kubeconfig for a new administrator who asks this node.
+fn administrator_here(config: &Config) -> Result<String, AdminError> {
+    let server = KubeconfigServer {
+        name: config.name.clone(),
+        url: config.api_url(),
+    };
+    administrator(&config.data_dir, &[server])
+}
+
+/// A kubeconfig with a context for each node of the cluster, this one's first: whom it asks by default, since it is near. The
+/// node is asked who the others are, with a certificate made for that: the file that was there may be lost, or its certificate
+/// have ended.
+pub(crate) async fn kubeconfig_of_all(config: &Config) -> Result<String, KubeconfigError> {
+    let path = config.data_dir.join(ADMIN_KUBECONFIG);
+    let access = Access::from_text(&path, &administrator_here(config)?, None)?;
+    let client = Client::new(access, NODES_TIMEOUT);
+    let nodes = client.get(NODES).await?;
+    let named = |node: &serde_json::Value| KubeconfigServer {
+        name: node["metadata"]["name"].as_str().unwrap_or_default().to_owned(),
+        url: node["status"]["apiURL"].as_str().unwrap_or_default().to_owned(),
+    };
+    let nodes = nodes["items"].as_array().map(Vec::as_slice).unwrap_or_default();
+    let mut servers: Vec<KubeconfigServer> = nodes.iter().map(named).collect();
+    servers.sort_by_key(|server| server.name != config.name);
+    for floating in crate::client::addresses::visible(&client).await? {
+        if let Some(address) = floating.address().filter(|_| {
+            floating
+                .status
+                .users
+                .iter()
+                .any(|user| user.kind == AddressUserKind::Api)
+        }) {
+            servers.push(KubeconfigServer {
+                name: format!("floating/{}", floating.status.pool),
+                url: format!("https://{}", SocketAddr::new(address, config.api_listen.port())),
+            });
+        }
+    }
+    Ok(administrator(&config.data_dir, &servers)?)
+}
+
+fn join_error(config: &Config, member: &str, error: consensus::JoinError) -> JoinError {
+    use consensus::JoinError as Cause;
+    let member = member.to_owned();
+    match error {
+        Cause::NotEmpty { ref path, .. } | Cause::Io { ref path, .. } => JoinError::Folder {
+            path: path.clone(),
+            problem: error.to_string(),
+        },
+        Cause::Credentials(_) => JoinError::Folder {
+            path: config.data_dir.clone(),
+            problem: error.to_string(),
+        },
+        Cause::Token { .. } | Cause::NoMember => JoinError::Token(error.to_string()),
+        Cause::Refused(refusal) => match *refusal {
+            Refusal::NodeNameTaken(name) => JoinError::NameTaken { member, name },
+            other => JoinError::Member {
+                member,
+                problem: format!("the cluster refused {}: {other:?}", config.name),
+            },
+        },
+        Cause::Unreachable { problem, .. } => JoinError::Member {
+            member,
+            problem: format!("it does not answer: {problem}"),
+        },
+        Cause::Undecided { problem, .. } => JoinError::Member {
+            member,
+            problem: format!("it could not have it decided: {problem}"),
+        },
+    }
+}
+
+fn uid() -> Uid {
+    Uid(Uuid::new_v4().to_string())
+}
+
+#[cfg(test)]
+mod tests {
+    use std::os::unix::fs::{PermissionsExt, symlink};
+
+    use super::*;
+
+    #[test]
+    fn a_private_file_takes_the_place_of_a_link_and_follows_none() {
+        let folder = tempfile::tempdir().expect("a folder");
+        let [path, elsewhere] = ["admin.kubeconfig", "elsewhere"].map(|name| folder.path().join(name));
+        fs::write(&elsewhere, "theirs").expect("a file");
+        symlink(&elsewhere, &path).expect("a link");
+        for text in ["first", "second"] {
+            write_private_bytes(&path, text.as_bytes()).expect("written");
+            assert_eq!(fs::read_to_string(&path).expect("a file"), text);
+        }
+        assert_eq!(fs::read_to_string(&elsewhere).expect("a file"), "theirs");
+        let mode = fs::symlink_metadata(&path).expect("a file").permissions().mode();
+        assert_eq!(mode & 0o7777, 0o600);
+    }
+}

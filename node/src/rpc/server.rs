@@ -1,0 +1,209 @@
+//! The RPC server.
+
+use std::collections::BTreeSet;
+use std::net::{IpAddr, SocketAddr};
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::FutureExt;
+use futures_util::future::BoxFuture;
+use guideway_api::AuditLog;
+use guideway_api::ports::AuditQuery;
+use guideway_dataplane::{CloseReason, DataPlane};
+use guideway_model::health::{Met, Watched};
+use guideway_model::impact::{Comparison, Deadlines, EffectCounts};
+use guideway_model::node::Protocol;
+use guideway_model::session::{LocalSessionId, Look, Mark, Rates, SessionDetail, SessionEvents, SessionQuery};
+use guideway_model::{Command, Incarnation, Proposal, State, plan};
+use tokio::time::sleep;
+
+use super::session_events::EventBuffer;
+use super::{RpcRequest, RpcResponse, encode};
+use crate::shared::data_plane::DataPlaneSlot;
+use crate::telemetry::user_events::UserEventLog;
+
+/// Time between the two looks that say what passes.
+const MEASURED: Duration = Duration::from_millis(200);
+
+/// Answers what other nodes, and this one, ask.
+#[derive(Clone)]
+pub(crate) struct RpcServer {
+    slot: DataPlaneSlot,
+    incarnation: Incarnation,
+    telling: EventBuffer,
+    deeds: UserEventLog,
+    /// Empty until the node has opened it.
+    book: Arc<OnceLock<AuditLog>>,
+}
+
+impl RpcServer {
+    pub(crate) fn new(
+        slot: DataPlaneSlot,
+        incarnation: Incarnation,
+        deeds: UserEventLog,
+        book: Arc<OnceLock<AuditLog>>,
+    ) -> RpcServer {
+        RpcServer {
+            deeds,
+            book,
+            slot,
+            incarnation,
+            telling: EventBuffer::default(),
+        }
+    }
+
+    /// Answers a question in its bytes.
+    pub(crate) fn answer(&self, question: Bytes) -> BoxFuture<'static, Bytes> {
+        let answerer = self.clone();
+        async move {
+            let bytes = match serde_json::from_slice(&question) {
+                Ok(RpcRequest::Session {
+                    incarnation,
+                    id,
+                    look: Look::Measure,
+                }) if incarnation == answerer.incarnation => answerer.measure(id).await,
+                Ok(RpcRequest::Deeds) => Some(encode(&RpcResponse::Deeds(answerer.deeds.kept()))),
+                Ok(RpcRequest::AuditLines(query)) => answerer.audit_lines(query).await,
+                Ok(question) => answerer.do_work(question).await,
+                Err(error) => {
+                    tracing::debug!(%error, "a question of another version");
+                    None
+                }
+            };
+            bytes.unwrap_or_else(|| encode(&RpcResponse::Nothing))
+        }
+        .boxed()
+    }
+
+    /// Works on a blocking thread, which also writes the answer.
+    async fn do_work(self, question: RpcRequest) -> Option<Bytes> {
+        let slot = self.slot.clone();
+        let work = move |data_plane: &DataPlane| Some(encode(&self.work(data_plane, question)?));
+        slot.block_on_sessions(work).await.flatten()
+    }
+
+    /// Reads the audit log, on a blocking thread.
+    async fn audit_lines(&self, query: AuditQuery) -> Option<Bytes> {
+        let book = self.book.get()?.clone();
+        let read = tokio::task::spawn_blocking(move || book.newest(&query)).await.ok()?;
+        let lines = read.inspect_err(|error| tracing::warn!(%error, "the audit log cannot be read"));
+        Some(encode(&RpcResponse::AuditLines(lines.ok()?)))
+    }
+
+    /// Looks at a session twice.
+    async fn measure(&self, id: LocalSessionId) -> Option<Bytes> {
+        let before = self.slot.block_on_sessions(move |plane| look(plane, id)).await??;
+        let Some(before) = before else {
+            return Some(encode(&RpcResponse::Session(None)));
+        };
+        sleep(MEASURED).await;
+        let after = self.slot.block_on_sessions(move |plane| look(plane, id)).await??;
+        let after = after.map(|mut after| {
+            after.rates = Rates::between(&before.row, &after.row);
+            Box::new(after)
+        });
+        Some(encode(&RpcResponse::Session(after)))
+    }
+
+    fn work(&self, data_plane: &DataPlane, question: RpcRequest) -> Option<RpcResponse> {
+        match question {
+            RpcRequest::Sessions(query) => self.sessions(data_plane, &query),
+            RpcRequest::SessionEvents(query) if query.after.incarnation == self.incarnation => {
+                Some(RpcResponse::SessionEvents(self.telling.since(data_plane, &query)))
+            }
+            RpcRequest::SessionEvents(_) => Some(RpcResponse::SessionEvents(SessionEvents::Lost)),
+            RpcRequest::Session { incarnation, id, .. } if incarnation == self.incarnation => {
+                Some(RpcResponse::Session(look(data_plane, id)?.map(Box::new)))
+            }
+            RpcRequest::Session { .. } => Some(RpcResponse::Session(None)),
+            RpcRequest::Close { incarnation, ids } if incarnation == self.incarnation => close(data_plane, &ids),
+            RpcRequest::Close { .. } => Some(RpcResponse::Closed(0)),
+            RpcRequest::Count { endpoints } => {
+                let gone = self.slot.state()?.addresses_not_held_by(self.slot.node()?);
+                count(data_plane, &endpoints, gone)
+            }
+            RpcRequest::Deeds => Some(RpcResponse::Deeds(self.deeds.kept())),
+            // No data plane is needed for it.
+            RpcRequest::AuditLines(_) => None,
+            RpcRequest::Met(watched) => Some(RpcResponse::Met(self.met(data_plane, &watched)?)),
+            RpcRequest::Impact { commands } => self.impact(data_plane, commands),
+        }
+    }
+
+    fn met(&self, data_plane: &DataPlane, watched: &Watched) -> Option<Met> {
+        let ejections = data_plane.ejections().into_iter();
+        Some(Met {
+            probe: self.slot.prober()?.last(watched),
+            ejections: ejections
+                .filter(|ejection| ejection.endpoint == watched.endpoint)
+                .collect(),
+        })
+    }
+
+    fn sessions(&self, data_plane: &DataPlane, query: &SessionQuery) -> Option<RpcResponse> {
+        let node = self.slot.node()?;
+        let next = query.marked.then(|| self.telling.keep(data_plane));
+        let answer = data_plane.sessions(|row| query.filter.matches(row));
+        let mut page = query.page(node, self.incarnation, &answer.found);
+        if let Some(next) = next {
+            let incarnation = self.incarnation;
+            page.marks.set(node, Mark { incarnation, next });
+        }
+        (answer.silent == 0).then_some(RpcResponse::Sessions(page))
+    }
+
+    /// Tries the commands on a copy of the state. What is not applied here yet, or no more, is missing in it; it is what
+    /// this node would do now.
+    fn impact(&self, data_plane: &DataPlane, commands: Vec<Command>) -> Option<RpcResponse> {
+        let (state, running) = (self.slot.state()?, self.slot.plan());
+        let before = plan::compile(&state, running.as_deref());
+        let mut tried = State::clone(&state);
+        let time = tried.time();
+        for command in commands {
+            tried.apply(Proposal { time, command });
+        }
+        let after = plan::compile(&tried, Some(&before));
+        let deadlines = Deadlines::new(&state, &tried);
+        let comparison = Comparison::new(&before, &after).with_deadlines(deadlines, self.slot.node()?);
+        let leaving = data_plane.sessions_at(state.addresses_leaving(&tried, self.slot.node()?));
+        let reset = leaving
+            .found
+            .iter()
+            .map(|row| row.id)
+            .filter(|id| id.protocol == Protocol::Tcp);
+        let reset: BTreeSet<LocalSessionId> = reset.collect();
+        let mut counts = EffectCounts::default();
+        let silent = data_plane.visit_sessions(|row| match reset.contains(&row.id) {
+            true => counts.reset += 1,
+            false => counts.add(comparison.effect(&row)),
+        });
+        (silent + leaving.silent == 0).then_some(RpcResponse::Impact(counts))
+    }
+}
+
+/// All about one session, `None` within if it has ended; `None` if its thread does not answer.
+fn look(data_plane: &DataPlane, id: LocalSessionId) -> Option<Option<SessionDetail>> {
+    let answer = data_plane.session(id);
+    (answer.silent == 0).then_some(answer.found)
+}
+
+fn close(data_plane: &DataPlane, ids: &[LocalSessionId]) -> Option<RpcResponse> {
+    let answer = data_plane.close_sessions(ids, CloseReason::Killed);
+    (answer.silent == 0).then_some(RpcResponse::Closed(answer.found))
+}
+
+/// `all` leaves out the UDP flows on addresses that are `gone` from this node: they only keep their pins until they expire.
+fn count(data_plane: &DataPlane, endpoints: &[SocketAddr], gone: BTreeSet<IpAddr>) -> Option<RpcResponse> {
+    let answer = data_plane.count_at(endpoints);
+    let stranded = data_plane.sessions_at(gone);
+    let flows = stranded
+        .found
+        .iter()
+        .filter(|row| row.id.protocol == Protocol::Udp)
+        .count();
+    (answer.silent + stranded.silent == 0).then(|| RpcResponse::Count {
+        all: data_plane.figures().sessions.saturating_sub(flows as u64),
+        at: answer.found.into_iter().collect(),
+    })
+}

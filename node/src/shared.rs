@@ -1,0 +1,6 @@
+//! What the lifecycle shares with controllers and RPC handlers.
+
+pub(crate) mod admin_kubeconfig;
+pub(crate) mod data_plane;
+pub(crate) mod egress;
+pub mod hooks;

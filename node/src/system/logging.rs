@@ -1,0 +1,71 @@
+//! The process log: what the process says of itself, on standard error.
+//!
+//! Levels: `error` needs a person now, `warn` needs one soon, `info` is what an operator wants to
+//! read of a healthy day, `debug` explains decisions, `trace` may follow single sessions.
+
+use std::io::{self, IsTerminal, StderrLock};
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use tracing_subscriber::field::RecordFields;
+use tracing_subscriber::fmt;
+use tracing_subscriber::fmt::format::{DefaultFields, FormatFields, Writer};
+use tracing_subscriber::fmt::writer::OptionalWriter;
+use tracing_subscriber::layer::SubscriberExt;
+use tracing_subscriber::util::{SubscriberInitExt, TryInitError};
+
+use crate::config::{Log, LogFormat};
+use crate::text::terminal;
+
+/// Read and set under the lock of standard error.
+static HAS_ENDED: AtomicBool = AtomicBool::new(false);
+
+/// Starts the log for the whole process. A second start is an error and changes nothing.
+pub(crate) fn start(log: &Log) -> Result<(), TryInitError> {
+    let registry = tracing_subscriber::registry().with(log.level.clone());
+    match log.format {
+        LogFormat::Json => registry
+            .with(
+                fmt::layer()
+                    .json()
+                    .flatten_event(true)
+                    .with_current_span(false)
+                    .with_span_list(false)
+                    .with_writer(writer),
+            )
+            .try_init(),
+        LogFormat::Text => {
+            let terminal = io::stderr().is_terminal();
+            registry
+                .with(
+                    fmt::layer()
+                        .fmt_fields(EscapedFields)
+                        .with_ansi(terminal)
+                        .with_writer(writer),
+                )
+                .try_init()
+        }
+    }
+}
+
+/// Ends the log: when this returns no thread writes another line of it.
+pub(crate) fn end() {
+    let _stderr = io::stderr().lock();
+    HAS_ENDED.store(true, Ordering::Relaxed);
+}
+
+/// Message and fields with control characters escaped: a name that a user chose can neither forge a line nor drive the terminal.
+struct EscapedFields;
+
+impl<'a> FormatFields<'a> for EscapedFields {
+    fn format_fields<R: RecordFields>(&self, mut writer: Writer<'a>, fields: R) -> std::fmt::Result {
+        let mut text = String::new();
+        DefaultFields::new().format_fields(Writer::new(&mut text), fields)?;
+        writer.write_str(&terminal::field(&text))
+    }
+}
+
+/// Where one line goes.
+fn writer() -> OptionalWriter<StderrLock<'static>> {
+    let stderr = io::stderr().lock();
+    (!HAS_ENDED.load(Ordering::Relaxed)).then_some(stderr).into()
+}

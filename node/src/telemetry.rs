@@ -1,0 +1,8 @@
+//! Metrics, readiness, and reports to the cluster.
+
+pub(crate) mod exporter;
+pub(crate) mod metrics;
+pub(crate) mod readiness;
+pub(crate) mod reference;
+pub(crate) mod reporter;
+pub(crate) mod user_events;

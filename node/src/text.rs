@@ -1,0 +1,7 @@
+//! Formats text for terminals, shells and URLs.
+
+pub(crate) mod columns;
+pub(crate) mod percent;
+pub(crate) mod shell;
+pub(crate) mod stdout;
+pub(crate) mod terminal;
