@@ -17,7 +17,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-use guideway_model::errand::Errand;
+use guideway_model::admin_request::Errand;
 use tokio::sync::mpsc;
 
 use self::file::RotatedFile;

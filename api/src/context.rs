@@ -7,8 +7,8 @@ use std::sync::Arc;
 
 use guideway_identity::CookieKey;
 use guideway_model::State;
-use guideway_model::authority::{Attributes, ResourceAttributes, authorize};
 use guideway_model::object::ObjectKey;
+use guideway_model::rbac::{Attributes, ResourceAttributes, authorize};
 use tokio::sync::{Mutex, MutexGuard};
 
 use crate::audit::AuditLog;

@@ -15,9 +15,9 @@ use webpki::{BorrowedCertRevocationList, EndEntityCert, anchor_from_trusted_cert
 
 use crate::resource::{Blob, ConfigMap, Secret};
 
-pub use client::ClientIdentity;
-pub use facts::{CertificateFacts, SecretFacts, certificate_facts};
-pub use key::KeyFault;
+pub use self::client::ClientIdentity;
+pub use self::facts::{CertificateFacts, SecretFacts, certificate_facts};
+pub use self::key::KeyFault;
 
 /// Certificates in one chain at most; longer ones are refused. Clients give up sooner.
 const CHAIN_MOST: usize = 16;

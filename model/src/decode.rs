@@ -5,11 +5,11 @@ use std::sync::Arc;
 use serde::de::DeserializeOwned;
 use serde_json::{Map, Value};
 
-use crate::faults::{Faults, ShownText};
 use crate::kind::{Kind, KindInfo};
 use crate::object::{Decoded, FieldValidation, Object, for_each_type};
 use crate::outcome::{Cause, CauseReason};
 use crate::schema::shape::{Shape, Unknown};
+use crate::validation::{Faults, ShownText};
 
 /// See [`Object::decode`].
 pub(crate) fn decode(kind: Kind, json: Value, fields: FieldValidation) -> Result<Decoded, Vec<Cause>> {

@@ -13,7 +13,7 @@ use crate::state::State;
 
 mod words;
 
-pub use words::{advice, explain};
+pub use self::words::{advice, explain};
 
 /// A likely cause of trouble that is seen in traffic. One closed list; the order is that of importance: what stands first
 /// is the reason of the condition where several are seen. [`Cause::ForwardingLoop`] is the exception, and goes before all.

@@ -9,7 +9,7 @@ mod page;
 
 use serde_json::Value;
 
-pub use page::page;
+pub use self::page::page;
 
 use crate::kind::Kind;
 use crate::object::Object;

@@ -18,7 +18,7 @@ use crate::status::condition::HEALTHY;
 
 mod manifests;
 
-pub(crate) use manifests::{
+pub(crate) use self::manifests::{
     authorities, backend, class, gateway, grant, inner_secret, listener_set, namespace, other_secret, route, secret,
     service, slice, tcp, terminate, tls, tls_route, udp, udp_route,
 };

@@ -16,8 +16,8 @@ use crate::plan::ProxyVersion;
 mod effect;
 mod passive;
 
-pub(crate) use effect::Exclusion;
-pub use passive::{Ejection, EjectionCause, Passive};
+pub(crate) use self::effect::Exclusion;
+pub use self::passive::{Ejection, EjectionCause, Passive};
 
 /// How the health of an endpoint is found out. Two are the same check if they say the same.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]

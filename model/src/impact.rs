@@ -13,7 +13,7 @@ use crate::session::SessionRow;
 
 mod deadlines;
 
-pub use deadlines::Deadlines;
+pub use self::deadlines::Deadlines;
 
 /// What becomes of one living session.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -5,17 +5,14 @@
 //! byte-equal plans on every node.
 #![forbid(unsafe_code)]
 
-pub mod authority;
+pub mod admin_request;
 pub mod certificate;
 pub mod cluster_keys;
 pub mod command;
 mod decode;
-pub mod deed;
 pub mod diagnosis;
 pub mod digest;
 pub mod duration;
-pub mod errand;
-mod faults;
 pub mod fields;
 #[cfg(test)]
 mod fixture;
@@ -32,6 +29,7 @@ pub mod object;
 pub mod outcome;
 pub mod pin;
 pub mod plan;
+pub mod rbac;
 pub mod resource;
 pub mod review;
 pub mod schema;
@@ -39,12 +37,23 @@ pub mod sealing;
 pub mod session;
 pub mod state;
 pub mod status;
+pub mod user_event;
+mod validation;
 pub mod wire;
 
-pub use command::{Command, Proposal};
-pub use kind::Kind;
-pub use node::{Incarnation, NodeId};
-pub use object::{Object, ObjectKey};
-pub use outcome::{Outcome, Refusal};
-pub use plan::Plan;
-pub use state::State;
+#[doc(hidden)]
+pub use self::admin_request as errand;
+
+#[doc(hidden)]
+pub use self::user_event as deed;
+
+#[doc(hidden)]
+pub use self::rbac as authority;
+
+pub use crate::command::{Command, Proposal};
+pub use crate::kind::Kind;
+pub use crate::node::{Incarnation, NodeId};
+pub use crate::object::{Object, ObjectKey};
+pub use crate::outcome::{Outcome, Refusal};
+pub use crate::plan::Plan;
+pub use crate::state::State;

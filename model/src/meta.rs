@@ -12,9 +12,9 @@ use schemars::{JsonSchema, Schema};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use serde_json::{Value, json};
 
-pub use condition::{Condition, ConditionStatus};
-pub use managed_fields::{FieldsType, FieldsV1, ManagedFieldsEntry, ManagedFieldsOperation};
-pub use selector::{LabelSelector, LabelSelectorRequirement};
+pub use self::condition::{Condition, ConditionStatus};
+pub use self::managed_fields::{FieldsType, FieldsV1, ManagedFieldsEntry, ManagedFieldsOperation};
+pub use self::selector::{LabelSelector, LabelSelectorRequirement};
 
 /// Milliseconds since the Unix epoch, stamped by the leader; never read from a clock in this crate.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]

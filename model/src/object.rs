@@ -8,7 +8,6 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use crate::decode;
-use crate::faults::Faults;
 use crate::kind::Kind;
 use crate::meta::rules::NameRule;
 use crate::meta::{self, ObjectMeta};
@@ -20,8 +19,9 @@ use crate::resource::{
     GatewayClass, IpAddressPool, ListenerSet, Namespace, PolicyStatus, ReferenceGrant, ResourceQuota, Role,
     RoleBinding, RouteStatus, Secret, Service, TcpRoute, TlsRoute, UdpRoute,
 };
+use crate::validation::Faults;
 
-pub(crate) use variants::{for_each_pair, for_each_type, for_each_variant};
+pub(crate) use self::variants::{for_each_pair, for_each_type, for_each_variant};
 
 /// Kind, namespace and name: unique in a cluster at one time. Ordered as lists are.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]

@@ -18,9 +18,9 @@ mod endpoints;
 mod oldest;
 mod table;
 
-pub(crate) use compact::canonical;
+pub(crate) use self::compact::canonical;
 
-use endpoints::{Endpoints, Number};
+use self::endpoints::{Endpoints, Number};
 
 /// Number of a pool: given when its route first appears, never used twice. What pins name instead of the uid of a route.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]

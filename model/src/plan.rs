@@ -23,19 +23,21 @@ mod tables;
 mod tls;
 mod workers;
 
-pub use choice::{Affinity, AffinityKind, Choice, KeyKind, NoChoice, Phase, Replication, Why};
-pub(crate) use compile::compile_after;
-pub use compile::{Means, compile, compile_on, compile_opened, compile_with};
-pub use guard::{Amplification, ClientPrefix, DatagramBounds, GuardSettings, Rate, Refusal};
-pub(crate) use pool::undrained;
-pub use pool::{Entry, Pool, PoolId, Standing, Upstream};
-pub use settings::{
+pub use self::choice::{Affinity, AffinityKind, Choice, KeyKind, NoChoice, Phase, Replication, Why};
+pub(crate) use self::compile::compile_after;
+pub use self::compile::{Means, compile, compile_on, compile_opened, compile_with};
+pub use self::guard::{Amplification, ClientPrefix, DatagramBounds, GuardSettings, Rate, Refusal};
+pub(crate) use self::pool::undrained;
+pub use self::pool::{Entry, Pool, PoolId, Standing, Upstream};
+pub use self::settings::{
     BackendSettings, ClientSettings, ClientTrust, Keepalive, ProxyIn, ProxyOut, ProxyVersion, UdpSettings,
 };
-pub use sources::SourceFilter;
-pub use tls::{BackendTls, Certificate, HostPattern, Roots, Specificity, TlsHandling, TlsListener, TlsPort, Unmatched};
+pub use self::sources::SourceFilter;
+pub use self::tls::{
+    BackendTls, Certificate, HostPattern, Roots, Specificity, TlsHandling, TlsListener, TlsPort, Unmatched,
+};
 
-use memory::Memory;
+use self::memory::Memory;
 
 /// Everything a data plane needs. Immutable; unchanged tables and listeners are shared with the plan before it.
 #[derive(Clone)]

@@ -42,80 +42,80 @@ mod time_span;
 mod tls_route;
 mod udp_route;
 
-pub use address_range::{AddressRange, InvalidAddressRange};
-pub use api_token::{ApiToken, ApiTokenSpec};
-pub use backend::{Backend, BackendEndpoint, BackendSpec, BackendStatus};
-pub use backend_tls_policy::{
+pub use self::address_range::{AddressRange, InvalidAddressRange};
+pub use self::api_token::{ApiToken, ApiTokenSpec};
+pub use self::backend::{Backend, BackendEndpoint, BackendSpec, BackendStatus};
+pub use self::backend_tls_policy::{
     BackendTlsPolicy, BackendTlsPolicySpec, BackendTlsValidation, SubjectAltName, SubjectAltNameType,
 };
-pub use backend_traffic_policy::{
+pub use self::backend_traffic_policy::{
     AffinityReplication, AffinityType, BackendAffinity, BackendProxyProtocol, BackendProxyUdp, BackendProxyVersion,
     BackendTcpTimeout, BackendTimeout, BackendTrafficPolicy, BackendTrafficPolicySpec, BackendUdp, CircuitBreaker,
     ClientIpAffinity, PerEndpointCircuitBreaker, UdpMode,
 };
-pub use blob::Blob;
-pub use cidr::{Cidr, NotACidr};
-pub use client_traffic_policy::{
+pub use self::blob::Blob;
+pub use self::cidr::{Cidr, NotACidr};
+pub use self::client_traffic_policy::{
     AmplificationGuard, Authorization, AuthorizationAction, AuthorizationPrincipal, AuthorizationRule,
     ClientCertificate, ClientConnection, ClientConnectionLimit, ClientIdentity, ClientProxyProtocol, ClientRateLimit,
     ClientTcpTimeout, ClientTimeout, ClientTls, ClientTlsTimeout, ClientTrafficPolicy, ClientTrafficPolicySpec,
     ClientUdp, ConnectionRate, DatagramRateLimit, RateUnit, RefusalAction,
 };
-pub use config_map::ConfigMap;
-pub use drain::{
+pub use self::config_map::ConfigMap;
+pub use self::drain::{
     AtDeadline, Drain, DrainBackend, DrainEndpoint, DrainNode, DrainPace, DrainPhase, DrainRemaining, DrainSpec,
     DrainStatus, DrainTarget, DrainUdp, Drained,
 };
-pub use endpoint_slice::{
+pub use self::endpoint_slice::{
     AddressType, EndpointConditions, EndpointHints, EndpointPort, EndpointSlice, ForNode, ForZone, SliceEndpoint,
 };
-pub use endpoints::{EndpointAddress, EndpointSubset, Endpoints};
-pub(crate) use exposure_policy::port_range;
-pub use exposure_policy::{ExposurePolicy, ExposurePolicySpec};
-pub use floating_address::{
+pub use self::endpoints::{EndpointAddress, EndpointSubset, Endpoints};
+pub(crate) use self::exposure_policy::port_range;
+pub use self::exposure_policy::{ExposurePolicy, ExposurePolicySpec};
+pub use self::floating_address::{
     AddressMove, AddressUser, AddressUserKind, FloatingAddress, FloatingAddressSpec, FloatingAddressStatus,
 };
-pub use gateway::address::{GatewayAddress, GatewayStatusAddress};
-pub use gateway::tls::{
+pub use self::gateway::address::{GatewayAddress, GatewayStatusAddress};
+pub use self::gateway::tls::{
     FrontendTls, FrontendTlsConfig, FrontendValidation, FrontendValidationMode, GatewayBackendTls, GatewayTls,
     PortFrontendTls,
 };
-pub use gateway::{
+pub use self::gateway::{
     AllowedListeners, Gateway, GatewayInfrastructure, GatewaySpec, GatewayStatus, ListenerNamespaceScope,
     ListenerNamespaces, ListenerStatus,
 };
-pub use gateway_class::{GatewayClass, GatewayClassSpec, GatewayClassStatus, SupportedFeature};
-pub use health_check::{
+pub use self::gateway_class::{GatewayClass, GatewayClassSpec, GatewayClassStatus, SupportedFeature};
+pub use self::health_check::{
     ActiveHealthCheck, ActiveHealthCheckType, DnsActiveHealthCheck, HealthCheck, HealthCheckOverrides,
     HealthCheckPayload, HealthCheckPayloadType, HttpActiveHealthCheck, PassiveHealthCheck, SessionsOnDown, SlowStart,
     TcpActiveHealthCheck, TlsActiveHealthCheck, UdpActiveHealthCheck,
 };
-pub use ip_address_pool::{Announce, IpAddressPool, IpAddressPoolSpec, IpAddressPoolStatus, PoolPurpose};
-pub use keepalive::TcpKeepalive;
-pub use listener::{
+pub use self::ip_address_pool::{Announce, IpAddressPool, IpAddressPoolSpec, IpAddressPoolStatus, PoolPurpose};
+pub use self::keepalive::TcpKeepalive;
+pub use self::listener::{
     AllowedRoutes, Listener, ListenerTls, RouteGroupKind, RouteNamespaceScope, RouteNamespaces, TlsMode,
 };
-pub use listener_set::{ListenerSet, ListenerSetSpec, ListenerSetStatus};
-pub use namespace::{Namespace, NamespacePhase, NamespaceSpec, NamespaceStatus};
-pub use policy::{AnyPolicy, PolicyAncestorStatus, PolicyStatus, PolicyTarget};
-pub use reference::{
+pub use self::listener_set::{ListenerSet, ListenerSetSpec, ListenerSetStatus};
+pub use self::namespace::{Namespace, NamespacePhase, NamespaceSpec, NamespaceStatus};
+pub use self::policy::{AnyPolicy, PolicyAncestorStatus, PolicyStatus, PolicyTarget};
+pub use self::reference::{
     BackendRef, GATEWAY_GROUP, LocalObjectReference, ObjectReference, ParametersReference, ParentGatewayReference,
     ParentReference, ReferentReference, SecretReference,
 };
-pub use reference_grant::{ReferenceGrant, ReferenceGrantFrom, ReferenceGrantSpec, ReferenceGrantTo};
-pub use resource_quota::{ResourceQuota, ResourceQuotaSpec, ResourceQuotaStatus};
-pub use role::{ClusterRole, PolicyRule, Role};
-pub use role_binding::{ClusterRoleBinding, RBAC_GROUP, RoleBinding, RoleKind, RoleRef, Subject, SubjectKind};
-pub use route::{AnyRoute, RouteParentStatus, RouteRule, RouteSpec, RouteStatus};
-pub use rules::can_be_endpoint;
-pub use secret::Secret;
-pub use service::port::{IntOrString, IpProtocol, ServicePort};
-pub use service::status::{LoadBalancerIngress, LoadBalancerPortStatus, LoadBalancerStatus, ServiceStatus};
-pub use service::{
+pub use self::reference_grant::{ReferenceGrant, ReferenceGrantFrom, ReferenceGrantSpec, ReferenceGrantTo};
+pub use self::resource_quota::{ResourceQuota, ResourceQuotaSpec, ResourceQuotaStatus};
+pub use self::role::{ClusterRole, PolicyRule, Role};
+pub use self::role_binding::{ClusterRoleBinding, RBAC_GROUP, RoleBinding, RoleKind, RoleRef, Subject, SubjectKind};
+pub use self::route::{AnyRoute, RouteParentStatus, RouteRule, RouteSpec, RouteStatus};
+pub use self::rules::can_be_endpoint;
+pub use self::secret::Secret;
+pub use self::service::port::{IntOrString, IpProtocol, ServicePort};
+pub use self::service::status::{LoadBalancerIngress, LoadBalancerPortStatus, LoadBalancerStatus, ServiceStatus};
+pub use self::service::{
     ClientIpConfig, ExternalTrafficPolicy, InternalTrafficPolicy, IpFamily, IpFamilyPolicy, Service, ServiceSpec,
     ServiceType, SessionAffinity, SessionAffinityConfig,
 };
-pub use tcp_route::TcpRoute;
-pub use time_span::{NotATimeSpan, TimeSpan};
-pub use tls_route::{TlsRoute, TlsRouteSpec};
-pub use udp_route::UdpRoute;
+pub use self::tcp_route::TcpRoute;
+pub use self::time_span::{NotATimeSpan, TimeSpan};
+pub use self::tls_route::{TlsRoute, TlsRouteSpec};
+pub use self::udp_route::UdpRoute;

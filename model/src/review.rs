@@ -16,7 +16,7 @@ use crate::state::State;
 
 mod words;
 
-use words::{enumerate, name_of, opaque_kind, protocol_word, socket_words};
+use self::words::{enumerate, name_of, opaque_kind, protocol_word, socket_words};
 
 /// Which client is meant.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -13,7 +13,7 @@ use crate::kind::{Kind, KindInfo};
 use crate::object::for_each_type;
 use crate::resource::{RouteSpec, TlsRouteSpec};
 
-pub use editor::{json_schema, json_schema_path};
+pub use self::editor::{json_schema, json_schema_path};
 
 /// OpenAPI v3 components of `kind` at its stored version: schemas by name, complete in themselves.
 ///

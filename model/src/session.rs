@@ -17,11 +17,11 @@ mod filter;
 mod query;
 mod sort;
 
-pub use events::{Mark, Marks, NoMarks, SessionEvent, SessionEventQuery, SessionEvents};
-pub(crate) use filter::quantity;
-pub use filter::{Network, SessionFilter};
-pub use query::{NamedSession, Position, SessionPage, SessionQuery};
-pub use sort::{SessionSort, SortKey, SortValue};
+pub use self::events::{Mark, Marks, NoMarks, SessionEvent, SessionEventQuery, SessionEvents};
+pub(crate) use self::filter::quantity;
+pub use self::filter::{Network, SessionFilter};
+pub use self::query::{NamedSession, Position, SessionPage, SessionQuery};
+pub use self::sort::{SessionSort, SortKey, SortValue};
 
 /// Identity of a session in the cluster, for as long as it lives; never given twice.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]

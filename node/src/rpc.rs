@@ -12,12 +12,12 @@ use std::net::SocketAddr;
 
 use bytes::Bytes;
 use guideway_api::ports::{AuditPage, AuditQuery};
-use guideway_model::deed::Deed;
 use guideway_model::health::{Met, Watched};
 use guideway_model::impact::EffectCounts;
 use guideway_model::session::{
     LocalSessionId, Look, SessionDetail, SessionEventQuery, SessionEvents, SessionPage, SessionQuery,
 };
+use guideway_model::user_event::Deed;
 use guideway_model::{Command, Incarnation};
 use serde::{Deserialize, Serialize};
 

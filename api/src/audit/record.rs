@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 
 use axum::http::StatusCode;
-use guideway_model::errand::Errand;
+use guideway_model::admin_request::Errand;
 use serde_json::{Map, Value};
 
 use super::rate_limit::{LINES, LINES_IN_ALL, Whom};

@@ -2,7 +2,7 @@
 
 mod watch;
 
-use guideway_model::authority::{self, Attributes, GrantRefusal, ResourceAttributes, authorize};
+use guideway_model::rbac::{self, Attributes, GrantRefusal, ResourceAttributes, authorize};
 use guideway_model::{Kind, Object, State};
 
 use crate::catalog::{Resource, Source, Verb};

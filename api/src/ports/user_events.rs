@@ -2,7 +2,7 @@
 
 use futures_util::future::BoxFuture;
 use guideway_model::NodeId;
-use guideway_model::deed::{About, Act, Deed};
+use guideway_model::user_event::{About, Act, Deed};
 
 /// The deeds of every node. Implementations bound the wait for a node themselves, to a few seconds.
 pub trait Deeds: Send + Sync + 'static {

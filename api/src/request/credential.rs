@@ -3,9 +3,9 @@
 use axum::http::HeaderMap;
 use axum::http::header::AUTHORIZATION;
 use guideway_identity::{ApiToken, Digest, UserIdentity};
-use guideway_model::authority::User;
 use guideway_model::meta::{Timestamp, Uid};
 use guideway_model::object::ObjectKey;
+use guideway_model::rbac::User;
 use guideway_model::{Kind, Object, State, resource};
 
 use super::cookie::Cookie;

@@ -4,8 +4,8 @@
 use axum::body::Body;
 use axum::http::{Response, StatusCode};
 use guideway_model::State;
-use guideway_model::authority::{Attributes, ResourceAttributes, User, authorize, held};
 use guideway_model::outcome::{Cause, CauseReason};
+use guideway_model::rbac::{Attributes, ResourceAttributes, User, authorize, held};
 use serde_json::{Value, json};
 
 use crate::catalog::AccessReview;

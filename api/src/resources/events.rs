@@ -7,10 +7,10 @@ mod names;
 
 use axum::body::Body;
 use axum::http::{Response, StatusCode};
-use guideway_model::deed::{About, Act, Deed, Deeds};
 use guideway_model::diagnosis::{advice, explain};
 use guideway_model::meta::{Timestamp, UnixMillis};
 use guideway_model::state::{DEFAULT_NAMESPACE, Event, Happening, Sighting};
+use guideway_model::user_event::{About, Act, Deed, Deeds};
 use guideway_model::{NodeId, Object, State};
 use serde_json::{Value, json};
 

@@ -2,12 +2,12 @@
 
 use std::collections::BTreeMap;
 
-use guideway_model::authority::built_in::is_viewed;
-use guideway_model::deed::{About, Act};
 use guideway_model::node::Protocol;
 use guideway_model::object::ObjectKey;
+use guideway_model::rbac::built_in::is_viewed;
 use guideway_model::resource::Drain;
 use guideway_model::session::{SessionId, SessionRow};
+use guideway_model::user_event::{About, Act};
 use guideway_model::{Kind, NodeId, Object, State};
 
 use crate::catalog::{Source, Verb, api_version};

@@ -16,7 +16,6 @@ use guideway_api::ports::{
 };
 use guideway_api::{AuditLog, Limits, Options, Transport, router, serve};
 use guideway_identity::{ApiToken, CookieKey, SealingKeys};
-use guideway_model::deed::{self as kept, About, Act};
 use guideway_model::health::{LastProbe, Met, Watched};
 use guideway_model::meta::{Uid, UnixMillis};
 use guideway_model::node::{NodeFacts, NodeFigures, NodeView, Role};
@@ -24,6 +23,7 @@ use guideway_model::object::FieldValidation;
 use guideway_model::sealing::{Sealer, SealerFault};
 use guideway_model::session::{Look, Marks, SessionDetail, SessionFilter, SessionId, SessionQuery};
 use guideway_model::state::Applied;
+use guideway_model::user_event::{self as kept, About, Act};
 use guideway_model::{Command, Incarnation, Kind, NodeId, Object, Plan, Proposal, State};
 use live::LiveSessions;
 use tokio::net::TcpListener;

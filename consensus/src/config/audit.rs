@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
-use guideway_model::errand::Errand;
+use guideway_model::admin_request::Errand;
 
 /// Writes one errand down.
 pub type WriteErrand = Box<dyn FnOnce(Errand) + Send>;

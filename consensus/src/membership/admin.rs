@@ -8,8 +8,8 @@ use std::future::Future;
 use std::net::IpAddr;
 
 use bytes::Bytes;
+use guideway_model::admin_request::{Act, Errand};
 use guideway_model::command::Command;
-use guideway_model::errand::{Act, Errand};
 use guideway_model::{NodeId, Outcome, wire};
 
 use crate::config::audit::WriteErrand;

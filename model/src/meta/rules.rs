@@ -1,9 +1,9 @@
 //! Rules of `metadata` (Kubernetes ObjectMeta).
 
 use super::ObjectMeta;
-use crate::faults::{Faults, ShownText};
 use crate::format::{self, is_label_value, is_qualified_name};
 use crate::kind::KindInfo;
+use crate::validation::{Faults, ShownText};
 
 /// Longest name of an object.
 const NAME_MOST: usize = 253;

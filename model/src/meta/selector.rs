@@ -6,7 +6,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::rules::{check_label, check_label_key};
-use crate::faults::Faults;
+use crate::validation::Faults;
 
 /// Kubernetes label selector; empty selects everything.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]

@@ -16,9 +16,9 @@ mod make;
 mod share;
 mod wants;
 
-pub(super) use make::Making;
-pub(crate) use share::undrained;
-pub(crate) use wants::{Wants, originates_tls, wants};
+pub(super) use self::make::Making;
+pub(crate) use self::share::undrained;
+pub(crate) use self::wants::{Wants, originates_tls, wants};
 
 /// Identity of a pool, stable across edits.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]

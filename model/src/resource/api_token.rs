@@ -4,9 +4,9 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::rules::{IMMUTABLE, Rules};
-use crate::faults::Faults;
 use crate::format;
 use crate::meta::{ObjectMeta, Timestamp};
+use crate::validation::Faults;
 
 /// guideway.dev/v1alpha1 ApiToken. Its name is the public part of the token; deleting it revokes the token.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]

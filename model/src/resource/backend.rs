@@ -8,9 +8,9 @@ use serde::{Deserialize, Serialize};
 use super::health_check::HealthCheck;
 use super::reference::weight_one;
 use super::rules::{Rules, check_endpoint_address, repeated};
-use crate::faults::Faults;
 use crate::format::{self, is_label_value, labels_fit};
 use crate::meta::{Condition, ObjectMeta, is_default};
+use crate::validation::Faults;
 
 /// guideway.dev/v1alpha1 Backend.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]

@@ -8,9 +8,9 @@ use serde::{Deserialize, Serialize};
 use super::policy::{PolicyStatus, PolicyTarget, check_targets};
 use super::reference::LocalObjectReference;
 use super::rules::Rules;
-use crate::faults::Faults;
 use crate::format;
 use crate::meta::{ObjectMeta, is_default};
+use crate::validation::Faults;
 
 /// gateway.networking.k8s.io/v1 BackendTLSPolicy.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]

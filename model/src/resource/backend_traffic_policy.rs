@@ -8,18 +8,18 @@ use super::keepalive::TcpKeepalive;
 use super::policy::{PolicyStatus, PolicyTarget, check_kinds, check_targets};
 use super::rules::Rules;
 use super::time_span::{SpanBounds, TimeSpan};
-use crate::faults::Faults;
 use crate::kind::Kind;
 use crate::meta::{ObjectMeta, is_default};
 use crate::plan::{BackendSettings, UdpSettings};
+use crate::validation::Faults;
 
 mod affinity;
 mod circuit_breaker;
 mod proxy_protocol;
 
-pub use affinity::{AffinityReplication, AffinityType, BackendAffinity, ClientIpAffinity};
-pub use circuit_breaker::{CircuitBreaker, PerEndpointCircuitBreaker};
-pub use proxy_protocol::{BackendProxyProtocol, BackendProxyUdp, BackendProxyVersion};
+pub use self::affinity::{AffinityReplication, AffinityType, BackendAffinity, ClientIpAffinity};
+pub use self::circuit_breaker::{CircuitBreaker, PerEndpointCircuitBreaker};
+pub use self::proxy_protocol::{BackendProxyProtocol, BackendProxyUdp, BackendProxyVersion};
 
 /// guideway.dev/v1alpha1 BackendTrafficPolicy.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]

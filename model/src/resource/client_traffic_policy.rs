@@ -9,10 +9,10 @@ use super::keepalive::TcpKeepalive;
 use super::policy::{PolicyStatus, PolicyTarget, check_kinds, check_targets};
 use super::rules::Rules;
 use super::time_span::{SpanBounds, TimeSpan};
-use crate::faults::Faults;
 use crate::kind::Kind;
 use crate::meta::{ObjectMeta, is_default};
 use crate::plan::{ClientSettings, GuardSettings, Refusal, SourceFilter};
+use crate::validation::Faults;
 
 mod authorization;
 mod client_certificate;
@@ -21,14 +21,14 @@ mod proxy_protocol;
 mod tls;
 mod udp;
 
-pub use authorization::{Authorization, AuthorizationAction, AuthorizationPrincipal, AuthorizationRule};
-pub use client_certificate::ClientCertificate;
-pub use limits::{
+pub use self::authorization::{Authorization, AuthorizationAction, AuthorizationPrincipal, AuthorizationRule};
+pub use self::client_certificate::ClientCertificate;
+pub use self::limits::{
     ClientConnection, ClientConnectionLimit, ClientIdentity, ClientRateLimit, ConnectionRate, RateUnit, RefusalAction,
 };
-pub use proxy_protocol::ClientProxyProtocol;
-pub use tls::ClientTls;
-pub use udp::{AmplificationGuard, ClientUdp, DatagramRateLimit};
+pub use self::proxy_protocol::ClientProxyProtocol;
+pub use self::tls::ClientTls;
+pub use self::udp::{AmplificationGuard, ClientUdp, DatagramRateLimit};
 
 /// guideway.dev/v1alpha1 ClientTrafficPolicy.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]

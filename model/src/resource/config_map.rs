@@ -8,8 +8,8 @@ use serde::{Deserialize, Serialize};
 use super::blob::Blob;
 use super::data::{check_immutable, check_keys, check_size};
 use super::rules::Rules;
-use crate::faults::Faults;
 use crate::meta::ObjectMeta;
+use crate::validation::Faults;
 
 /// core/v1 ConfigMap.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]

@@ -1,6 +1,6 @@
 //! What Secret and ConfigMap have in common: keys, size, and data that must not change any more.
 
-use crate::faults::Faults;
+use crate::validation::Faults;
 
 /// Most bytes of all values of a Secret or a ConfigMap together, as in Kubernetes: 1 MiB.
 const MOST_BYTES: usize = 1024 * 1024;

@@ -8,9 +8,9 @@ use serde::{Deserialize, Serialize};
 
 use super::rules::{IMMUTABLE, Rules, check_endpoint_address};
 use super::time_span::{SpanBounds, TimeSpan};
-use crate::faults::Faults;
 use crate::format;
 use crate::meta::{Condition, ObjectMeta, Timestamp, UnixMillis, is_default};
+use crate::validation::Faults;
 
 /// guideway.dev/v1alpha1 Drain.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]

@@ -8,8 +8,8 @@ use serde::{Deserialize, Serialize};
 use super::endpoint_slice::{EndpointConditions, EndpointPort, EndpointSlice, SliceEndpoint};
 use super::reference::ObjectReference;
 use super::rules::{Rules, check_endpoint_address, repeated};
-use crate::faults::Faults;
 use crate::meta::ObjectMeta;
+use crate::validation::Faults;
 
 /// core/v1 Endpoints. Its endpoints are added to those of the Service's EndpointSlices.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]

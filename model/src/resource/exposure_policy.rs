@@ -8,9 +8,9 @@ use serde::{Deserialize, Serialize};
 use super::address_range::AddressRange;
 use super::rules::Rules;
 use super::service::port::IntOrString;
-use crate::faults::Faults;
 use crate::format;
 use crate::meta::{ObjectMeta, is_default};
+use crate::validation::Faults;
 
 /// guideway.dev/v1alpha1 ExposurePolicy. A write must satisfy every one in its namespace; what is stored keeps working.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]

@@ -7,10 +7,10 @@ use serde::{Deserialize, Serialize};
 
 use super::ip_address_pool::Announce;
 use super::rules::Rules;
-use crate::faults::Faults;
 use crate::floating::MoveReason;
 use crate::meta::rules::NameRule;
 use crate::meta::{Condition, ObjectMeta, Timestamp, is_default};
+use crate::validation::Faults;
 
 /// guideway.dev/v1alpha1 FloatingAddress: an assigned address of an IPAddressPool, which is its name. The cluster creates and
 /// deletes these objects.

@@ -5,9 +5,9 @@ use serde::{Deserialize, Serialize};
 
 use super::reference::ParametersReference;
 use super::rules::{IMMUTABLE, Rules};
-use crate::faults::Faults;
 use crate::format;
 use crate::meta::{Condition, ObjectMeta, is_default};
+use crate::validation::Faults;
 
 /// gateway.networking.k8s.io/v1 GatewayClass.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]

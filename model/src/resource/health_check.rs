@@ -9,17 +9,17 @@ use serde::{Deserialize, Serialize};
 
 use super::rules::check_endpoint_address;
 use super::time_span::{SpanBounds, TimeSpan};
-use crate::faults::Faults;
 use crate::health::{Check, Exclusion, Passive};
 use crate::meta::is_default;
 use crate::plan::ProxyVersion;
+use crate::validation::Faults;
 
 mod passive;
 mod preset;
 mod probe;
 
-pub use passive::PassiveHealthCheck;
-pub use probe::{
+pub use self::passive::PassiveHealthCheck;
+pub use self::probe::{
     ActiveHealthCheckType, DnsActiveHealthCheck, HealthCheckPayload, HealthCheckPayloadType, HttpActiveHealthCheck,
     TcpActiveHealthCheck, TlsActiveHealthCheck, UdpActiveHealthCheck,
 };

@@ -7,8 +7,8 @@ use serde::{Deserialize, Serialize};
 
 use super::address_range::AddressRange;
 use super::rules::Rules;
-use crate::faults::Faults;
 use crate::meta::{LabelSelector, ObjectMeta, is_default};
+use crate::validation::Faults;
 
 /// guideway.dev/v1alpha1 IPAddressPool: floating addresses for Gateways, Services of type LoadBalancer and the API.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]

@@ -4,8 +4,8 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::time_span::{SpanBounds, TimeSpan};
-use crate::faults::Faults;
 use crate::plan::Keepalive;
+use crate::validation::Faults;
 
 /// TCP keepalive; an empty one turns it on with the kernel's values.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]

@@ -12,7 +12,7 @@ use super::reference::{SecretReference, gateway_group};
 use crate::format;
 use crate::meta::LabelSelector;
 
-pub(super) use rules::check_listeners;
+pub(super) use self::rules::check_listeners;
 
 /// A port and protocol on each address of a Gateway.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]

@@ -7,8 +7,8 @@ use super::gateway::ListenerStatus;
 use super::listener::{Listener, check_listeners};
 use super::reference::ParentGatewayReference;
 use super::rules::Rules;
-use crate::faults::Faults;
 use crate::meta::{Condition, ObjectMeta, is_default};
+use crate::validation::Faults;
 
 /// gateway.networking.k8s.io/v1 ListenerSet.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]

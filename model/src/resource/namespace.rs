@@ -4,10 +4,10 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::rules::Rules;
-use crate::faults::Faults;
 use crate::format::is_label_value;
 use crate::meta::rules::{NameRule, check_qualified_name};
 use crate::meta::{Condition, ObjectMeta, is_default};
+use crate::validation::Faults;
 
 /// core/v1 Namespace.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]

@@ -4,10 +4,10 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::reference::ParentReference;
-use crate::faults::Faults;
 use crate::format;
 use crate::kind::Kind;
 use crate::meta::{Condition, ObjectMeta};
+use crate::validation::Faults;
 
 /// An object in the policy's own namespace, or a part of it, that a policy is for.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]

@@ -4,9 +4,9 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::rules::Rules;
-use crate::faults::Faults;
 use crate::format;
 use crate::meta::ObjectMeta;
+use crate::validation::Faults;
 
 /// gateway.networking.k8s.io/v1 ReferenceGrant. It has no status.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]

@@ -7,9 +7,9 @@ use serde::{Deserialize, Serialize};
 
 use super::rules::Rules;
 use super::service::port::IntOrString;
-use crate::faults::Faults;
 use crate::meta::{ObjectMeta, is_default};
 use crate::state::index::Measure;
+use crate::validation::Faults;
 
 /// core/v1 ResourceQuota.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]

@@ -4,9 +4,9 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::rules::Rules;
-use crate::faults::Faults;
 use crate::meta::ObjectMeta;
 use crate::meta::rules::NameRule;
+use crate::validation::Faults;
 
 /// rbac.authorization.k8s.io/v1 Role: what may be done in its namespace.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]

@@ -4,9 +4,9 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::rules::{IMMUTABLE, Rules};
-use crate::faults::Faults;
 use crate::meta::ObjectMeta;
 use crate::meta::rules::NameRule;
+use crate::validation::Faults;
 
 /// The group of roles and bindings, and of the users and groups that bindings name.
 pub const RBAC_GROUP: &str = "rbac.authorization.k8s.io";

@@ -4,10 +4,10 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::reference::{BackendRef, ParentReference};
-use crate::faults::Faults;
 use crate::format;
 use crate::kind::Kind;
 use crate::meta::{Condition, ObjectMeta};
+use crate::validation::Faults;
 
 /// `spec` of a TCPRoute and a UDPRoute; part of that of a TLSRoute.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr};
 
-use crate::faults::Faults;
 use crate::meta::rules::NameRule;
+use crate::validation::Faults;
 
 /// Message for a field that must keep its value, as the standard words it.
 pub(crate) const IMMUTABLE: &str = "field is immutable";

@@ -9,9 +9,9 @@ use serde::{Deserialize, Serialize};
 use super::blob::Blob;
 use super::data::{check_immutable, check_keys, check_size};
 use super::rules::{IMMUTABLE, Rules};
-use crate::faults::Faults;
 use crate::meta::ObjectMeta;
 use crate::sealing::Sealed;
+use crate::validation::Faults;
 
 /// core/v1 Secret.
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]

@@ -5,8 +5,8 @@ use serde::{Deserialize, Serialize};
 
 use super::route::{RouteSpec, RouteStatus};
 use super::rules::Rules;
-use crate::faults::Faults;
 use crate::meta::{ObjectMeta, is_default};
+use crate::validation::Faults;
 
 /// gateway.networking.k8s.io/v1 TCPRoute.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]

@@ -7,8 +7,8 @@ use std::time::Duration;
 use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 use serde::{Deserialize, Serialize};
 
-use crate::faults::Faults;
 use crate::format;
+use crate::validation::Faults;
 
 /// One to four numbers of one to five digits, each with its unit `h`, `m`, `s` or `ms`, such as `1h30m`. Kept as it was
 /// written, so that what is read is what was sent.

@@ -8,9 +8,9 @@ use serde_json::{Value, json};
 
 use super::route::{RouteSpec, RouteStatus};
 use super::rules::Rules;
-use crate::faults::Faults;
 use crate::format;
 use crate::meta::{ObjectMeta, is_default};
+use crate::validation::Faults;
 
 /// gateway.networking.k8s.io/v1 TLSRoute.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]

@@ -11,7 +11,7 @@ use crate::kind::Kind;
 
 mod check;
 
-pub(crate) use check::Unknown;
+pub(crate) use self::check::Unknown;
 
 /// Shape of one value.
 #[derive(Debug)]

@@ -12,9 +12,9 @@ use crate::plan::Why;
 mod network;
 mod parse;
 
-pub(crate) use parse::quantity;
+pub(crate) use self::parse::quantity;
 
-pub use network::Network;
+pub use self::network::Network;
 
 /// Which sessions are meant: those that pass every test. The default means all.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -4,9 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use super::batch::Batch;
+use super::reconcile::Events;
 use super::roles::{check_built_in_role, is_built_in_role};
-use super::settle::Events;
-use super::{Cluster, State, halves};
+use super::{Cluster, State, subresources};
 use crate::command::{Command, Part, Proposal};
 use crate::kind::Kind;
 use crate::meta::{Timestamp, Uid};
@@ -312,7 +312,7 @@ impl State {
         meta.deletion_timestamp = None;
         meta.generation = 1;
         meta.resource_version = 0;
-        self.put(batch, halves::with_fresh_status(labelled(object)));
+        self.put(batch, subresources::with_fresh_status(labelled(object)));
     }
 
     fn replace(
@@ -336,9 +336,9 @@ impl State {
                 self.admit_addresses(&object, Some(stored))?;
                 self.admit_exposure(&object, Some(stored))?;
                 self.admit_usage(&object, Some(stored))?;
-                halves::with_main(stored, labelled(object))
+                subresources::with_main(stored, labelled(object))
             }
-            Part::Status => keep_ours(self, stored, halves::with_status(stored, &object)),
+            Part::Status => keep_ours(self, stored, subresources::with_status(stored, &object)),
         };
         // Put even if nothing changed: the batch then answers with the object, and costs no revision.
         self.put(batch, replaced);

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::State;
 use super::events::{Happening, Sighting};
 use super::index::{AttachPoint, Name, Takes};
-use super::settle::{Events, Work};
+use super::reconcile::{Events, Work};
 use crate::diagnosis::{Cause, Finding, Subject};
 use crate::meta::Uid;
 use crate::node::{BindResult, Incarnation, NodeId, NodeRecord, SocketKey};

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use super::State;
 use super::pools::{Past, PoolRecord, WeightedList};
-use super::settle::Events;
+use super::reconcile::Events;
 use crate::meta::UnixMillis;
 use crate::object::ObjectKey;
 use crate::outcome::Refusal;

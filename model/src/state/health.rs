@@ -24,7 +24,7 @@ use super::State;
 use super::edges::Edges;
 use super::events::Happening;
 use super::pools::names;
-use super::settle::Events;
+use super::reconcile::Events;
 use crate::health::{Opinion, Probe, Verdict, Vote, Watched};
 use crate::meta::UnixMillis;
 use crate::node::{Incarnation, NodeId};

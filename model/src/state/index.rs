@@ -22,12 +22,12 @@ mod name;
 mod sockets;
 mod usage;
 
-pub(crate) use certified::{Certified, CertifiedName};
-pub(crate) use links::{backend_key, parent_key, parent_of_set, secret_name, target_key};
-pub(crate) use merged::MergedSet;
-pub(crate) use name::{AttachPoint, Claim, Name, Rank, Seniority, Takes};
-pub(crate) use sockets::{Conflict, Holder};
-pub(crate) use usage::{Measure, Usage, measures};
+pub(crate) use self::certified::{Certified, CertifiedName};
+pub(crate) use self::links::{backend_key, parent_key, parent_of_set, secret_name, target_key};
+pub(crate) use self::merged::MergedSet;
+pub(crate) use self::name::{AttachPoint, Claim, Name, Rank, Seniority, Takes};
+pub(crate) use self::sockets::{Conflict, Holder};
+pub(crate) use self::usage::{Measure, Usage, measures};
 
 /// The sockets that one Gateway or ListenerSet claims, each with its listener.
 pub(crate) type Claims = BTreeSet<(SocketKey, Claim)>;

@@ -5,7 +5,7 @@
 
 use super::State;
 use super::batch::Batch;
-use super::settle::Events;
+use super::reconcile::Events;
 use crate::command::Command;
 use crate::kind::Kind;
 use crate::node::NodeFacts;

@@ -8,7 +8,7 @@ use imbl::OrdMap;
 
 use super::State;
 use super::events::Happening;
-use super::settle::Events;
+use super::reconcile::Events;
 use crate::node::{BindResult, Incarnation, NodeFacts, NodeId, NodeRecord, SocketKey};
 use crate::object::Object;
 use crate::outcome::Refusal;

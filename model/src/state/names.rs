@@ -20,7 +20,7 @@ use super::State;
 use super::events::{Happening, Renaming};
 use super::health::after;
 use super::index::Name;
-use super::settle::Events;
+use super::reconcile::Events;
 use crate::health::shorten;
 use crate::kind::Kind;
 use crate::meta::UnixMillis;

@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 use super::State;
-use super::settle::Events;
+use super::reconcile::Events;
 use crate::node::{BindAddress, Incarnation, NodeId, SocketKey};
 use crate::outcome::Refusal;
 

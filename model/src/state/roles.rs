@@ -4,11 +4,11 @@ use std::sync::Arc;
 
 use super::State;
 use super::batch::Batch;
-use crate::authority::built_in::{BUILT_IN_ROLES, rules_of};
 use crate::kind::Kind;
 use crate::meta::{ObjectMeta, Uid};
 use crate::object::{Object, ObjectKey};
 use crate::outcome::Refusal;
+use crate::rbac::built_in::{BUILT_IN_ROLES, rules_of};
 use crate::resource::ClusterRole;
 
 /// Marks the ClusterRoles that every cluster has.

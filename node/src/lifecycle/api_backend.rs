@@ -11,11 +11,11 @@ use guideway_api::ports::{
     ProposeFailure, ReadFailure, ReadinessCheck,
 };
 use guideway_consensus::{Consensus, ProposeError, Quorum, ReadError};
-use guideway_model::deed::{About, Act};
 use guideway_model::health::Watched;
 use guideway_model::node::NodeView;
 use guideway_model::sealing::Sealer;
 use guideway_model::state::Applied;
+use guideway_model::user_event::{About, Act};
 use guideway_model::{Command, NodeId};
 use tokio::sync::watch;
 

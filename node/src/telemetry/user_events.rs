@@ -3,7 +3,7 @@
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use guideway_model::Incarnation;
-use guideway_model::deed::{About, Act, Deed, Deeds};
+use guideway_model::user_event::{About, Act, Deed, Deeds};
 use metrics::Gauge;
 
 use crate::system::clock::now;

@@ -2,7 +2,7 @@
 
 use axum::http::HeaderMap;
 use guideway_model::State;
-use guideway_model::authority::{AUTHENTICATED, Attributes, ResourceAttributes, User, authorize};
+use guideway_model::rbac::{AUTHENTICATED, Attributes, ResourceAttributes, User, authorize};
 
 use crate::http::auth_failure::Refused;
 use crate::http::status::Status;

@@ -5,10 +5,10 @@ use std::time::Duration;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::faults::Faults;
 use crate::meta::is_default;
 use crate::plan::{Affinity, AffinityKind, Replication};
 use crate::resource::time_span::{SpanBounds, TimeSpan};
+use crate::validation::Faults;
 
 /// How long a client is remembered after its last session unless something else is asked for: three hours, as a Service of
 /// Kubernetes has it.

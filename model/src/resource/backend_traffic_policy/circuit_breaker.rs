@@ -3,7 +3,7 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::faults::Faults;
+use crate::validation::Faults;
 
 /// How many sessions wait for one endpoint unless something else is asked for: as many as in Envoy Gateway.
 const PENDING: u32 = 1024;

@@ -6,9 +6,9 @@ use std::sync::Arc;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::faults::Faults;
 use crate::plan::SourceFilter;
 use crate::resource::cidr::Cidr;
+use crate::validation::Faults;
 
 /// Networks at most in all rules of one policy. A body of at most 3 MiB holds as many of any usual length.
 const NETWORKS: usize = 100_000;

@@ -5,10 +5,10 @@ use std::time::Duration;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::faults::Faults;
 use crate::meta::is_default;
 use crate::plan::{ClientPrefix, Rate};
 use crate::resource::time_span::{SpanBounds, TimeSpan};
+use crate::validation::Faults;
 
 /// Bounds of connections. All of them hold on each node by itself.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]

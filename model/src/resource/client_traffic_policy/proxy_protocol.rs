@@ -6,11 +6,11 @@ use std::time::Duration;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::faults::Faults;
 use crate::meta::is_default;
 use crate::plan::ProxyIn;
 use crate::resource::time_span::{SpanBounds, TimeSpan};
 use crate::session::Network;
+use crate::validation::Faults;
 
 /// How long a header may take to be whole, from accept, where a policy does not say.
 const TIMEOUT: Duration = Duration::from_secs(5);

@@ -3,8 +3,8 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::faults::Faults;
 use crate::resource::rules::repeated;
+use crate::validation::Faults;
 
 /// The longest protocol name (RFC 7301, 3.1).
 const NAME_BYTES: usize = 255;

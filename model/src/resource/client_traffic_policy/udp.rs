@@ -5,9 +5,9 @@ use std::time::Duration;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::faults::Faults;
 use crate::meta::is_default;
 use crate::plan::{Amplification, DatagramBounds, Rate};
+use crate::validation::Faults;
 
 /// Bounds of UDP flows, on each node; beyond `maxFlows` and `maxFlowsPerClient` new flows are not admitted.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]

@@ -3,10 +3,10 @@
 use std::net::IpAddr;
 
 use super::{AddressType, EndpointPort, EndpointSlice, SliceEndpoint};
-use crate::faults::Faults;
 use crate::format::{self, is_dns_label, labels_fit};
 use crate::meta::rules::{check_label, check_qualified_name};
 use crate::resource::rules::{IMMUTABLE, Rules, check_endpoint_address, repeated};
+use crate::validation::Faults;
 
 impl Rules for EndpointSlice {
     fn check(&self, _version: &str, faults: &mut Faults) {

@@ -6,10 +6,10 @@ use std::net::IpAddr;
 use super::address::GatewayAddress;
 use super::tls::FrontendTls;
 use super::{Gateway, GatewayInfrastructure};
-use crate::faults::Faults;
 use crate::format::{self, is_label_value};
 use crate::resource::listener::check_listeners;
 use crate::resource::rules::{Rules, repeated};
+use crate::validation::Faults;
 
 impl Rules for Gateway {
     fn check(&self, _version: &str, faults: &mut Faults) {

@@ -5,9 +5,9 @@ use std::time::Duration;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::faults::Faults;
 use crate::health::Passive;
 use crate::resource::time_span::{SpanBounds, TimeSpan};
+use crate::validation::Faults;
 
 /// Failures in a row that are enough, unless something else is asked for.
 const CONSECUTIVE: u32 = 5;

@@ -5,11 +5,11 @@ use serde::{Deserialize, Serialize};
 
 use super::{ActiveHealthCheck, preset};
 use crate::certificate;
-use crate::faults::Faults;
 use crate::format;
 use crate::health::{DnsProbe, Exchange, HttpProbe, Probe, TlsProbe, Trust};
 use crate::meta::is_default;
 use crate::resource::{BackendTlsValidation, Blob};
+use crate::validation::Faults;
 
 /// What is asked.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]

@@ -1,8 +1,8 @@
 //! Rules of listeners, in the words of the standard's CEL messages.
 
 use super::{Listener, TlsMode};
-use crate::faults::Faults;
 use crate::resource::rules::repeated;
+use crate::validation::Faults;
 
 /// Checks `spec.listeners` of a Gateway or a ListenerSet; the words of the standard are the same for both.
 pub(in crate::resource) fn check_listeners(listeners: &[Listener], faults: &mut Faults) {

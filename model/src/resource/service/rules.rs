@@ -4,10 +4,10 @@ use std::net::IpAddr;
 
 use super::port::{IntOrString, ServicePort};
 use super::{ExternalTrafficPolicy, Service, ServiceSpec, ServiceType};
-use crate::faults::Faults;
 use crate::format::{self, is_dns_label, is_port_name, labels_fit};
 use crate::meta::rules::{NameRule, check_label, check_qualified_name};
 use crate::resource::rules::{Rules, check_endpoint_address, repeated};
+use crate::validation::Faults;
 
 /// Cluster address of a Service that has none.
 const HEADLESS: &str = "None";

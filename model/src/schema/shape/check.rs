@@ -7,8 +7,8 @@ use std::net::IpAddr;
 use serde_json::{Map, Value};
 
 use super::{Field, List, Shape, Text, TextFormat};
-use crate::faults::Faults;
 use crate::resource::Blob;
+use crate::validation::Faults;
 use crate::{duration, format};
 
 /// Paths of fields that the type does not have; those beyond [`UNKNOWN_MOST`] are not listed.

@@ -13,7 +13,7 @@ use crate::resource::{AddressUser, FloatingAddress, GatewayAddress};
 use crate::state::State;
 use crate::state::batch::Batch;
 use crate::state::index::{Name, Seniority};
-use crate::state::settle::Events;
+use crate::state::reconcile::Events;
 
 impl State {
     /// Brings allocations and generated objects in line with the objects in `batch`.

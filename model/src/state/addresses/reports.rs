@@ -9,7 +9,7 @@ use crate::node::{BindAddress, BindResult, Incarnation, NodeId, NodeRecord, Prot
 use crate::outcome::Refusal;
 use crate::resource::Announce;
 use crate::state::State;
-use crate::state::settle::Events;
+use crate::state::reconcile::Events;
 
 impl State {
     /// The addresses that the nodes must announce, ascending.

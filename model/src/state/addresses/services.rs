@@ -12,7 +12,7 @@ use crate::object::{FieldValidation, Object, ObjectKey};
 use crate::resource::{IpFamily, IpFamilyPolicy, IpProtocol, Service, ServicePort, ServiceType};
 use crate::state::batch::Batch;
 use crate::state::index::Name;
-use crate::state::{BUILT_IN_CLASS, State, halves};
+use crate::state::{BUILT_IN_CLASS, State, subresources};
 use crate::status::addresses::is_usable;
 
 /// Begins the names of generated objects.
@@ -166,7 +166,7 @@ impl State {
                         owner_references,
                         ..stored.meta().clone()
                     };
-                    let replaced = halves::with_main(stored, object);
+                    let replaced = subresources::with_main(stored, object);
                     self.put(batch, replaced);
                 }
                 None if self.objects.len() < State::OBJECTS_KEPT => {

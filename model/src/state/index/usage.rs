@@ -7,7 +7,7 @@ use imbl::OrdMap;
 use crate::kind::Kind;
 use crate::object::{Object, ObjectKey};
 use crate::resource::ServiceType;
-use crate::state::halves;
+use crate::state::subresources;
 
 /// Something that is counted for a namespace.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -58,7 +58,7 @@ impl fmt::Display for Measure {
 /// What an object counts for by itself.
 pub(crate) fn measures(object: &Object) -> [(Measure, u64); 4] {
     // Without what the cluster changes by itself, so that an object measures the same before and after it is stored.
-    let mut bare = halves::with_fresh_status(object.clone());
+    let mut bare = subresources::with_fresh_status(object.clone());
     let meta = bare.meta_mut();
     (meta.resource_version, meta.generation, meta.creation_timestamp) = (0, 0, None);
     meta.uid.0.clear();

@@ -14,7 +14,7 @@ use crate::outcome::Outcome;
 use crate::plan::tests::compile_small;
 use crate::resource::{Gateway, ListenerStatus};
 use crate::state::index::{Name, parent_of_set};
-use crate::state::{State, halves};
+use crate::state::{State, subresources};
 
 /// When the first command is proposed, in milliseconds.
 const START: u64 = 1_000_000_000;
@@ -60,7 +60,7 @@ pub(super) fn check_derived(state: &State, settled: UnixMillis) {
 
 /// Deriving the status of an object that has none gives the same conditions of ours, times aside.
 fn check_status_from_nothing(state: &State, object: &Object) {
-    let bare = halves::with_fresh_status(object.clone());
+    let bare = subresources::with_fresh_status(object.clone());
     let derived = state.stated(&bare).unwrap_or(bare);
     if let (Some(derived), Some(object)) = (derived.as_route(), object.as_route()) {
         for (derived, stored) in derived.status.parents.iter().zip(&object.status.parents) {

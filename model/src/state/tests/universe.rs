@@ -23,8 +23,8 @@ mod objects;
 mod phases;
 mod policies;
 
-use objects::{any_object, fitting_object, namespace_name};
-use phases::{aimed, moving_object, phase_command, served_objects};
+use self::objects::{any_object, fitting_object, namespace_name};
+use self::phases::{aimed, moving_object, phase_command, served_objects};
 
 /// A command, and how it comes.
 #[derive(Clone, Debug)]

@@ -1,4 +1,4 @@
-//! Collects what is wrong with an object.
+//! Collects validation errors with their field paths.
 
 use std::fmt;
 

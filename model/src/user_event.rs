@@ -1,5 +1,4 @@
-//! What users have done that no object shows for long: what they wrote and were refused, sessions they closed, drains they began
-//! and ended.
+//! Events that record what a user did.
 //!
 //! Like live sessions it is never replicated: each node keeps what was done through it since it started, and is asked when
 //! someone looks.

@@ -28,7 +28,7 @@ macro_rules! replaced {
 
 impl State {
     /// The object with its derived status, if that differs from the one it has.
-    pub(in crate::state) fn stated(&self, object: &Object) -> Option<Object> {
+    pub(crate) fn stated(&self, object: &Object) -> Option<Object> {
         let moment = Moment {
             generation: object.meta().generation,
             now: Timestamp::from(self.time()),

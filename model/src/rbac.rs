@@ -1,4 +1,4 @@
-//! Who may do what: [`authorize`] answers from the roles and bindings of a state, and nothing else.
+//! The RBAC authorizer.
 //!
 //! Kubernetes' role-based access control: rules only add, a RoleBinding counts in its namespace, a ClusterRoleBinding
 //! everywhere. Three things hold without any binding: the group [`MASTERS`] may do everything, whoever has signed in may
@@ -16,8 +16,8 @@ use std::fmt;
 use crate::resource::PolicyRule;
 use crate::state::State;
 
-pub use cover::{GrantRefusal, check_binding, check_rules};
-pub use held::{Grant, Held, held};
+pub use self::cover::{GrantRefusal, check_binding, check_rules};
+pub use self::held::{Grant, Held, held};
 
 /// The group whose members may do everything, whatever the roles say.
 pub const MASTERS: &str = "system:masters";

@@ -1,4 +1,4 @@
-//! What follows from a command: the index is brought in step, and every status that may have changed is derived again.
+//! Brings indexes and status up to date after a command.
 //!
 //! The work is proportional to what depends on the change. In order: edges of the objects that changed, sockets that
 //! Gateways and ListenerSets claim, names of their certificates, listeners that routes are attached to, which ListenerSets

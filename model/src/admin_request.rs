@@ -1,5 +1,4 @@
-//! What a node is asked to do at its peer port, by commands on its machine and by nodes that join: the audit log has a line
-//! for each.
+//! Audited administrative requests to a node.
 
 use std::net::IpAddr;
 

@@ -1,9 +1,9 @@
-//! Who is let in: tokens with which nodes join, each once, and the keys by which members know each other.
+//! Join tokens and member keys.
 
 use serde::{Deserialize, Serialize};
 
 use super::State;
-use super::settle::Events;
+use super::reconcile::Events;
 use crate::digest::Digest;
 use crate::meta::UnixMillis;
 use crate::node::{NodeFacts, NodeId};

@@ -1,4 +1,4 @@
-//! The two halves of an object that are written apart: everything but status, and status.
+//! Splits an object into its main part and its status subresource.
 
 use std::sync::Arc;
 

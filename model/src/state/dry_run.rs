@@ -1,4 +1,4 @@
-//! What a command would lead to, without proposing it.
+//! Applies a command to a copy of the state.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
