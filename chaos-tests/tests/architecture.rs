@@ -57,6 +57,26 @@ const MAY_SEE: [(&str, &[&str]); 17] = [
     ("bench", &[]),
 ];
 
+/// The top-level modules of the large crates, lowest first. A module imports only those before it, so there is no cycle.
+const LAYERS: [(&str, &str); 4] = [
+    (
+        "api",
+        "ports catalog ownership http request audit context auth rest resources openapi ui server",
+    ),
+    (
+        "consensus",
+        "runtime identity config store transport raft membership backup server",
+    ),
+    (
+        "dataplane",
+        "core config io tls telemetry state admission listener udp tcp worker control",
+    ),
+    (
+        "node",
+        "fixture text config system client shared telemetry rpc controllers lifecycle demo cli",
+    ),
+];
+
 /// What a crate never reaches, through however many dependencies.
 const NEVER_REACHES: [(&str, &[&str]); 7] = [
     (
@@ -194,6 +214,32 @@ fn crates_see_only_what_they_may() {
 }
 
 #[test]
+fn modules_import_only_lower_layers() {
+    for (name, layers) in LAYERS {
+        let layer = |module: &str| layers.split(' ').position(|layer| layer == module);
+        let source = format!("{name}/src");
+        for path in rust_files_below(&source) {
+            let inside = path.strip_prefix(&source).expect("below").with_extension("");
+            let parts: Vec<_> = inside.iter().map(|part| part.to_string_lossy()).collect();
+            if parts[0] == "lib" || parts[0] == "main" || parts.iter().any(|part| part == "tests") {
+                continue;
+            }
+            let own = layer(&parts[0]).unwrap_or_else(|| panic!("{}: add its module to LAYERS", path.display()));
+            let text = repository::read(&path);
+            let code = text.split("#[cfg(test)]\nmod tests {").next().unwrap_or_default();
+            for line in code.lines().filter_map(|line| line.split("//").next()) {
+                let line = line.replace(&"super::".repeat(parts.len()), "crate::");
+                for rest in line.split("crate::").skip(1) {
+                    let module = rest.split(|c: char| !c.is_alphanumeric() && c != '_').next();
+                    let is_lower = module.and_then(layer).is_some_and(|other| other <= own);
+                    assert!(is_lower, "{}: {line:?} names no module below its own", path.display());
+                }
+            }
+        }
+    }
+}
+
+#[test]
 fn pure_crates_reach_no_world() {
     let graph = Graph::load();
     for (name, never) in NEVER_REACHES {
@@ -239,7 +285,7 @@ fn pure_crates_never_name_clock_disk_or_threads() {
     }
 }
 
-/// The store is behind one module (DESIGN section 9).
+/// The store is behind one module.
 #[test]
 fn one_module_names_sled() {
     let mut modules = BTreeSet::new();
