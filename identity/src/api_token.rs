@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use crate::digest::{Digest, hex, unhex};
+use crate::digest::{Digest, unhex};
 use crate::join_token::TokenError;
 
 const PREFIX: &str = "gwt_";
@@ -24,8 +24,8 @@ impl ApiToken {
     /// The system gave no random bytes.
     pub fn create() -> Result<ApiToken, TokenError> {
         Ok(ApiToken {
-            id: hex(&random::<ID_BYTES>()?),
-            secret: hex(&random::<SECRET_BYTES>()?),
+            id: hex::encode(random::<ID_BYTES>()?),
+            secret: hex::encode(random::<SECRET_BYTES>()?),
         })
     }
 

@@ -184,17 +184,16 @@ impl Authority {
     /// The same certificate with another subject, signed again.
     fn with_subject(&self, certificate: &[u8], name: &[u8]) -> Result<Vec<u8>, AuthorityError> {
         let odd = || AuthorityError::Sign("the certificate has no subject to replace".to_owned());
-        let parts = der::contents(certificate).and_then(der::elements).ok_or_else(odd)?;
-        let [signed, algorithm, _] = parts[..] else {
+        let parts = der::elements(certificate).ok_or_else(odd)?;
+        let [signed, algorithm, _] = parts.as_slice() else {
             return Err(odd());
         };
-        let mut fields = der::contents(signed).and_then(der::elements).ok_or_else(odd)?;
+        let mut fields = der::elements(signed).ok_or_else(odd)?;
         // RFC 5280, 4.1: version, serial number, algorithm, issuer, validity, subject.
-        *fields.get_mut(5).ok_or_else(odd)? = name;
-        let signed = der::element(der::SEQUENCE, &fields.concat());
+        *fields.get_mut(5).ok_or_else(odd)? = name.to_vec();
+        let signed = der::sequence(&fields);
         let signature = self.key.pair().sign(&signed).map_err(AuthorityError::sign)?;
-        let signature = der::element(der::BIT_STRING, &[&[0], signature.as_slice()].concat());
-        Ok(der::element(der::SEQUENCE, &[&signed, algorithm, &signature].concat()))
+        Ok(der::sequence(&[signed, algorithm.clone(), der::bit_string(&signature)]))
     }
 
     pub(crate) fn key(&self) -> &Key {

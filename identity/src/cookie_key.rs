@@ -6,7 +6,7 @@ use std::sync::{Arc, PoisonError, RwLock};
 use aws_lc_rs::hmac::{self, HMAC_SHA256};
 
 use crate::authority::Authority;
-use crate::digest::{hex, unhex};
+use crate::digest::unhex;
 
 /// Keeps keys that follow from one secret apart.
 const SALT: &[u8] = b"guideway";
@@ -37,7 +37,7 @@ impl CookieKey {
 
     /// `text.SIGNATURE`
     pub fn sign(&self, text: &str) -> String {
-        format!("{text}.{}", hex(hmac::sign(&self.key(), text.as_bytes()).as_ref()))
+        format!("{text}.{}", hex::encode(hmac::sign(&self.key(), text.as_bytes())))
     }
 
     /// The text before the signature, if this key has signed it; found out in a time that does not tell where a wrong

@@ -11,7 +11,7 @@ use rustls_pki_types::UnixTime;
 use serde::{Deserialize, Serialize};
 
 use crate::api_token::random;
-use crate::digest::{Digest, hex, unhex};
+use crate::digest::{Digest, unhex};
 
 const PREFIX: &str = "gwj1_";
 const ID_BYTES: usize = 5;
@@ -52,8 +52,8 @@ impl JoinToken {
     pub fn create(authority: Digest, mut members: Vec<String>, expires: UnixTime) -> Result<JoinToken, TokenError> {
         members.truncate(MEMBERS_MOST);
         Ok(JoinToken {
-            id: hex(&random::<ID_BYTES>()?),
-            secret: hex(&random::<SECRET_BYTES>()?),
+            id: hex::encode(random::<ID_BYTES>()?),
+            secret: hex::encode(random::<SECRET_BYTES>()?),
             expires: expires.as_secs(),
             authority,
             members,

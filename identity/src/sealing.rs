@@ -12,7 +12,7 @@ use std::str::FromStr;
 use aws_lc_rs::aead::{AES_256_GCM_SIV, Aad, Nonce, RandomizedNonceKey};
 use aws_lc_rs::rand;
 
-use crate::digest::{Digest, hex, unhex};
+use crate::digest::{Digest, unhex};
 
 /// Bytes of a key.
 const KEY_BYTES: usize = 32;
@@ -147,7 +147,7 @@ impl SealingKeys {
 
     /// The file's text: secret.
     pub fn text(&self) -> String {
-        let lines = self.keys.iter().map(|key| format!("{LABEL} {}\n", hex(&key.bytes)));
+        let lines = self.keys.iter().map(|key| format!("{LABEL} {}\n", hex::encode(key.bytes)));
         lines.collect()
     }
 
@@ -241,7 +241,7 @@ impl SealingKeyId {
 
 impl fmt::Display for SealingKeyId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&hex(&self.0))
+        f.write_str(&hex::encode(self.0))
     }
 }
 

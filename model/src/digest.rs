@@ -10,7 +10,7 @@ pub struct Digest(pub [u8; 32]);
 
 impl fmt::Display for Digest {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.0.iter().try_for_each(|byte| write!(f, "{byte:02x}"))
+        f.write_str(&hex::encode(self.0))
     }
 }
 
@@ -34,18 +34,11 @@ impl<'de> Deserialize<'de> for Digest {
 }
 
 fn parse(text: &str) -> Option<Digest> {
-    let digits = text.as_bytes();
-    if digits.len() != 64 {
+    if text.bytes().any(|byte| byte.is_ascii_uppercase()) {
         return None;
     }
     let mut bytes = [0; 32];
-    for (byte, pair) in bytes.iter_mut().zip(digits.chunks(2)) {
-        *byte = pair.iter().try_fold(0, |sum: u8, digit| match digit {
-            b'0'..=b'9' => Some(sum << 4 | (digit - b'0')),
-            b'a'..=b'f' => Some(sum << 4 | (digit - b'a' + 10)),
-            _ => None,
-        })?;
-    }
+    hex::decode_to_slice(text, &mut bytes).ok()?;
     Some(Digest(bytes))
 }
 

@@ -1,8 +1,9 @@
 //! Flow keys: the canonical bytes that are hashed to choose an endpoint.
 
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::net::{IpAddr, Ipv6Addr, SocketAddr};
 
 use guideway_maglev::Seed;
+use ipnet::IpNet;
 
 use crate::node::Protocol;
 
@@ -48,14 +49,9 @@ impl FlowKey {
     /// The key of client-IP affinity: protocol, listener port and the first `prefix` bits of the client's address. No
     /// default key is equal to one, since the highest bit of the protocol is set.
     pub fn client_ip(protocol: Protocol, listener_port: u16, client: IpAddr, prefix: u8) -> FlowKey {
-        let masked = match client.to_canonical() {
-            IpAddr::V4(v4) => IpAddr::V4(Ipv4Addr::from_bits(
-                v4.to_bits() & u32::MAX.checked_shl(32u32.saturating_sub(prefix.into())).unwrap_or(0),
-            )),
-            IpAddr::V6(v6) => IpAddr::V6(Ipv6Addr::from_bits(
-                v6.to_bits() & u128::MAX.checked_shl(128u32.saturating_sub(prefix.into())).unwrap_or(0),
-            )),
-        };
+        let client = client.to_canonical();
+        // A prefix longer than the address keeps all of it.
+        let masked = IpNet::new(client, prefix).map_or(client, |net| net.network());
         let mut key = FlowKey::five_tuple(protocol, listener_port, SocketAddr::new(masked, 0));
         key.bytes[0] |= FlowKey::CLIENT_IP;
         key

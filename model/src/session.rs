@@ -18,7 +18,7 @@ mod query;
 mod sort;
 
 pub use self::events::{Mark, Marks, NoMarks, SessionEvent, SessionEventQuery, SessionEvents};
-pub(crate) use self::filter::quantity;
+pub(crate) use self::filter::{parse_cidr, quantity};
 pub use self::filter::{Network, SessionFilter};
 pub use self::query::{NamedSession, Position, SessionPage, SessionQuery};
 pub use self::sort::{SessionSort, SortKey, SortValue};

@@ -81,7 +81,7 @@ impl ClientIdentity {
                     UTF8_STRING | PRINTABLE_STRING | IA5_STRING | TELETEX_STRING => {
                         String::from_utf8_lossy(value.contents).into_owned()
                     }
-                    _ => hexadecimal(value.contents),
+                    _ => format!("#{}", hex::encode(value.contents)),
                 };
                 let known = SHORT_NAMES.iter().find(|(known, _)| *known == kind);
                 let name = known.map_or_else(|| dotted(kind), |(_, name)| (*name).to_owned());
@@ -152,11 +152,6 @@ fn escaped(text: &str) -> String {
         }
     }
     escaped
-}
-
-fn hexadecimal(bytes: &[u8]) -> String {
-    let digits: String = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
-    format!("#{digits}")
 }
 
 /// An object identifier in numbers.

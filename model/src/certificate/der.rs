@@ -1,4 +1,11 @@
-//! As much of DER (X.690) as the outer parts of keys need.
+//! A cursor over the DER (X.690) elements of keys and certificates, on top of `asn1-rs`.
+//!
+//! What it accepts decides replicated status, so it must not change within a cluster level.
+
+use asn1_rs::{FromBer, Header, ParseResult};
+
+/// One byte of tag and up to four of length, which allows 16 MiB: more than any object holds.
+const MAX_HEADER_BYTES: usize = 5;
 
 /// Reads elements one after the other. Nothing is ever read beyond the input.
 #[derive(Clone, Copy, Debug)]
@@ -26,23 +33,17 @@ impl<'a> Reader<'a> {
 
     /// The next element; `None` at the end, and where the input is no DER.
     pub(super) fn element(&mut self) -> Option<Element<'a>> {
-        let (&tag, rest) = self.rest.split_first()?;
+        // BER, because a length need not be in its shortest form.
+        let parsed: ParseResult<'a, Header<'a>> = Header::from_ber(self.rest);
+        let (body, header) = parsed.ok()?;
         // Tags of several bytes do not occur in keys.
-        if tag & 0x1f == 0x1f {
+        let &[tag] = header.raw_tag()? else {
+            return None;
+        };
+        if self.rest.len() - body.len() > MAX_HEADER_BYTES {
             return None;
         }
-        let (&first, rest) = rest.split_first()?;
-        let (length, rest) = match first {
-            0..=0x7f => (usize::from(first), rest),
-            // One to three bytes: up to 16 MiB, more than any object holds.
-            0x81..=0x83 => {
-                let (bytes, rest) = rest.split_at_checked(usize::from(first & 0x7f))?;
-                let length = bytes.iter().fold(0, |length, byte| length << 8 | usize::from(*byte));
-                (length, rest)
-            }
-            _ => return None,
-        };
-        let (contents, rest) = rest.split_at_checked(length)?;
+        let (rest, contents) = header.parse_der_content(body).ok()?;
         self.rest = rest;
         Some(Element { tag, contents })
     }
@@ -77,4 +78,21 @@ pub(super) fn whole_bytes(contents: &[u8]) -> Option<&[u8]> {
 pub(super) fn is_one_sequence(input: &[u8]) -> bool {
     let mut reader = Reader::new(input);
     reader.sequence().is_some() && reader.rest.is_empty()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn definite_lengths_of_up_to_three_bytes_are_accepted() {
+        assert!(is_one_sequence(&[0x30, 1, 7]));
+        assert!(is_one_sequence(&[0x30, 0x81, 1, 7]));
+        assert!(is_one_sequence(&[0x30, 0x83, 0, 0, 1, 7]));
+        assert!(!is_one_sequence(&[0x30, 0x84, 0, 0, 0, 1, 7]));
+        assert!(!is_one_sequence(&[0x30, 0x80, 0, 0]));
+        assert!(!is_one_sequence(&[0x30, 2, 7]));
+        assert!(!is_one_sequence(&[0x30, 1, 7, 7]));
+        assert_eq!(Reader::new(&[0x1f, 0x21, 0]).element(), None);
+    }
 }

@@ -32,17 +32,15 @@ impl SourceFilter {
         let (mut v4, mut v6) = (Vec::new(), Vec::new());
         for (network, admits) in networks {
             let (first, prefix) = network.parts();
-            let (spans, first, bits) = match first {
-                IpAddr::V4(first) => (&mut v4, u128::from(first.to_bits()), 32),
-                IpAddr::V6(first) => (&mut v6, first.to_bits(), 128),
+            let spans = if first.is_ipv4() { &mut v4 } else { &mut v6 };
+            let bits = |address: IpAddr| match address {
+                IpAddr::V4(address) => u128::from(address.to_bits()),
+                IpAddr::V6(address) => address.to_bits(),
             };
-            let rest = u128::MAX
-                .checked_shr(128 - (bits - u32::from(prefix)))
-                .unwrap_or_default();
             spans.push(Span {
-                first,
+                first: bits(first),
                 prefix,
-                last: first | rest,
+                last: bits(network.last()),
                 admits,
             });
         }

@@ -113,7 +113,8 @@ fn bounds(text: &str) -> Result<(IpAddr, IpAddr), String> {
         }
         return Ok((first, last));
     }
-    let (first, prefix) = text.trim().parse::<Network>().map_err(|_| form())?.parts();
+    let network = text.trim().parse::<Network>().map_err(|_| form())?;
+    let (first, prefix) = network.parts();
     let written = address(text.split('/').next().unwrap_or_default()).map_err(|_| form())?;
     // keepalived's 192.0.2.100/24 is one address, and must not become 256 unnoticed.
     if written != first {
@@ -121,8 +122,7 @@ fn bounds(text: &str) -> Result<(IpAddr, IpAddr), String> {
             "has host bits set: write {written} for one address, or {first}/{prefix} for the whole network"
         ));
     }
-    let last = bits(first) | mask(width(first) - u32::from(prefix));
-    Ok((first, same_family(first, last)))
+    Ok((first, network.last()))
 }
 
 impl TryFrom<String> for AddressRange {

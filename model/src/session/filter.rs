@@ -15,6 +15,7 @@ mod parse;
 pub(crate) use self::parse::quantity;
 
 pub use self::network::Network;
+pub(crate) use self::network::parse_cidr;
 
 /// Which sessions are meant: those that pass every test. The default means all.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

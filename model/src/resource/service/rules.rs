@@ -7,6 +7,7 @@ use super::{ExternalTrafficPolicy, Service, ServiceSpec, ServiceType};
 use crate::format::{self, is_dns_label, is_port_name, labels_fit};
 use crate::meta::rules::{NameRule, check_label, check_qualified_name};
 use crate::resource::rules::{Rules, check_endpoint_address, repeated};
+use crate::session::parse_cidr;
 use crate::validation::Faults;
 
 /// Cluster address of a Service that has none.
@@ -153,7 +154,7 @@ fn check_external_name(spec: &ServiceSpec, faults: &mut Faults) {
 
 fn check_load_balancer(spec: &ServiceSpec, faults: &mut Faults) {
     for (index, range) in spec.load_balancer_source_ranges.iter().enumerate() {
-        if !is_range(range.trim()) {
+        if parse_cidr(range.trim()).is_none() {
             faults.invalid_text(
                 format!("spec.loadBalancerSourceRanges[{index}]"),
                 range,
@@ -206,15 +207,4 @@ fn check_exposure(spec: &ServiceSpec, faults: &mut Faults) {
             faults.not_supported("spec.trafficDistribution", preference, &options);
         }
     }
-}
-
-fn is_range(text: &str) -> bool {
-    text.split_once('/').is_some_and(|(address, length)| {
-        let most = match address.parse::<IpAddr>() {
-            Ok(IpAddr::V4(_)) => 32,
-            Ok(IpAddr::V6(_)) => 128,
-            Err(_) => return false,
-        };
-        length.parse::<u8>().is_ok_and(|length| length <= most)
-    })
 }

@@ -1,17 +1,18 @@
 //! Networks in CIDR notation (RFC 4632).
 
 use std::fmt;
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+use std::net::IpAddr;
 use std::str::FromStr;
 
+use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 
 /// Addresses that begin alike. IPv4-mapped IPv6 addresses count as IPv4.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub struct Network {
-    address: IpAddr,
-    prefix: u8,
+    /// Keeps the host bits as they were written.
+    net: IpNet,
 }
 
 /// Text that is no network.
@@ -22,71 +23,44 @@ pub struct NoNetwork;
 impl Network {
     /// Its first address, and how many bits all of its addresses have in common.
     pub(crate) fn parts(&self) -> (IpAddr, u8) {
-        (self.masked(), self.prefix)
+        (self.net.network(), self.net.prefix_len())
     }
 
-    /// The address with the bits cleared that its addresses do not have in common.
-    fn masked(&self) -> IpAddr {
-        match self.address {
-            IpAddr::V4(address) => {
-                let mask = u32::MAX.checked_shl(32 - u32::from(self.prefix)).unwrap_or(0);
-                Ipv4Addr::from_bits(address.to_bits() & mask).into()
-            }
-            IpAddr::V6(address) => {
-                let mask = u128::MAX.checked_shl(128 - u32::from(self.prefix)).unwrap_or(0);
-                Ipv6Addr::from_bits(address.to_bits() & mask).into()
-            }
-        }
+    /// Its last address.
+    pub(crate) fn last(&self) -> IpAddr {
+        self.net.broadcast()
     }
 
     /// Whether an address is in it.
     pub fn contains(&self, address: IpAddr) -> bool {
-        match (self.address, address.to_canonical()) {
-            (IpAddr::V4(own), IpAddr::V4(other)) => {
-                let differing = (own.to_bits() ^ other.to_bits()).leading_zeros();
-                differing >= u32::from(self.prefix)
-            }
-            (IpAddr::V6(own), IpAddr::V6(other)) => {
-                let differing = (own.to_bits() ^ other.to_bits()).leading_zeros();
-                differing >= u32::from(self.prefix)
-            }
-            (IpAddr::V4(_), IpAddr::V6(_)) | (IpAddr::V6(_), IpAddr::V4(_)) => false,
-        }
+        self.net.contains(&address.to_canonical())
     }
+}
+
+/// Parses `ADDRESS/LENGTH`. `IpNet`'s own parser differs on leading zeros, so both parts go through the standard library's.
+pub(crate) fn parse_cidr(text: &str) -> Option<IpNet> {
+    let (address, length) = text.split_once('/')?;
+    IpNet::new(address.parse().ok()?, length.parse().ok()?).ok()
 }
 
 impl FromStr for Network {
     type Err = NoNetwork;
 
     fn from_str(text: &str) -> Result<Network, NoNetwork> {
-        let (address, prefix) = match text.split_once('/') {
-            Some((address, prefix)) => (address, Some(prefix)),
-            None => (text, None),
-        };
-        let address: IpAddr = address.parse().map_err(|_| NoNetwork)?;
-        let most = match address {
-            IpAddr::V4(_) => 32,
-            IpAddr::V6(_) => 128,
-        };
-        let prefix = match prefix {
-            Some(prefix) => prefix.parse().map_err(|_| NoNetwork)?,
-            None => most,
-        };
-        let mapped = address.to_canonical().is_ipv4() && address.is_ipv6();
-        match (prefix, mapped) {
-            (prefix, false) if prefix <= most => Ok(Network { address, prefix }),
-            (96..=128, true) => Ok(Network {
-                address: address.to_canonical(),
-                prefix: prefix - 96,
-            }),
-            _ => Err(NoNetwork),
-        }
+        let single = text.parse::<IpAddr>().ok().map(IpNet::from);
+        let written = single.or_else(|| parse_cidr(text)).ok_or(NoNetwork)?;
+        let address = written.addr().to_canonical();
+        // An IPv4-mapped address loses the 96 bits of `::ffff:0:0/96`.
+        let mapped_bits = if address == written.addr() { 0 } else { 96 };
+        let prefix = written.prefix_len().checked_sub(mapped_bits).ok_or(NoNetwork)?;
+        let net = IpNet::new(address, prefix).map_err(|_| NoNetwork)?;
+        Ok(Network { net })
     }
 }
 
 impl fmt::Display for Network {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}/{}", self.address, self.prefix)
+        write!(f, "{}/{}", self.net.addr(), self.net.prefix_len())
     }
 }
 
@@ -127,6 +101,19 @@ mod tests {
     }
 
     #[test]
+    fn display_keeps_host_bits_and_unmaps_ipv4() {
+        for (text, shown) in [
+            ("10.1.2.3/8", "10.1.2.3/8"),
+            ("10.0.0.0/008", "10.0.0.0/8"),
+            ("2001:DB8::1", "2001:db8::1/128"),
+            ("::ffff:10.0.0.7", "10.0.0.7/32"),
+            ("::ffff:10.0.0.0/96", "10.0.0.0/0"),
+        ] {
+            assert_eq!(text.parse::<Network>().expect(text).to_string(), shown);
+        }
+    }
+
+    #[test]
     fn other_text_is_refused() {
         for text in [
             "",
@@ -136,6 +123,7 @@ mod tests {
             "::/129",
             "::ffff:1.2.3.4/95",
             "a/8",
+            "010.0.0.0/8",
             "10.0.0.0/-1",
         ] {
             assert_eq!(text.parse::<Network>(), Err(NoNetwork), "{text}");
