@@ -31,7 +31,7 @@ pub enum AuthorityError {
     #[error(transparent)]
     Certificate(#[from] CertificateError),
     /// The key is not the certificate's.
-    #[error("the private key is not that of the authority's certificate")]
+    #[error("the private key does not match the CA certificate")]
     KeyOfAnother,
     /// A certificate could not be signed.
     #[error("the certificate could not be signed: {0}")]
@@ -233,7 +233,8 @@ fn base(validity: Validity) -> Result<CertificateParams, AuthorityError> {
     let mut params = CertificateParams::default();
     params.distinguished_name = DistinguishedName::new();
     [params.not_before, params.not_after] = validity.dates();
-    let mut serial = random::<16>().map_err(|_| KeyError::Make("no random serial number".to_owned()))?;
+    let mut serial =
+        random::<16>().map_err(|_| KeyError::Make("failed to generate a random serial number".to_owned()))?;
     // Positive, and of the same length always.
     serial[0] = serial[0] & 0x7f | 0x40;
     params.serial_number = Some(SerialNumber::from_slice(&serial));

@@ -40,7 +40,10 @@ pub(crate) fn bit_string(bytes: &[u8]) -> Vec<u8> {
 
 /// The encoded elements of a SEQUENCE; `None` if the input is anything else.
 pub(crate) fn elements(sequence: &[u8]) -> Option<Vec<Vec<u8>>> {
-    yasna::parse_der(sequence, |reader| reader.collect_sequence_of(|element| element.read_der())).ok()
+    yasna::parse_der(sequence, |reader| {
+        reader.collect_sequence_of(|element| element.read_der())
+    })
+    .ok()
 }
 
 #[cfg(test)]

@@ -25,10 +25,10 @@ const MEMBERS_MOST: usize = 8;
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum TokenError {
     /// The system gave no random bytes.
-    #[error("the system gave no random bytes")]
+    #[error("the system's random number generator failed")]
     Random,
     /// The text has not the form of such a token.
-    #[error("this is not a token of the form {0}: copy it whole")]
+    #[error("this is not a token of the form {0}: copy the whole token")]
     Form(&'static str),
 }
 

@@ -60,7 +60,7 @@ pub fn parse_joiner(certificate: &[u8]) -> Result<Joiner, CertificateError> {
         _ => None,
     };
     let (token, secret) = named.ok_or_else(|| CertificateError::Other {
-        wanted: "the certificate of a node that joins",
+        wanted: "the certificate of a joining node",
         problem: "it carries no token".to_owned(),
     })?;
     Ok(Joiner {

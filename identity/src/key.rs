@@ -16,10 +16,10 @@ pub struct Key {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum KeyError {
     /// The system gave no random bytes.
-    #[error("no key could be made: {0}")]
+    #[error("failed to generate a key: {0}")]
     Make(String),
     /// The text is no private key.
-    #[error("this is not a private key in PEM that can be used: {0}")]
+    #[error("this is not a usable PEM private key: {0}")]
     Read(String),
 }
 

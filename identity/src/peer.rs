@@ -34,7 +34,10 @@ pub fn parse_peer(certificate: &[u8]) -> Result<PeerIdentity, CertificateError> 
         problem,
     };
     let [uri] = parts.uris.as_slice() else {
-        return Err(other(format!("it has {} URIs, a node's has one", parts.uris.len())));
+        return Err(other(format!(
+            "it has {} URI SANs, a node certificate has one",
+            parts.uris.len()
+        )));
     };
     let (cluster, number) = from_uri(uri).ok_or_else(|| other(format!("its URI is {uri:?}")))?;
     Ok(PeerIdentity {

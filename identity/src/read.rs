@@ -88,7 +88,7 @@ pub(crate) fn read(certificate: &[u8]) -> Result<Parts, CertificateError> {
     let unreadable = |problem: String| CertificateError::Unreadable(problem);
     let (rest, parsed) = X509Certificate::from_der(certificate).map_err(|error| unreadable(error.to_string()))?;
     if !rest.is_empty() {
-        return Err(unreadable(format!("{} bytes follow it", rest.len())));
+        return Err(unreadable(format!("{} trailing bytes follow it", rest.len())));
     }
     let text = |value: &x509_parser::x509::AttributeTypeAndValue<'_>| value.as_str().ok().map(str::to_owned);
     let names = parsed.subject_alternative_name();

@@ -48,7 +48,7 @@ struct SealingKey {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum SealingKeysError {
     /// The system gave no random bytes.
-    #[error("no sealing key could be made: the system gave no random bytes")]
+    #[error("failed to generate a sealing key: the system's random number generator failed")]
     Random,
     /// Nothing in it.
     #[error("it holds no sealing key")]
@@ -66,7 +66,7 @@ pub enum SealingKeysError {
 
 /// Something was not sealed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("it could not be sealed: the system gave no random bytes")]
+#[error("encryption failed: the system's random number generator failed")]
 pub struct SealError;
 
 /// Why an envelope does not open.
@@ -80,14 +80,14 @@ pub enum OpenError {
     },
     /// Of a newer release.
     #[error(
-        "the envelope is of version {found}, this binary reads {VERSION}: run the binary that made it, or a newer one"
+        "the envelope has version {found}, this binary reads {VERSION}: run the binary that made it, or a newer one"
     )]
     Version {
         /// Its version.
         found: u8,
     },
     /// Its key is not among these.
-    #[error("it is sealed with key {sealed}, and this node has {}", ids(has))]
+    #[error("it is encrypted with sealing key {sealed}, and this node has {}", ids(has))]
     OtherKey {
         /// The key's id.
         sealed: SealingKeyId,
@@ -95,7 +95,7 @@ pub enum OpenError {
         has: Vec<SealingKeyId>,
     },
     /// It was changed, or belongs to something else.
-    #[error("it was changed after it was sealed, or was sealed for another object")]
+    #[error("it was changed after it was encrypted, or was encrypted for another object")]
     Forged,
 }
 
@@ -147,7 +147,10 @@ impl SealingKeys {
 
     /// The file's text: secret.
     pub fn text(&self) -> String {
-        let lines = self.keys.iter().map(|key| format!("{LABEL} {}\n", hex::encode(key.bytes)));
+        let lines = self
+            .keys
+            .iter()
+            .map(|key| format!("{LABEL} {}\n", hex::encode(key.bytes)));
         lines.collect()
     }
 
@@ -324,7 +327,7 @@ mod tests {
         let (sealed, has) = (new.current().expect("a key"), old.current().expect("a key"));
         assert_eq!(
             error,
-            format!("it is sealed with key {sealed}, and this node has {has}")
+            format!("it is encrypted with sealing key {sealed}, and this node has {has}")
         );
     }
 

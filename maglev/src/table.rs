@@ -51,7 +51,9 @@ pub enum BuildError {
     #[error("target {0} is named twice in one table; name it once with the sum of its weights")]
     Duplicate(Target),
     /// More targets with weight than a u16 row or the table's size can name.
-    #[error("{targets} targets have weight and a table of this size holds {limit}; use fewer, or a larger table")]
+    #[error(
+        "{targets} targets have a non-zero weight and a table of this size holds {limit}; use fewer, or a larger table"
+    )]
     TooMany {
         /// Targets with weight.
         targets: usize,

@@ -65,14 +65,14 @@ static FORMATS: LazyLock<Vec<Format>> = LazyLock::new(|| {
         (DNS_SUBDOMAIN, SUBDOMAIN_RULE),
         (
             PATH_SEGMENT,
-            "must be one segment of a path: no '/', no '%', no white space, and no '.' at its beginning",
+            "must be one path segment: no '/', no '%', no white space, and no leading '.'",
         ),
         (SHA256, "must be a SHA-256 in 64 lower-case hexadecimal digits"),
         (GROUP, "must be an API group such as gateway.networking.k8s.io, or empty for the core group"),
         (KIND, "must be a kind such as Service: letters, digits and '-', starting with a letter"),
         (
             HOSTNAME,
-            "must be a lower-case DNS name (RFC 1123), perhaps with '*' as its whole first label, such as *.example.com",
+            "must be a lower-case DNS name (RFC 1123), optionally with '*' as its whole first label, such as *.example.com",
         ),
         (DOMAIN_PATH, "must be a domain and a path, such as example.com/controller"),
         (
@@ -89,7 +89,7 @@ static FORMATS: LazyLock<Vec<Format>> = LazyLock::new(|| {
         ),
         (
             CONDITION_TYPE,
-            "must be a condition type such as Accepted, perhaps after a DNS name and '/'",
+            "must be a condition type such as Accepted, optionally prefixed by a DNS name and '/'",
         ),
         (CONDITION_REASON, "must be one word such as InvalidKind"),
         (

@@ -78,62 +78,60 @@ impl JsonSchema for Timestamp {
     }
 }
 
-/// Identity of one object for its whole life; made by the proposer, carried in the command.
+/// Unique identifier of an object for its whole lifetime; set by the server.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, JsonSchema)]
 #[serde(transparent)]
 pub struct Uid(pub String);
 
-/// `metadata` of every object (Kubernetes ObjectMeta, the fields that have meaning here).
-///
-/// `selfLink` is in the schema, so that it can be sent, and dropped when it is read.
+/// Standard object metadata (the fields of Kubernetes ObjectMeta that apply here). `selfLink` is accepted and ignored.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 #[schemars(transform = add_dropped_field)]
 pub struct ObjectMeta {
-    /// Name, unique in its kind and namespace; immutable. Empty only with `generateName`, until the server has made one.
+    /// Name, unique within its kind and namespace; immutable. May be empty only with `generateName`.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub name: String,
-    /// Prefix for a name made by the server, when `name` is empty.
+    /// Prefix of a name that the server generates when `name` is empty.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub generate_name: String,
     /// Namespace; empty for cluster-scoped kinds.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub namespace: String,
-    /// Identity; set by the server.
+    /// Unique identifier; set by the server.
     #[serde(skip_serializing_if = "is_default")]
     pub uid: Uid,
-    /// Replicated counter of the last change to this object, as a decimal string on the wire; set by the server.
+    /// Version of the object's last change, as a decimal string; set by the server.
     #[serde(with = "revision_text", skip_serializing_if = "is_default")]
     #[schemars(with = "String")]
     pub resource_version: u64,
-    /// Raised with each change of the spec; set by the server.
+    /// Incremented on each change of the spec; set by the server.
     #[serde(skip_serializing_if = "is_default")]
     pub generation: i64,
-    /// Set by the server.
+    /// When the object was created; set by the server.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub creation_timestamp: Option<Timestamp>,
-    /// Set by the server while finalizers hold a deletion back; dropped when an object is read.
+    /// Accepted and ignored; a delete removes the object at once.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub deletion_timestamp: Option<Timestamp>,
-    /// Dropped when an object is read.
+    /// Accepted and ignored.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub deletion_grace_period_seconds: Option<i64>,
-    /// Selectable.
+    /// Key-value pairs that label selectors match.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub labels: BTreeMap<String, String>,
-    /// Free text of tools.
+    /// Free-form key-value pairs for tools.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub annotations: BTreeMap<String, String>,
-    /// Kept, without garbage collection.
+    /// Owners of the object; stored, but there is no garbage collection.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     #[schemars(extend("x-kubernetes-list-type" = "map", "x-kubernetes-list-map-keys" = ["uid"],
         "x-kubernetes-patch-strategy" = "merge", "x-kubernetes-patch-merge-key" = "uid"))]
     pub owner_references: Vec<OwnerReference>,
-    /// Kept, never waited for.
+    /// Stored, but deletion does not wait for them.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     #[schemars(extend("x-kubernetes-list-type" = "set", "x-kubernetes-patch-strategy" = "merge"))]
     pub finalizers: Vec<String>,
-    /// Who last set which fields; kept by the API, which is what writes objects.
+    /// Which manager last set which fields, for server-side apply; maintained by the API server.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     #[schemars(extend("x-kubernetes-list-type" = "atomic"))]
     pub managed_fields: Vec<ManagedFieldsEntry>,
@@ -150,12 +148,12 @@ pub struct OwnerReference {
     pub kind: String,
     /// Name of the owner.
     pub name: String,
-    /// Identity of the owner.
+    /// UID of the owner.
     pub uid: Uid,
     /// Whether this reference is the managing controller.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub controller: Option<bool>,
-    /// Whether the owner's foreground deletion waits.
+    /// Whether foreground deletion of the owner waits for this object.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub block_owner_deletion: Option<bool>,
 }

@@ -58,7 +58,7 @@ pub enum Outcome {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum TokenFault {
     /// There is none of this id, or it has another secret.
-    #[error("is not one of this cluster")]
+    #[error("is not known to this cluster")]
     Unknown,
     /// Its time is over.
     #[error("has expired")]

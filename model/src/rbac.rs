@@ -201,7 +201,7 @@ impl fmt::Display for Attributes<'_> {
             write!(f, "/{}", asked.subresource)?;
         }
         match asked.namespace {
-            "" => f.write_str(" of the whole cluster"),
+            "" => f.write_str(" at the cluster scope"),
             namespace => write!(f, " in the namespace {namespace:?}"),
         }
     }

@@ -131,7 +131,7 @@ impl<'a> Reviewing<'a> {
             ListenerService::Opaque(opaque) => {
                 self.review.listener = Some(opaque.name.clone());
                 self.say(format!(
-                    "listener {} has {}",
+                    "listener {} listens on {}",
                     name_of(&opaque.name),
                     socket_words(socket)
                 ));
@@ -139,7 +139,10 @@ impl<'a> Reviewing<'a> {
                 match &opaque.route {
                     Some(route) => {
                         let kind = opaque_kind(socket.protocol);
-                        self.say(format!("{kind} {}/{} carries all of it", route.namespace, route.name));
+                        self.say(format!(
+                            "{kind} {}/{} carries all of its traffic",
+                            route.namespace, route.name
+                        ));
                         Some(route)
                     }
                     None => {
@@ -161,9 +164,9 @@ impl<'a> Reviewing<'a> {
         let trusted = enumerate(&trusted);
         self.say(match proxy.optional {
             false => {
-                format!("it takes connections with a PROXY header from {trusted} alone; the client is who one names")
+                format!("it requires a PROXY header, and accepts one only from {trusted}; the header gives the client address")
             }
-            true => format!("it takes PROXY headers from {trusted}; the client is who one names, or else who connects"),
+            true => format!("it accepts PROXY headers from {trusted}; the client address is the header's, or without one the connection's"),
         });
     }
 
@@ -202,7 +205,7 @@ impl<'a> Reviewing<'a> {
         };
         if !is_seen {
             self.say(format!(
-                "on {}, {asked} belongs to a listener of another namespace, which shares the port: ask there",
+                "on {}, {asked} matches a listener of another namespace, which shares the port: run the review there",
                 socket_words(socket)
             ));
             return None;
@@ -213,7 +216,7 @@ impl<'a> Reviewing<'a> {
                 let found = listener.routes.iter().find(|(_, other)| std::ptr::eq(other, route));
                 let pattern = found.map(|(pattern, _)| words::pattern(pattern)).unwrap_or_default();
                 self.say(format!(
-                    "TLSRoute {}/{} carries {pattern} there, the most specific that fits",
+                    "TLSRoute {}/{} carries {pattern} there, the most specific match",
                     route.namespace, route.name
                 ));
                 Some(route)
@@ -222,7 +225,7 @@ impl<'a> Reviewing<'a> {
                 let served = port.listeners.iter().filter(|listener| sees(listener));
                 let served: Vec<String> = served.map(|listener| words::pattern(&listener.hostname)).collect();
                 self.say(format!(
-                    "no listener on {} has {asked}, only {}: the connection is closed",
+                    "no listener on {} matches {asked}, only {}: the connection is closed",
                     socket_words(socket),
                     enumerate(&served)
                 ));
@@ -232,7 +235,7 @@ impl<'a> Reviewing<'a> {
                 if let Some(listener) = port.listeners.get(place) {
                     self.taken_by(socket, &asked, listener);
                 }
-                self.say("no route of that listener has it, and less specific listeners are not asked: it is closed");
+                self.say("no route of that listener matches it, and less specific listeners are not tried: the connection is closed");
                 None
             }
         }
@@ -245,7 +248,7 @@ impl<'a> Reviewing<'a> {
             other => words::pattern(other),
         };
         self.say(format!(
-            "on {}, {asked} belongs to listener {}, which has {served}",
+            "on {}, {asked} matches listener {}, which serves {served}",
             socket_words(socket),
             name_of(&listener.name)
         ));
@@ -277,10 +280,7 @@ impl<'a> Reviewing<'a> {
             && choice.why != Why::Pin
         {
             let standing = pool.entry(pinned).and_then(|entry| pool.standing(entry));
-            self.say(format!(
-                "the pin is not followed: {pinned} {}",
-                words::standing(standing)
-            ));
+            self.say(format!("the pin is ignored: {pinned} {}", words::standing(standing)));
         }
         if !matches!(&choice, Ok(choice) if choice.why == Why::Pin) {
             self.by_tables(pool, kind, hash);
@@ -294,7 +294,7 @@ impl<'a> Reviewing<'a> {
         let gone = gone.filter(|address| self.state.is_endpoint(**address));
         let gone: Vec<String> = gone.map(ToString::to_string).collect();
         if !gone.is_empty() {
-            self.say(format!("taken for gone: {}", enumerate(&gone)));
+            self.say(format!("assumed to be removed: {}", enumerate(&gone)));
         }
     }
 
@@ -302,17 +302,21 @@ impl<'a> Reviewing<'a> {
         let pins = self.state.pins();
         let Some(pinned) = pins.get(key) else {
             if matches!(pool.affinity.kind, AffinityKind::ClientIp { .. }) {
-                self.say("no pin names it; an entry on the node that takes the session would go first");
+                self.say("it has no pin; an affinity entry on the node that accepts the session would take precedence");
             } else {
-                self.say("no pin names it");
+                self.say("it has no pin");
             }
             return None;
         };
         let holders = pins.holds_of(key);
         let mut nodes: Vec<NodeId> = holders.iter().map(|hold| hold.holder.node).collect();
         nodes.dedup();
-        let nodes: Vec<String> = nodes.iter().map(|node| format!("node {node}")).collect();
-        self.say(format!("a pin names {pinned}, held by {}", enumerate(&nodes)));
+        let named = |node: NodeId| match self.state.node(node) {
+            Some(record) => format!("node {}", record.facts.name),
+            None => format!("removed node {node}"),
+        };
+        let nodes: Vec<String> = nodes.into_iter().map(named).collect();
+        self.say(format!("it is pinned to {pinned}, held by {}", enumerate(&nodes)));
         Some(pinned)
     }
 
@@ -325,7 +329,7 @@ impl<'a> Reviewing<'a> {
                     .and_then(|entry| pool.entries.get(usize::from(entry)));
                 let found = found.map(words::entry).unwrap_or_default();
                 self.say(format!(
-                    "a node was lost a short while ago whose table, of generation {}, names {found}",
+                    "a node failed recently; its table, of generation {}, selects {found}",
                     phase.generation
                 ));
             }
@@ -336,7 +340,7 @@ impl<'a> Reviewing<'a> {
             pool.table.size().rows()
         };
         if rows == 0 {
-            self.say("the table is empty: no backendRef has weight");
+            self.say("the table is empty: no backendRef has a non-zero weight");
             return;
         }
         let row = pool.table.row(hash);
@@ -344,7 +348,7 @@ impl<'a> Reviewing<'a> {
         let entry = pool.table.choose(hash);
         let found = entry.and_then(|entry| pool.entries.get(usize::from(entry)));
         self.say(format!(
-            "row {row} of {rows} in the table of generation {} names {}",
+            "row {row} of {rows} in the table of generation {} selects {}",
             self.plan.generation,
             found.map(words::entry).unwrap_or_default()
         ));
@@ -355,7 +359,7 @@ impl<'a> Reviewing<'a> {
                 .state
                 .is_draining(*address)
                 .filter(|_| matches!(standing, Standing::Draining | Standing::Closing));
-            let by = drain.map(|drain| format!(", as Drain {} says", drain.metadata.name));
+            let by = drain.map(|drain| format!(", because of Drain {}", drain.metadata.name));
             self.say(format!(
                 "{address} {}{}",
                 words::standing(Some(*standing)),
@@ -367,7 +371,7 @@ impl<'a> Reviewing<'a> {
                 .choose(hash)
                 .and_then(|entry| pool.entries.get(usize::from(entry)));
             self.say(format!(
-                "generation {prepared} is being prepared, and names {}",
+                "generation {prepared} is being prepared, and selects {}",
                 next.map(words::entry).unwrap_or_default()
             ));
         }
@@ -390,10 +394,10 @@ impl<'a> Reviewing<'a> {
                 let next = next.and_then(|entry| pool.entries.get(usize::from(entry)));
                 match next {
                     Some(next) => self.say(format!(
-                        "if a node cannot connect there, the next along is {}",
+                        "if a node cannot connect there, it redispatches to {}",
                         words::entry(next)
                     )),
-                    None => self.say("if a node cannot connect there, there is no other to try"),
+                    None => self.say("if a node cannot connect there, there is no other endpoint to try"),
                 }
             }
         }

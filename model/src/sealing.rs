@@ -50,7 +50,7 @@ pub struct SealerFault(pub String);
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum SealingError {
     /// It could not be sealed.
-    #[error("Secret {secret} cannot be sealed: {problem}")]
+    #[error("Secret {secret} cannot be encrypted: {problem}")]
     Seal {
         /// Namespace and name.
         secret: String,
@@ -58,7 +58,7 @@ pub enum SealingError {
         problem: SealerFault,
     },
     /// It could not be opened.
-    #[error("Secret {secret} cannot be opened: {problem}")]
+    #[error("Secret {secret} cannot be decrypted: {problem}")]
     Open {
         /// Namespace and name.
         secret: String,
@@ -66,7 +66,7 @@ pub enum SealingError {
         problem: SealerFault,
     },
     /// It opened, and what was in it cannot be read.
-    #[error("Secret {secret} was opened and holds nothing that can be read: a node of another version sealed it")]
+    #[error("Secret {secret} was decrypted but cannot be decoded: a node of another version encrypted it")]
     Contents {
         /// Namespace and name.
         secret: String,

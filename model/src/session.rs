@@ -18,8 +18,8 @@ mod query;
 mod sort;
 
 pub use self::events::{Mark, Marks, NoMarks, SessionEvent, SessionEventQuery, SessionEvents};
-pub(crate) use self::filter::{parse_cidr, quantity};
 pub use self::filter::{Network, SessionFilter};
+pub(crate) use self::filter::{parse_cidr, quantity};
 pub use self::query::{NamedSession, Position, SessionPage, SessionQuery};
 pub use self::sort::{SessionSort, SortKey, SortValue};
 

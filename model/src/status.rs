@@ -35,6 +35,7 @@ pub(crate) mod policy;
 pub(crate) mod route;
 pub(crate) mod service;
 mod view;
+pub(crate) mod wording;
 
 #[cfg(test)]
 mod tests;

@@ -2,6 +2,7 @@
 
 use std::fmt;
 
+use serde::Serialize;
 use serde_json::Value;
 
 use crate::outcome::{Cause, CauseReason};
@@ -82,7 +83,7 @@ impl Faults {
         self.add(
             field,
             CauseReason::FieldValueDuplicate,
-            format_args!("{value}: must be there only once"),
+            format_args!("{value}: must be unique"),
         );
     }
 
@@ -128,7 +129,7 @@ impl Faults {
             self.causes.push(Cause {
                 field: String::new(),
                 reason: CauseReason::FieldValueInvalid,
-                message: format!("{} more faults: mend these first", self.omitted),
+                message: format!("{} more errors: fix these first", self.omitted),
             });
         }
         self.causes
@@ -162,6 +163,16 @@ impl fmt::Display for ShownText<'_> {
             Some((end, _)) => write!(f, "{:?}...", &self.0[..end]),
             None => write!(f, "{:?}", self.0),
         }
+    }
+}
+
+/// A unit variant as the API spells it.
+pub(crate) struct ShownVariant<T>(pub(crate) T);
+
+impl<T: Serialize> fmt::Display for ShownVariant<T> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let value = serde_json::to_value(&self.0).unwrap_or_default();
+        f.write_str(value.as_str().unwrap_or_default())
     }
 }
 

@@ -62,7 +62,7 @@ pub fn encode_proposal_at(level: u32, proposal: &Proposal) -> Vec<u8> {
     let mut bytes = vec![version];
     // Fails only for map keys that JSON cannot write, and commands have none; what is left would be refused when read.
     if let Err(error) = serde_json::to_writer(&mut bytes, proposal) {
-        debug_assert!(false, "a proposal that JSON cannot write: {error}");
+        debug_assert!(false, "failed to encode a proposal as JSON: {error}");
     }
     bytes
 }

@@ -51,7 +51,7 @@ pub(super) const SERVICE: &[Row] = &[
         "spec.ports[]",
         "targetPort",
         |found| *found.value != found.parent["port"],
-        "has no effect where it differs from port; endpoints are dialled at the port in their EndpointSlice or Endpoints",
+        "has no effect where it differs from port; connections go to the port in the EndpointSlice or Endpoints",
     ),
     ignored("spec.ports[]", "nodePort", NO_NODE_PORTS),
     ignored(

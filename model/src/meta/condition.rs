@@ -9,9 +9,9 @@ use crate::format;
 /// `status` of a condition.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 pub enum ConditionStatus {
-    /// Holds.
+    /// The condition is true.
     True,
-    /// Does not hold; the reason says why.
+    /// The condition is false; the reason says why.
     False,
     /// Not known yet.
     #[default]
@@ -26,18 +26,18 @@ pub struct Condition {
     #[serde(rename = "type")]
     #[schemars(length(min = 1, max = 316), regex(pattern = format::CONDITION_TYPE))]
     pub condition_type: String,
-    /// Whether it holds.
+    /// `True`, `False` or `Unknown`.
     pub status: ConditionStatus,
-    /// `metadata.generation` that was looked at.
+    /// The `metadata.generation` that the condition is based on.
     #[serde(default)]
     #[schemars(range(min = 0))]
     pub observed_generation: i64,
-    /// When `status` last flipped.
+    /// When `status` last changed.
     pub last_transition_time: Timestamp,
-    /// One word for programs.
+    /// Machine-readable reason, in CamelCase.
     #[schemars(length(min = 1, max = 1024), regex(pattern = format::CONDITION_REASON))]
     pub reason: String,
-    /// A sentence for the person who must fix it.
+    /// Human-readable details.
     #[schemars(length(max = 32_768))]
     pub message: String,
 }

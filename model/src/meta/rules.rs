@@ -147,8 +147,8 @@ fn check_key(probe: &str, shown: &str, path: &str, faults: &mut Faults) {
         faults.invalid_text(
             path,
             shown,
-            "must be a name of at most 63 letters, digits, '-', '_' and '.' that starts and ends with a letter or \
-             digit, perhaps after a DNS name and '/', such as example.com/name",
+            "must be a name of at most 63 letters, digits, '-', '_' and '.' that starts and ends with a letter or digit, \
+             optionally prefixed by a DNS name and '/', such as example.com/name",
         );
     }
 }

@@ -39,15 +39,15 @@ const MAPPED_PREFIX: [u8; 12] = [0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0xff, 0xff];
 pub(crate) enum CompactError {
     #[error("pins are not base64")]
     NoBase64,
-    #[error("pins are in form {0}, this binary reads form {FORM}")]
+    #[error("pins are in format {0}, this binary reads format {FORM}")]
     UnknownForm(u8),
-    #[error("pins are cut short")]
+    #[error("pins are truncated")]
     CutShort,
-    #[error("a number among pins is too large")]
+    #[error("a number in the pins is too large")]
     TooLarge,
-    #[error("an endpoint of pins has neither an IPv4 nor an IPv6 address")]
+    #[error("a pinned endpoint has neither an IPv4 nor an IPv6 address")]
     NoAddress,
-    #[error("a flow of pins is none that a client can have")]
+    #[error("a pin has an invalid flow key")]
     NoFlow,
     #[error("a pin names an endpoint that is not listed")]
     NoEndpoint,

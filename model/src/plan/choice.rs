@@ -106,7 +106,7 @@ pub enum NoChoice {
     #[error("the pool has no endpoint that takes new sessions")]
     NoEndpoint,
     /// The share of an invalid backendRef was chosen.
-    #[error("the share of an invalid backendRef was chosen")]
+    #[error("the weighted choice fell on an invalid backendRef")]
     Rejected,
 }
 

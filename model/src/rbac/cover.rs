@@ -12,7 +12,8 @@ use crate::state::State;
 pub enum GrantRefusal {
     /// The writer lacks some of the rules.
     #[error(
-        "user {user:?} would grant what they do not hold: {lacking}; ask someone who holds it, or for the verb {verb:?} on the role"
+        "user {user:?} would grant permissions that they do not hold: {lacking}; ask someone who holds them, or ask for the \
+         verb {verb:?} on the role"
     )]
     Lacks {
         /// The writer.
@@ -24,7 +25,8 @@ pub enum GrantRefusal {
     },
     /// The role of the binding is not there, so nobody can tell what would be granted.
     #[error(
-        "{kind} {name:?} is not there, so what user {user:?} would grant is not known; create the role first, or ask for the verb \"bind\" on it"
+        "{kind} {name:?} does not exist, so the permissions that user {user:?} would grant are unknown; create the role \
+         first, or ask for the verb \"bind\" on it"
     )]
     NoRole {
         /// The writer.

@@ -168,7 +168,7 @@ impl Grant<'_> {
     pub fn reason(&self) -> String {
         match &self.giver {
             Giver::Masters => format!("the group {MASTERS:?} may do everything"),
-            Giver::Authenticated => "everyone who has signed in may do this".to_owned(),
+            Giver::Authenticated => "every authenticated user may do this".to_owned(),
             Giver::Binding(kind, name, role) => {
                 let role_kind = match role.kind {
                     RoleKind::Role => "Role",

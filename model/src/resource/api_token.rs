@@ -12,10 +12,10 @@ use crate::validation::Faults;
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct ApiToken {
-    /// Name, labels, versions.
+    /// Standard object metadata.
     #[serde(default)]
     pub metadata: ObjectMeta,
-    /// Whom the token speaks for; immutable.
+    /// The identity that the token authenticates; immutable.
     pub spec: ApiTokenSpec,
 }
 
@@ -23,17 +23,17 @@ pub struct ApiToken {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct ApiTokenSpec {
-    /// Name of the user that its bearer is.
+    /// User name that the token authenticates as.
     #[schemars(length(min = 1, max = 253))]
     pub user: String,
-    /// Groups that its bearer is in.
+    /// Groups of that user.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 32), inner(length(min = 1, max = 253)))]
     pub groups: Vec<String>,
-    /// SHA-256 of the secret part, as 64 hexadecimal digits in lower case. Whoever makes the token keeps the secret.
+    /// SHA-256 of the secret part, as 64 lower-case hexadecimal digits. The secret itself is not stored.
     #[schemars(regex(pattern = format::SHA256))]
     pub secret_hash: String,
-    /// When it ends.
+    /// When the token expires.
     pub expiration_timestamp: Timestamp,
 }
 
@@ -49,7 +49,7 @@ impl Rules for ApiToken {
             faults.broken_rule(
                 "spec",
                 IMMUTABLE,
-                "a token cannot speak for someone else or live longer; revoke it and create another",
+                "a token's user, groups, secret and expiry cannot change; revoke it and create another",
             );
         }
     }

@@ -16,12 +16,12 @@ use crate::validation::Faults;
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Backend {
-    /// Name, labels, versions.
+    /// Standard object metadata.
     #[serde(default)]
     pub metadata: ObjectMeta,
-    /// What is wanted.
+    /// Desired state.
     pub spec: BackendSpec,
-    /// What is.
+    /// Observed state.
     #[serde(default, skip_serializing_if = "is_default")]
     pub status: BackendStatus,
 }
@@ -30,10 +30,10 @@ pub struct Backend {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct BackendSpec {
-    /// Where connections can go; each address and port once.
+    /// The endpoints; each address and port must be unique.
     #[schemars(length(min = 1, max = 1000))]
     pub endpoints: Vec<BackendEndpoint>,
-    /// Whether they are checked; a BackendTrafficPolicy with a health check goes first.
+    /// Health checks of the endpoints; a health check in a BackendTrafficPolicy takes precedence.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub health_check: Option<HealthCheck>,
 }
@@ -57,7 +57,7 @@ pub struct BackendEndpoint {
     #[serde(default = "weight_one")]
     #[schemars(range(max = 1_000_000))]
     pub weight: u32,
-    /// Where it is.
+    /// Zone of the endpoint.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 63))]
     pub zone: Option<String>,
@@ -91,7 +91,7 @@ impl Rules for Backend {
         for (index, first) in repeated(endpoints.iter().map(identity)) {
             faults.duplicate(
                 format!("spec.endpoints[{index}]"),
-                format_args!("address and port are those of spec.endpoints[{first}] too"),
+                format_args!("duplicates the address and port of spec.endpoints[{first}]"),
             );
         }
         if let Some(health) = &self.spec.health_check {
@@ -109,12 +109,9 @@ impl BackendEndpoint {
         match (self.ip, &self.hostname) {
             (Some(_), Some(_)) => faults.forbidden(
                 format!("{path}.hostname"),
-                "must not be set beside ip: exactly one of ip and hostname says where the endpoint is",
+                "must not be set together with ip: set exactly one of ip and hostname",
             ),
-            (None, None) => faults.required(
-                path,
-                "ip or hostname must be set: exactly one of them says where the endpoint is",
-            ),
+            (None, None) => faults.required(path, "ip or hostname must be set: set exactly one of them"),
             (Some(ip), None) => check_endpoint_address(ip, &format!("{path}.ip"), faults),
             (None, Some(name)) => check_hostname(name, &format!("{path}.hostname"), faults),
         }

@@ -16,12 +16,12 @@ use crate::validation::Faults;
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct BackendTlsPolicy {
-    /// Name, labels, versions.
+    /// Standard object metadata.
     #[serde(default)]
     pub metadata: ObjectMeta,
-    /// What is wanted.
+    /// Desired state.
     pub spec: BackendTlsPolicySpec,
-    /// What is.
+    /// Observed state.
     #[serde(default, skip_serializing_if = "is_default")]
     pub status: PolicyStatus,
 }
@@ -33,43 +33,43 @@ pub struct BackendTlsPolicySpec {
     /// Services, or ports of them by `sectionName`.
     #[schemars(length(min = 1, max = 16))]
     pub target_refs: Vec<PolicyTarget>,
-    /// How endpoints prove who they are.
+    /// How endpoint certificates are verified.
     pub validation: BackendTlsValidation,
-    /// Options of implementations, keys prefixed by a domain.
+    /// Implementation-specific options, with domain-prefixed keys.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     #[schemars(extend("maxProperties" = 16, "additionalProperties" = super::listener::free_text()))]
     pub options: BTreeMap<String, String>,
 }
 
-/// How endpoints prove who they are. Either `caCertificateRefs` or `wellKnownCACertificates` is set.
+/// How endpoint certificates are verified. Either `caCertificateRefs` or `wellKnownCACertificates` is set.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct BackendTlsValidation {
-    /// Bundles of certificate authorities: ConfigMaps or Secrets with the key `ca.crt`.
+    /// CA bundles: ConfigMaps or Secrets with the key `ca.crt`.
     #[serde(rename = "caCertificateRefs", default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 8))]
     pub ca_certificate_refs: Vec<LocalObjectReference>,
-    /// `System` for the authorities that the machine trusts.
+    /// `System` to use the node's system trust store.
     #[serde(rename = "wellKnownCACertificates", skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 253), regex(pattern = format::WELL_KNOWN_AUTHORITIES))]
     pub well_known_ca_certificates: Option<String>,
-    /// SNI toward endpoints, and the name that their certificate must carry unless `subjectAltNames` says other.
+    /// SNI sent to endpoints. Their certificate must match it unless `subjectAltNames` is set.
     #[schemars(length(min = 1, max = 253), regex(pattern = format::DNS_SUBDOMAIN))]
     pub hostname: String,
-    /// Names of which the certificate must carry one.
+    /// Subject alternative names; the certificate must have at least one of them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 5))]
     pub subject_alt_names: Vec<SubjectAltName>,
 }
 
-/// A name in a certificate.
+/// A subject alternative name (SAN).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct SubjectAltName {
     /// Which of the other two fields is set.
     #[serde(rename = "type")]
     pub name_type: SubjectAltNameType,
-    /// DNS name, perhaps with a wildcard as first label.
+    /// DNS name, optionally with a wildcard as first label.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 253), regex(pattern = format::HOSTNAME))]
     pub hostname: Option<String>,
@@ -79,7 +79,7 @@ pub struct SubjectAltName {
     pub uri: Option<String>,
 }
 
-/// What a name in a certificate is.
+/// Type of a subject alternative name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub enum SubjectAltNameType {
     /// DNS name.
@@ -119,7 +119,7 @@ impl BackendTlsValidation {
             (_, Some(known)) => faults.broken_rule(
                 PATH,
                 "must not contain both CACertificateRefs and WellKnownCACertificates",
-                format_args!("there are {given} references beside {known:?}"),
+                format_args!("there are {given} references in addition to {known:?}"),
             ),
         }
         for (index, name) in self.subject_alt_names.iter().enumerate() {
@@ -143,10 +143,8 @@ impl SubjectAltName {
             }
             (SubjectAltNameType::Hostname, Some(_), None) | (SubjectAltNameType::Uri, None, Some(_)) => return,
         };
-        faults.broken_rule(
-            path,
-            message,
-            format_args!("hostname {:?}, uri {:?}", self.hostname, self.uri),
-        );
+        let shown = |value: Option<&str>| value.map_or_else(|| "not set".to_owned(), |text| format!("{text:?}"));
+        let (hostname, uri) = (shown(self.hostname.as_deref()), shown(self.uri.as_deref()));
+        faults.broken_rule(path, message, format_args!("hostname {hostname}, uri {uri}"));
     }
 }

@@ -25,12 +25,12 @@ pub use self::proxy_protocol::{BackendProxyProtocol, BackendProxyUdp, BackendPro
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct BackendTrafficPolicy {
-    /// Name, labels, versions.
+    /// Standard object metadata.
     #[serde(default)]
     pub metadata: ObjectMeta,
-    /// What is wanted.
+    /// Desired state.
     pub spec: BackendTrafficPolicySpec,
-    /// What is.
+    /// Observed state.
     #[serde(default, skip_serializing_if = "is_default")]
     pub status: PolicyStatus,
 }
@@ -42,30 +42,30 @@ pub struct BackendTrafficPolicySpec {
     /// Routes, Services (or ports of them by `sectionName`) and Backends in the policy's namespace.
     #[schemars(length(min = 1, max = 16))]
     pub target_refs: Vec<PolicyTarget>,
-    /// How long things may take.
+    /// Timeouts toward endpoints.
     #[serde(default, skip_serializing_if = "is_default")]
     pub timeout: BackendTimeout,
     /// TCP keepalive toward endpoints; absent means off.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub tcp_keepalive: Option<TcpKeepalive>,
-    /// How UDP flows end.
+    /// Lifetime of UDP flows.
     #[serde(default, skip_serializing_if = "is_default")]
     pub udp: BackendUdp,
-    /// Which endpoint a client's sessions go to.
+    /// Session affinity.
     #[serde(default, skip_serializing_if = "is_default")]
     pub affinity: BackendAffinity,
-    /// Whether endpoints are checked; absent leaves it to the Backend.
+    /// Health checks of the endpoints; if absent, those of the Backend apply.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub health_check: Option<HealthCheck>,
     /// PROXY protocol toward endpoints; absent means off.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub proxy_protocol: Option<BackendProxyProtocol>,
-    /// How much an endpoint gets at a time; absent means not limited.
+    /// Connection limits per endpoint; absent means unlimited.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub circuit_breaker: Option<CircuitBreaker>,
 }
 
-/// How long things toward endpoints may take.
+/// Timeouts toward endpoints.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct BackendTimeout {
@@ -78,16 +78,16 @@ pub struct BackendTimeout {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct BackendTcpTimeout {
-    /// How long one endpoint may take to accept a connection, and with BackendTLSPolicy to finish the handshake.
+    /// Timeout for connecting to one endpoint, including the TLS handshake with a BackendTLSPolicy.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub connect_timeout: Option<TimeSpan>,
-    /// How long the endpoint may take to its first byte after the first byte was sent to it. Default: not limited.
+    /// Timeout for the endpoint's first byte, counted from the first byte sent to it. Default: none.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub first_byte_timeout: Option<TimeSpan>,
-    /// A session without a byte either way for this long is closed. Default: the listener's.
+    /// Closes a session that has had no data in either direction for this long. Default: the listener's.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub idle_timeout: Option<TimeSpan>,
-    /// A session is closed that has had bytes queued for a side this long without any of them being taken. Default: off.
+    /// Closes a session whose queued data for one side has made no progress for this long. Default: off.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub write_stall_timeout: Option<TimeSpan>,
     /// How long sent bytes may stay unacknowledged (`TCP_USER_TIMEOUT`, RFC 5482). Default: the kernel's.
@@ -95,11 +95,11 @@ pub struct BackendTcpTimeout {
     pub user_timeout: Option<TimeSpan>,
 }
 
-/// How UDP flows end.
+/// Lifetime of UDP flows.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct BackendUdp {
-    /// A flow without a datagram either way for this long is closed. Default 60s.
+    /// Closes a flow that has had no datagram in either direction for this long. Default 60s.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub idle_timeout: Option<TimeSpan>,
     /// Whether replies are expected.
@@ -114,10 +114,11 @@ pub struct BackendUdp {
 /// Whether replies are expected on UDP flows.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub enum UdpMode {
-    /// They are.
+    /// Replies are expected.
     #[default]
     TwoWay,
-    /// They are not (syslog, statsd): missing replies are no fault, and the first ICMP error moves a flow to the next endpoint.
+    /// No replies are expected (syslog, statsd): their absence is not a failure, and the first ICMP error moves a flow to the next
+    /// endpoint.
     OneWay,
 }
 
@@ -219,7 +220,7 @@ impl Rules for BackendTrafficPolicy {
         {
             faults.forbidden(
                 "spec.proxyProtocol.version",
-                "must not be V1 for a UDPRoute: version 1 has no form for datagrams; use V2",
+                "must not be V1 for a UDPRoute: version 1 does not support UDP; use V2",
             );
         }
     }

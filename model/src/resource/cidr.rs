@@ -18,7 +18,7 @@ pub struct Cidr {
 
 /// Text that is neither an address nor a network.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{text:?}: must be an address such as 10.0.0.7, or a network such as 10.0.0.0/8 or 2001:db8::/32")]
+#[error("{text:?}: must be an address such as 10.0.0.7, or a CIDR such as 10.0.0.0/8 or 2001:db8::/32")]
 pub struct NotACidr {
     /// The text.
     pub text: String,

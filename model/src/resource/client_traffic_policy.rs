@@ -34,12 +34,12 @@ pub use self::udp::{AmplificationGuard, ClientUdp, DatagramRateLimit};
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct ClientTrafficPolicy {
-    /// Name, labels, versions.
+    /// Standard object metadata.
     #[serde(default)]
     pub metadata: ObjectMeta,
-    /// What is wanted.
+    /// Desired state.
     pub spec: ClientTrafficPolicySpec,
-    /// What is.
+    /// Observed state.
     #[serde(default, skip_serializing_if = "is_default")]
     pub status: PolicyStatus,
 }
@@ -51,31 +51,31 @@ pub struct ClientTrafficPolicySpec {
     /// Gateways and ListenerSets in the policy's namespace, or listeners of them by `sectionName`.
     #[schemars(length(min = 1, max = 16))]
     pub target_refs: Vec<PolicyTarget>,
-    /// How long things may take.
+    /// Timeouts toward clients.
     #[serde(default, skip_serializing_if = "is_default")]
     pub timeout: ClientTimeout,
-    /// Who may connect, by source address; absent means everyone.
+    /// Source address ACL; absent allows every client.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub authorization: Option<Authorization>,
     /// What counts as one client for the limits of this policy.
     #[serde(default, skip_serializing_if = "is_default")]
     pub client: ClientIdentity,
-    /// How clients that this policy refuses learn of it.
+    /// How this policy refuses a client.
     #[serde(default, skip_serializing_if = "is_default")]
     pub refusal_action: RefusalAction,
-    /// Bounds of connections.
+    /// Connection and rate limits.
     #[serde(default, skip_serializing_if = "is_default")]
     pub connection: ClientConnection,
     /// TCP keepalive toward clients; absent means off.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub tcp_keepalive: Option<TcpKeepalive>,
-    /// Bounds of UDP flows.
+    /// UDP flow and rate limits.
     #[serde(default, skip_serializing_if = "is_default")]
     pub udp: ClientUdp,
     /// PROXY protocol from load balancers in front of the listener; absent means off.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub proxy_protocol: Option<ClientProxyProtocol>,
-    /// Certificates that clients show where their TLS ends; absent means that none is asked for.
+    /// Client certificate authentication (mTLS) where TLS is terminated; absent means that no certificate is requested.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub client_certificate: Option<ClientCertificate>,
     /// The TLS handshake of listeners of mode Terminate.
@@ -83,7 +83,7 @@ pub struct ClientTrafficPolicySpec {
     pub tls: ClientTls,
 }
 
-/// How long things toward clients may take.
+/// Timeouts toward clients.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct ClientTimeout {
@@ -99,7 +99,7 @@ pub struct ClientTimeout {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct ClientTcpTimeout {
-    /// A session without a byte either way for this long is closed. Default 1h.
+    /// Closes a session that has had no data in either direction for this long. Default 1h.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub idle_timeout: Option<TimeSpan>,
     /// How long sent bytes may stay unacknowledged (`TCP_USER_TIMEOUT`, RFC 5482). Default: the kernel's.
@@ -111,7 +111,7 @@ pub struct ClientTcpTimeout {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct ClientTlsTimeout {
-    /// Time for a whole ClientHello, and in Terminate mode for the whole handshake. Default 5s.
+    /// Timeout for the complete ClientHello, and in Terminate mode for the whole handshake. Default 5s.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub handshake_timeout: Option<TimeSpan>,
 }

@@ -16,12 +16,12 @@ use crate::validation::Faults;
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Drain {
-    /// Name, labels, versions.
+    /// Standard object metadata.
     #[serde(default)]
     pub metadata: ObjectMeta,
-    /// What is wanted.
+    /// Desired state.
     pub spec: DrainSpec,
-    /// What is.
+    /// Observed state.
     #[serde(default, skip_serializing_if = "is_default")]
     pub status: DrainStatus,
 }
@@ -30,19 +30,19 @@ pub struct Drain {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct DrainSpec {
-    /// What is emptied; immutable.
+    /// What to drain; immutable.
     pub target: DrainTarget,
-    /// How long sessions are waited for, counted from the creation of the Drain. It closes nothing unless `atDeadline` is `Close`.
-    /// Default: for ever.
+    /// How long to wait for sessions to end, counted from the creation of the Drain. It closes nothing unless `atDeadline` is
+    /// `Close`. Default: no deadline.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub deadline: Option<TimeSpan>,
-    /// What becomes of the sessions that are left at the deadline.
+    /// What happens to the remaining sessions at the deadline.
     #[serde(default)]
     pub at_deadline: AtDeadline,
-    /// How quickly they are closed.
+    /// The rate at which remaining sessions are closed.
     #[serde(default)]
     pub pace: DrainPace,
-    /// What becomes of UDP flows.
+    /// What happens to UDP flows.
     #[serde(default)]
     pub udp: DrainUdp,
     /// Drain even the last healthy endpoint of a route's backendRef, or the last live node.
@@ -50,15 +50,15 @@ pub struct DrainSpec {
     pub force: bool,
 }
 
-/// What is emptied: exactly one of the fields says so.
+/// What to drain; set exactly one field.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct DrainTarget {
-    /// One endpoint, wherever it is named.
+    /// One endpoint, in every Backend and Service that lists it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub endpoint: Option<DrainEndpoint>,
-    /// Every endpoint of a Backend, wherever else they are named too. One that leaves the Backend meanwhile is emptied until the
-    /// Drain is deleted.
+    /// Every endpoint of a Backend, also where other objects list it. An endpoint that is removed from the Backend stays drained
+    /// until the Drain is deleted.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub backend: Option<DrainBackend>,
     /// A node of the cluster.
@@ -66,7 +66,7 @@ pub struct DrainTarget {
     pub node: Option<DrainNode>,
 }
 
-/// An endpoint to empty.
+/// An endpoint to drain.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct DrainEndpoint {
@@ -78,7 +78,7 @@ pub struct DrainEndpoint {
     pub port: u16,
 }
 
-/// A Backend to empty.
+/// A Backend to drain.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct DrainBackend {
@@ -90,7 +90,7 @@ pub struct DrainBackend {
     pub name: String,
 }
 
-/// A node to empty.
+/// A node to drain.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct DrainNode {
@@ -99,7 +99,7 @@ pub struct DrainNode {
     pub name: String,
 }
 
-/// What becomes of the sessions that are left at the deadline.
+/// What happens to the remaining sessions at the deadline.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub enum AtDeadline {
     /// They stay until they end.
@@ -109,19 +109,19 @@ pub enum AtDeadline {
     Close,
 }
 
-/// How quickly sessions are closed.
+/// The rate at which sessions are closed.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct DrainPace {
-    /// Sessions closed in a second in all of the cluster; the nodes that have some left share it.
+    /// Sessions closed per second across the cluster; shared by the nodes that still have sessions.
     #[schemars(range(min = 1, max = 1_000_000))]
     pub sessions_per_second: u32,
-    /// By how much of the time between two of them each is put off or brought forward at random, in percent.
+    /// Random jitter of each close, in percent of the interval between two closes.
     #[schemars(range(max = 100))]
     pub jitter_percent: u8,
 }
 
-/// What becomes of UDP flows.
+/// What happens to UDP flows.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 pub enum DrainUdp {
     /// They stay until they are idle, or closed at the deadline.
@@ -135,17 +135,17 @@ pub enum DrainUdp {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct DrainStatus {
-    /// How far it is.
+    /// Progress of the drain.
     pub phase: DrainPhase,
-    /// Sessions that are left, by node.
+    /// Remaining sessions, by node.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     #[schemars(extend("x-kubernetes-list-type" = "map", "x-kubernetes-list-map-keys" = ["node"]))]
     pub remaining: Vec<DrainRemaining>,
-    /// Endpoints that have left the Backend since, in the order in which they went: they are emptied, too.
+    /// Endpoints that were removed from the Backend during the drain, in order of removal; they stay drained.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 256), extend("x-kubernetes-list-type" = "map", "x-kubernetes-list-map-keys" = ["ip", "port"]))]
     pub departed: Vec<DrainEndpoint>,
-    /// When it began.
+    /// When the drain started.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub started_at: Option<Timestamp>,
     /// When the deadline passes.
@@ -154,8 +154,7 @@ pub struct DrainStatus {
     /// When `remaining` last changed.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub reported_at: Option<Timestamp>,
-    /// When no session will be left, if it goes on as between the last two reports, or at the pace of closing; not said once
-    /// that has passed.
+    /// Estimated completion time, from the last two reports or from the closing rate; absent once that time has passed.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub estimated_end: Option<Timestamp>,
     /// `Accepted`, `Drained`.
@@ -164,27 +163,27 @@ pub struct DrainStatus {
     pub conditions: Vec<Condition>,
 }
 
-/// How far a Drain is.
+/// Progress of a Drain.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub enum DrainPhase {
-    /// Sessions are waited for.
+    /// Waiting for sessions to end.
     #[default]
     Draining,
-    /// The deadline has passed, and those that are left are being closed.
+    /// The deadline has passed, and the remaining sessions are being closed.
     Closing,
     /// No session is left.
     Drained,
-    /// The deadline has passed, and those that are left stay.
+    /// The deadline has passed, and the remaining sessions stay open.
     Kept,
 }
 
-/// Sessions that are left on one node.
+/// Remaining sessions on one node.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct DrainRemaining {
     /// Name of the node.
     pub node: String,
-    /// How many.
+    /// Number of sessions.
     pub sessions: u64,
 }
 
@@ -282,7 +281,7 @@ impl Rules for Drain {
             1 => {}
             0 => faults.required(
                 "spec.target",
-                "endpoint, backend or node must be set: exactly one of them says what is emptied",
+                "endpoint, backend or node must be set: exactly one of them names what to drain",
             ),
             _ => faults.forbidden(
                 "spec.target",

@@ -16,12 +16,12 @@ use crate::meta::{ObjectMeta, is_default};
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct EndpointSlice {
-    /// Name, labels, versions.
+    /// Standard object metadata.
     #[serde(default)]
     pub metadata: ObjectMeta,
-    /// What the addresses are; immutable.
+    /// Type of the addresses; immutable.
     pub address_type: AddressType,
-    /// Where connections can go.
+    /// The endpoints.
     #[serde(default)]
     #[schemars(length(max = 1000))]
     pub endpoints: Vec<SliceEndpoint>,
@@ -31,7 +31,7 @@ pub struct EndpointSlice {
     pub ports: Vec<EndpointPort>,
 }
 
-/// What the addresses of an EndpointSlice are.
+/// Type of the addresses of an EndpointSlice.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub enum AddressType {
     /// IPv4 addresses.
@@ -48,41 +48,41 @@ pub enum AddressType {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct SliceEndpoint {
-    /// Addresses of the one endpoint, all alike; the first is used.
+    /// Interchangeable addresses of the endpoint; only the first is used.
     #[schemars(length(min = 1, max = 100))]
     pub addresses: Vec<String>,
-    /// Whether it serves.
+    /// Readiness of the endpoint.
     #[serde(default, skip_serializing_if = "is_default")]
     pub conditions: EndpointConditions,
-    /// Its own host name.
+    /// Hostname of the endpoint.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub hostname: Option<String>,
-    /// What it stands for.
+    /// The object that the endpoint represents.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub target_ref: Option<ObjectReference>,
-    /// The machine it runs on.
+    /// Name of the host that runs the endpoint.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub node_name: Option<String>,
-    /// Where it is.
+    /// Zone of the endpoint.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub zone: Option<String>,
-    /// Who should use it.
+    /// Topology hints.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub hints: Option<EndpointHints>,
-    /// Labels of its place, from `v1beta1`.
+    /// Topology labels, from `v1beta1`.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     #[schemars(extend("maxProperties" = 16))]
     pub deprecated_topology: BTreeMap<String, String>,
 }
 
-/// Whether an endpoint serves; absent means unknown.
+/// Readiness of an endpoint; absent means unknown.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct EndpointConditions {
     /// Takes new connections; absent means true.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub ready: Option<bool>,
-    /// Answers, perhaps while it terminates; absent means true.
+    /// Serves traffic, possibly while terminating; absent means true.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub serving: Option<bool>,
     /// Is being shut down; absent means false.
@@ -102,7 +102,7 @@ impl EndpointConditions {
     }
 }
 
-/// Who should use an endpoint.
+/// Topology hints of an endpoint.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct EndpointHints {
@@ -140,11 +140,11 @@ pub struct EndpointPort {
     /// Transport protocol.
     #[serde(default)]
     pub protocol: IpProtocol,
-    /// Number; absent means that the consumer decides, which leaves nothing to connect to here.
+    /// Port number; if absent, the port cannot be used here.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1))]
     pub port: Option<u16>,
-    /// What is spoken on it.
+    /// Application protocol of the port.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub app_protocol: Option<String>,
 }

@@ -15,7 +15,7 @@ use crate::validation::Faults;
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Endpoints {
-    /// Name, labels, versions. The name is that of the Service.
+    /// Standard object metadata. The name is that of the Service.
     #[serde(default)]
     pub metadata: ObjectMeta,
     /// Groups of addresses that have the same ports.
@@ -32,7 +32,7 @@ pub struct EndpointSubset {
     #[serde(skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 1000))]
     pub addresses: Vec<EndpointAddress>,
-    /// Addresses that take none.
+    /// Addresses that are not ready and take no new sessions.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 1000))]
     pub not_ready_addresses: Vec<EndpointAddress>,
@@ -49,15 +49,15 @@ pub struct EndpointAddress {
     /// IPv4 or IPv6 address.
     #[schemars(with = "String", ip)]
     pub ip: IpAddr,
-    /// Its own hostname.
+    /// Hostname of the endpoint.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 63))]
     pub hostname: Option<String>,
-    /// The machine it runs on.
+    /// Name of the host that runs the endpoint.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 253))]
     pub node_name: Option<String>,
-    /// What it stands for.
+    /// The object that the endpoint represents.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub target_ref: Option<ObjectReference>,
 }

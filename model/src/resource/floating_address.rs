@@ -17,7 +17,7 @@ use crate::validation::Faults;
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct FloatingAddress {
-    /// Name, labels, versions.
+    /// Standard object metadata.
     #[serde(default)]
     pub metadata: ObjectMeta,
     /// A pending move.
@@ -75,7 +75,7 @@ pub struct FloatingAddressStatus {
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct AddressUser {
-    /// Its kind.
+    /// Kind of the object.
     pub kind: AddressUserKind,
     /// Its namespace; absent for the API.
     #[serde(default, skip_serializing_if = "String::is_empty")]
@@ -107,7 +107,7 @@ pub struct AddressMove {
     pub from: Option<String>,
     /// The new owner.
     pub to: String,
-    /// Why.
+    /// Why the address moved.
     pub reason: MoveReason,
 }
 

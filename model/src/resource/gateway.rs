@@ -21,12 +21,12 @@ use crate::meta::{Condition, LabelSelector, ObjectMeta, is_default};
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Gateway {
-    /// Name, labels, versions.
+    /// Standard object metadata.
     #[serde(default)]
     pub metadata: ObjectMeta,
-    /// What is wanted.
+    /// Desired state.
     pub spec: GatewaySpec,
-    /// What is.
+    /// Observed state.
     #[serde(default, skip_serializing_if = "is_default")]
     pub status: GatewayStatus,
 }
@@ -41,11 +41,12 @@ pub struct GatewaySpec {
     /// Listeners, by unique name.
     #[schemars(length(min = 1, max = 64), extend("x-kubernetes-list-type" = "map", "x-kubernetes-list-map-keys" = ["name"]))]
     pub listeners: Vec<Listener>,
-    /// Addresses that clients dial; none means one from an IPAddressPool with `autoAssign`, or else the data address of each node.
+    /// Addresses that clients connect to; none means one from an IPAddressPool with `autoAssign`, or else the data address of each
+    /// node.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 16))]
     pub addresses: Vec<GatewayAddress>,
-    /// Labels, annotations and parameters of what an implementation creates.
+    /// Labels, annotations and parameters for the resources that an implementation creates.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub infrastructure: Option<GatewayInfrastructure>,
     /// Which ListenerSets may attach.
@@ -60,11 +61,11 @@ pub struct GatewaySpec {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct GatewayInfrastructure {
-    /// Labels for what is created.
+    /// Labels for generated resources.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     #[schemars(extend("maxProperties" = 8, "additionalProperties" = label_value()))]
     pub labels: BTreeMap<String, String>,
-    /// Annotations for what is created.
+    /// Annotations for generated resources.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     #[schemars(extend("maxProperties" = 16, "additionalProperties" = free_text()))]
     pub annotations: BTreeMap<String, String>,
@@ -77,7 +78,7 @@ pub struct GatewayInfrastructure {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct AllowedListeners {
-    /// From which namespaces.
+    /// Namespaces whose ListenerSets may attach.
     pub namespaces: ListenerNamespaces,
 }
 
@@ -85,9 +86,9 @@ pub struct AllowedListeners {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct ListenerNamespaces {
-    /// Which.
+    /// `All`, `Selector`, `Same` or `None`.
     pub from: ListenerNamespaceScope,
-    /// By labels, when `from` is `Selector`.
+    /// Namespace label selector, when `from` is `Selector`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub selector: Option<LabelSelector>,
 }
@@ -118,7 +119,7 @@ pub struct GatewayStatus {
     #[serde(skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 8), extend("x-kubernetes-list-type" = "map", "x-kubernetes-list-map-keys" = ["type"]))]
     pub conditions: Vec<Condition>,
-    /// One for each listener.
+    /// Status of each listener.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 64), extend("x-kubernetes-list-type" = "map", "x-kubernetes-list-map-keys" = ["name"]))]
     pub listeners: Vec<ListenerStatus>,
@@ -127,14 +128,14 @@ pub struct GatewayStatus {
     pub attached_listener_sets: i32,
 }
 
-/// What became of one listener.
+/// Status of one listener.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct ListenerStatus {
     /// Name of the listener.
     #[schemars(length(min = 1, max = 253), regex(pattern = format::DNS_SUBDOMAIN))]
     pub name: String,
-    /// Route kinds that it takes.
+    /// Route kinds that the listener supports.
     #[serde(default)]
     #[schemars(length(max = 8))]
     pub supported_kinds: Vec<RouteGroupKind>,

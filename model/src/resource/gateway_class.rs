@@ -13,12 +13,12 @@ use crate::validation::Faults;
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct GatewayClass {
-    /// Name, labels, versions.
+    /// Standard object metadata.
     #[serde(default)]
     pub metadata: ObjectMeta,
-    /// What is wanted.
+    /// Desired state.
     pub spec: GatewayClassSpec,
-    /// What is.
+    /// Observed state.
     #[serde(default, skip_serializing_if = "is_default")]
     pub status: GatewayClassStatus,
 }
@@ -33,7 +33,7 @@ pub struct GatewayClassSpec {
     /// Parameters of the class.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub parameters_ref: Option<ParametersReference>,
-    /// For people.
+    /// Human-readable description.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 64))]
     pub description: Option<String>,

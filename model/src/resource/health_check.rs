@@ -31,89 +31,91 @@ const UNHEALTHY_THRESHOLD: u32 = 3;
 /// Probes in a row that must pass, unless something else is asked for.
 const HEALTHY_THRESHOLD: u32 = 2;
 
-/// Whether endpoints are checked, and what is done without those that are down.
+/// Health checks of endpoints, and how unhealthy endpoints are handled.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct HealthCheck {
-    /// Probes that every node sends to every endpoint; absent means that endpoints are not checked.
+    /// Active health checks: every node probes every endpoint. Absent means off.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub active: Option<ActiveHealthCheck>,
-    /// Each node leaves an endpoint out for a while at which its own sessions fail; absent means that it does not.
+    /// Passive health checks (outlier detection): each node temporarily ejects an endpoint at which its own sessions fail. Absent
+    /// means off.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub passive: Option<PassiveHealthCheck>,
-    /// With fewer endpoints of a backendRef up than this, in percent, new sessions go to all of them; 0 uses none that is
-    /// down. Default: all are used when none is up.
+    /// If fewer than this percentage of a backendRef's endpoints are healthy, new sessions go to all of them; 0 never uses an
+    /// unhealthy endpoint. Default: all are used only when none is healthy.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(range(max = 100))]
     pub panic_threshold: Option<u8>,
-    /// What becomes of TCP sessions whose endpoint is agreed to be down. UDP flows always go elsewhere.
+    /// What happens to TCP sessions when the cluster marks their endpoint down. UDP flows always move to another endpoint.
     #[serde(skip_serializing_if = "is_default")]
     pub sessions_on_down: SessionsOnDown,
-    /// Whether an endpoint that comes up, or is added to others, takes its weight in steps; absent means at once.
+    /// Ramps up the weight of an endpoint that recovers or is added to others; absent means full weight at once.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub slow_start: Option<SlowStart>,
 }
 
-/// How an endpoint takes its weight that comes up, or is added to others.
+/// Weight ramp of an endpoint that recovers or is added to others.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct SlowStart {
-    /// How long it takes until the endpoint has all of it: it starts with a quarter, and has another after each third.
+    /// Duration of the ramp: the endpoint starts at a quarter of its weight, and gains another quarter after each third of the
+    /// window.
     pub window: TimeSpan,
 }
 
-/// What becomes of TCP sessions whose endpoint is agreed to be down.
+/// What happens to TCP sessions when the cluster marks their endpoint down.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub enum SessionsOnDown {
-    /// They live until they end by themselves: what a probe finds may not be what they find.
+    /// They stay open until they end, because a failed probe does not mean that they have failed.
     #[default]
     Keep,
-    /// They are closed, so that clients connect anew, elsewhere.
+    /// They are closed, so that clients reconnect to another endpoint.
     Close,
 }
 
-/// Probes that every node sends.
+/// Active health checks, run by every node.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct ActiveHealthCheck {
-    /// What is asked.
+    /// Type of the probe.
     #[serde(rename = "type")]
     pub check_type: ActiveHealthCheckType,
-    /// From one probe to the next while nothing changes. Default 500ms.
+    /// Interval between probes while the endpoint's state is stable. Default 500ms.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub interval: Option<TimeSpan>,
-    /// How long a probe may take. Default: the interval.
+    /// Timeout of a probe. Default: the interval.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub timeout: Option<TimeSpan>,
-    /// Probes in a row that must fail until the endpoint is down for a node. Default 3.
+    /// Consecutive failed probes after which a node considers the endpoint down. Default 3.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1, max = 100))]
     pub unhealthy_threshold: Option<u32>,
-    /// Probes in a row that must pass until it is up again. Default 2.
+    /// Consecutive successful probes after which it is up again. Default 2.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1, max = 100))]
     pub healthy_threshold: Option<u32>,
-    /// Where probes go, if not to the endpoint itself.
+    /// Another address or port to probe instead of the endpoint's.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub overrides: Option<HealthCheckOverrides>,
-    /// With type HTTP.
+    /// Settings for type HTTP.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub http: Option<HttpActiveHealthCheck>,
-    /// With type TCP; absent means that a connection is enough.
+    /// Settings for type TCP; absent means that a successful connect is enough.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub tcp: Option<TcpActiveHealthCheck>,
-    /// With type UDP.
+    /// Settings for type UDP.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub udp: Option<UdpActiveHealthCheck>,
-    /// With type TLS; absent means that any certificate is good.
+    /// Settings for type TLS; absent means that any certificate is accepted.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub tls: Option<TlsActiveHealthCheck>,
-    /// With type DNS.
+    /// Settings for type DNS.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub dns: Option<DnsActiveHealthCheck>,
 }
 
-/// Where probes go, if not to the endpoint itself.
+/// Another address or port to probe instead of the endpoint's.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct HealthCheckOverrides {

@@ -15,7 +15,7 @@ use crate::validation::Faults;
 #[serde(rename_all = "camelCase")]
 #[schemars(rename = "IPAddressPool")]
 pub struct IpAddressPool {
-    /// Name, labels, versions.
+    /// Standard object metadata.
     #[serde(default)]
     pub metadata: ObjectMeta,
     /// The addresses and how they are announced.

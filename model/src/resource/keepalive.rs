@@ -7,15 +7,15 @@ use super::time_span::{SpanBounds, TimeSpan};
 use crate::plan::Keepalive;
 use crate::validation::Faults;
 
-/// TCP keepalive; an empty one turns it on with the kernel's values.
+/// TCP keepalive; an empty object enables it with the kernel's defaults.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct TcpKeepalive {
-    /// Probes without an answer until the connection counts as lost. Default: the kernel's, 9.
+    /// Unanswered probes after which the connection is dropped. Default: the kernel's, 9.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1, max = 127))]
     pub probes: Option<u32>,
-    /// Silence before the first probe, in whole seconds. Default: the kernel's, 2h.
+    /// Idle time before the first probe, in whole seconds. Default: the kernel's, 2h.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub idle_time: Option<TimeSpan>,
     /// Time between probes, in whole seconds. Default: the kernel's, 75s.

@@ -43,25 +43,25 @@ pub struct Listener {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct ListenerTls {
-    /// Where TLS ends.
+    /// Whether TLS is terminated or passed through.
     pub mode: TlsMode,
     /// Certificates and keys.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 64))]
     pub certificate_refs: Vec<SecretReference>,
-    /// Options of implementations, keys prefixed by a domain.
+    /// Implementation-specific options, with domain-prefixed keys.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     #[schemars(extend("maxProperties" = 16, "additionalProperties" = free_text()))]
     pub options: BTreeMap<String, String>,
 }
 
-/// Where TLS ends.
+/// Whether TLS is terminated or passed through.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub enum TlsMode {
-    /// At the listener.
+    /// The listener terminates TLS.
     #[default]
     Terminate,
-    /// At the endpoint.
+    /// TLS is passed through to the endpoint.
     Passthrough,
 }
 
@@ -69,9 +69,9 @@ pub enum TlsMode {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct AllowedRoutes {
-    /// From which namespaces.
+    /// Namespaces whose routes may attach.
     pub namespaces: RouteNamespaces,
-    /// Of which kinds; empty means those that the protocol carries.
+    /// Route kinds that may attach; empty means those that the protocol supports.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 8))]
     pub kinds: Vec<RouteGroupKind>,
@@ -81,9 +81,9 @@ pub struct AllowedRoutes {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct RouteNamespaces {
-    /// Which.
+    /// `All`, `Selector` or `Same`.
     pub from: RouteNamespaceScope,
-    /// By labels, when `from` is `Selector`.
+    /// Namespace label selector, when `from` is `Selector`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub selector: Option<LabelSelector>,
 }

@@ -32,18 +32,18 @@ pub struct PolicyTarget {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct PolicyStatus {
-    /// What became of the policy, by ancestor.
+    /// Status of the policy for each ancestor.
     #[schemars(length(max = 16))]
     pub ancestors: Vec<PolicyAncestorStatus>,
 }
 
-/// What became of a policy for one ancestor of its targets.
+/// Status of a policy for one ancestor of its targets.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct PolicyAncestorStatus {
     /// The ancestor, such as a Gateway, defaults filled in.
     pub ancestor_ref: ParentReference,
-    /// Who wrote this entry.
+    /// The controller that wrote this entry.
     #[schemars(length(min = 1, max = 253), regex(pattern = format::DOMAIN_PATH))]
     pub controller_name: String,
     /// `Accepted`, `ResolvedRefs`.

@@ -155,7 +155,7 @@ pub struct SecretReference {
     pub namespace: Option<String>,
 }
 
-/// An object of any kind, perhaps in another namespace, such as a bundle of certificate authorities.
+/// An object of any kind, possibly in another namespace, such as a CA bundle.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct ReferentReference {
@@ -192,7 +192,7 @@ pub struct LocalObjectReference {
 /// Parameters of a GatewayClass; a cluster-scoped object, or one in `namespace`.
 pub type ParametersReference = ReferentReference;
 
-/// What an endpoint stands for (core/v1 ObjectReference); for people and tools.
+/// The object that an endpoint represents (core/v1 ObjectReference); informational.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct ObjectReference {
@@ -214,7 +214,7 @@ pub struct ObjectReference {
     /// `resourceVersion` of the referent.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub resource_version: String,
-    /// Identity of the referent.
+    /// UID of the referent.
     #[serde(skip_serializing_if = "crate::meta::is_default")]
     pub uid: Uid,
 }

@@ -12,10 +12,10 @@ use crate::validation::Faults;
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct ReferenceGrant {
-    /// Name, labels, versions.
+    /// Standard object metadata.
     #[serde(default)]
     pub metadata: ObjectMeta,
-    /// What is allowed.
+    /// The references that are allowed.
     pub spec: ReferenceGrantSpec,
 }
 
@@ -23,10 +23,10 @@ pub struct ReferenceGrant {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct ReferenceGrantSpec {
-    /// Who may refer.
+    /// The objects that may refer.
     #[schemars(length(min = 1, max = 16))]
     pub from: Vec<ReferenceGrantFrom>,
-    /// To what in the grant's own namespace.
+    /// The objects in the grant's namespace that they may refer to.
     #[schemars(length(min = 1, max = 16))]
     pub to: Vec<ReferenceGrantTo>,
 }

@@ -8,38 +8,38 @@ use crate::meta::ObjectMeta;
 use crate::meta::rules::NameRule;
 use crate::validation::Faults;
 
-/// rbac.authorization.k8s.io/v1 Role: what may be done in its namespace.
+/// rbac.authorization.k8s.io/v1 Role: permissions in its namespace.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Role {
-    /// Name, labels, versions.
+    /// Standard object metadata.
     #[serde(default)]
     pub metadata: ObjectMeta,
-    /// What may be done; each rule adds to the others.
+    /// Permissions; rules are additive.
     #[serde(default)]
     #[schemars(length(max = 256))]
     pub rules: Vec<PolicyRule>,
 }
 
-/// rbac.authorization.k8s.io/v1 ClusterRole: what may be done in the whole cluster, or, through a RoleBinding, in the
-/// namespace of that binding.
+/// rbac.authorization.k8s.io/v1 ClusterRole: permissions in the whole cluster, or, through a RoleBinding, in the namespace of that
+/// binding.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct ClusterRole {
-    /// Name, labels, versions.
+    /// Standard object metadata.
     #[serde(default)]
     pub metadata: ObjectMeta,
-    /// What may be done; each rule adds to the others.
+    /// Permissions; rules are additive.
     #[serde(default)]
     #[schemars(length(max = 256))]
     pub rules: Vec<PolicyRule>,
 }
 
-/// Some verbs on some resources, or on paths that are no resources.
+/// Verbs that are allowed on resources or on non-resource URLs.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct PolicyRule {
-    /// What may be done, such as `get`; `*` is everything.
+    /// Allowed verbs, such as `get`; `*` means all.
     #[schemars(length(min = 1, max = 64), inner(length(min = 1, max = 63)))]
     pub verbs: Vec<String>,
     /// Groups of the resources; the empty one is the core group, `*` is every one.
@@ -55,8 +55,8 @@ pub struct PolicyRule {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 256), inner(length(min = 1, max = 253)))]
     pub resource_names: Vec<String>,
-    /// Paths such as `/metrics`, or `/openapi/*` for all that begin so. Only in a ClusterRole, and only for those whom a
-    /// ClusterRoleBinding names.
+    /// Non-resource URLs such as `/metrics`, or `/openapi/*` for a prefix. Only in a ClusterRole, and effective only through a
+    /// ClusterRoleBinding.
     #[serde(default, rename = "nonResourceURLs", skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 64), inner(length(min = 1, max = 253)))]
     pub non_resource_urls: Vec<String>,
@@ -104,12 +104,12 @@ fn check_rules(rules: &[PolicyRule], takes_paths: bool, faults: &mut Faults) {
         if !takes_paths {
             faults.forbidden(
                 path("nonResourceURLs"),
-                "a Role is about the objects of its namespace; name paths in a ClusterRole",
+                "a Role applies only to objects in its namespace; put non-resource URLs in a ClusterRole",
             );
         } else if !(rule.api_groups.is_empty() && rule.resources.is_empty() && rule.resource_names.is_empty()) {
             faults.forbidden(
                 path("nonResourceURLs"),
-                "one rule is about resources or about paths; make two rules of it",
+                "a rule applies either to resources or to non-resource URLs; split it into two rules",
             );
         }
         for (place, url) in rule.non_resource_urls.iter().enumerate() {

@@ -6,19 +6,19 @@ use serde::{Deserialize, Serialize};
 use super::rules::{IMMUTABLE, Rules};
 use crate::meta::ObjectMeta;
 use crate::meta::rules::NameRule;
-use crate::validation::Faults;
+use crate::validation::{Faults, ShownVariant};
 
 /// The group of roles and bindings, and of the users and groups that bindings name.
 pub const RBAC_GROUP: &str = "rbac.authorization.k8s.io";
 
-/// rbac.authorization.k8s.io/v1 RoleBinding: subjects may do in its namespace what a role says.
+/// rbac.authorization.k8s.io/v1 RoleBinding: grants a role to subjects in its namespace.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct RoleBinding {
-    /// Name, labels, versions.
+    /// Standard object metadata.
     #[serde(default)]
     pub metadata: ObjectMeta,
-    /// Who.
+    /// The users, groups and service accounts that get the role.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 256))]
     pub subjects: Vec<Subject>,
@@ -26,14 +26,14 @@ pub struct RoleBinding {
     pub role_ref: RoleRef,
 }
 
-/// rbac.authorization.k8s.io/v1 ClusterRoleBinding: subjects may do in the whole cluster what a ClusterRole says.
+/// rbac.authorization.k8s.io/v1 ClusterRoleBinding: grants a ClusterRole to subjects in the whole cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct ClusterRoleBinding {
-    /// Name, labels, versions.
+    /// Standard object metadata.
     #[serde(default)]
     pub metadata: ObjectMeta,
-    /// Who.
+    /// The users, groups and service accounts that get the role.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 256))]
     pub subjects: Vec<Subject>,
@@ -41,13 +41,13 @@ pub struct ClusterRoleBinding {
     pub role_ref: RoleRef,
 }
 
-/// Someone whom a binding names. They need not be known here: a user is a name in a certificate or a token.
+/// A user, group or service account. It need not exist as an object: a user is a name in a certificate or a token.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Subject {
-    /// What the name is of.
+    /// `User`, `Group` or `ServiceAccount`.
     pub kind: SubjectKind,
-    /// API group of `kind`; filled in.
+    /// API group of `kind`; defaulted.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     #[schemars(length(max = 253))]
     pub api_group: String,
@@ -60,7 +60,7 @@ pub struct Subject {
     pub namespace: String,
 }
 
-/// What a subject's name is of.
+/// Kind of a subject.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub enum SubjectKind {
     /// One user.
@@ -72,27 +72,27 @@ pub enum SubjectKind {
     ServiceAccount,
 }
 
-/// The role that a binding gives.
+/// The role that a binding grants.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct RoleRef {
-    /// API group of `kind`; filled in.
+    /// API group of `kind`; defaulted.
     #[serde(default)]
     #[schemars(length(max = 253))]
     pub api_group: String,
-    /// Whose name it is.
+    /// `Role` or `ClusterRole`.
     pub kind: RoleKind,
-    /// Name of the role. It need not be there yet.
+    /// Name of the role. It need not exist yet.
     #[schemars(length(min = 1, max = 253))]
     pub name: String,
 }
 
-/// Which kind of role.
+/// Kind of a role.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub enum RoleKind {
-    /// Of the binding's namespace.
+    /// A Role in the binding's namespace.
     Role,
-    /// Of the cluster.
+    /// A ClusterRole.
     #[default]
     ClusterRole,
 }
@@ -133,7 +133,7 @@ impl Rules for ClusterRoleBinding {
             if subject.kind == SubjectKind::ServiceAccount && subject.namespace.is_empty() {
                 faults.required(
                     format!("subjects[{index}].namespace"),
-                    "must be set for a ServiceAccount: this binding has none that could be meant",
+                    "must be set for a ServiceAccount: this binding has no namespace to default to",
                 );
             }
         }
@@ -186,8 +186,11 @@ fn check_same_role(old: &RoleRef, new: &RoleRef, faults: &mut Faults) {
             "roleRef",
             IMMUTABLE,
             format_args!(
-                "it is {:?} {:?} and cannot become {:?} {:?}; delete the binding and create another",
-                old.kind, old.name, new.kind, new.name
+                "it is {} {:?} and cannot become {} {:?}; delete the binding and create another",
+                ShownVariant(old.kind),
+                old.name,
+                ShownVariant(new.kind),
+                new.name
             ),
         );
     }

@@ -30,7 +30,7 @@ pub struct RouteRule {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 253), regex(pattern = format::DNS_SUBDOMAIN))]
     pub name: Option<String>,
-    /// Where its sessions go. An invalid one keeps its share, which is refused.
+    /// Backends of the rule. An invalid backendRef keeps its share of the sessions, and those sessions are refused.
     #[schemars(length(min = 1, max = 16))]
     pub backend_refs: Vec<BackendRef>,
 }
@@ -44,13 +44,13 @@ pub struct RouteStatus {
     pub parents: Vec<RouteParentStatus>,
 }
 
-/// What became of one parentRef.
+/// Status of the route for one parentRef.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct RouteParentStatus {
     /// The parentRef, defaults filled in.
     pub parent_ref: ParentReference,
-    /// Who wrote this entry.
+    /// The controller that wrote this entry.
     #[schemars(length(min = 1, max = 253), regex(pattern = format::DOMAIN_PATH))]
     pub controller_name: String,
     /// `Accepted`, `ResolvedRefs`.

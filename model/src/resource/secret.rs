@@ -17,23 +17,23 @@ use crate::validation::Faults;
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Secret {
-    /// Name, labels, versions.
+    /// Standard object metadata.
     #[serde(default)]
     pub metadata: ObjectMeta,
     /// The bytes, by key.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub data: BTreeMap<String, Blob>,
-    /// Text that goes over to `data` when the Secret is written; never shown.
+    /// Write-only text that is merged into `data`.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     #[schemars(extend("writeOnly" = true, "additionalProperties" = hidden_text()))]
     pub string_data: BTreeMap<String, String>,
-    /// Whether the data cannot change any more.
+    /// Whether the data is immutable.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub immutable: Option<bool>,
-    /// What the data are; immutable.
+    /// Type of the Secret; immutable.
     #[serde(rename = "type", default = "opaque")]
     pub secret_type: String,
-    /// As it is replicated: data and annotations are in here, and nowhere else. Clients neither see nor send it.
+    /// The encrypted data and annotations, as they are replicated. Clients neither see nor send this field.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(skip)]
     pub sealed: Option<Box<Sealed>>,

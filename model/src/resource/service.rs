@@ -22,13 +22,13 @@ use crate::meta::{ObjectMeta, is_default};
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Service {
-    /// Name, labels, versions.
+    /// Standard object metadata.
     #[serde(default)]
     pub metadata: ObjectMeta,
-    /// What is wanted.
+    /// Desired state.
     #[serde(default)]
     pub spec: ServiceSpec,
-    /// What is.
+    /// Observed state.
     #[serde(default, skip_serializing_if = "is_default")]
     pub status: ServiceStatus,
 }
@@ -42,14 +42,14 @@ pub struct ServiceSpec {
     #[schemars(extend("x-kubernetes-list-type" = "map", "x-kubernetes-list-map-keys" = ["port", "protocol"],
         "x-kubernetes-patch-strategy" = "merge", "x-kubernetes-patch-merge-key" = "port"))]
     pub ports: Vec<ServicePort>,
-    /// Kept; endpoints come from EndpointSlices.
+    /// Stored only; endpoints come from EndpointSlices.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     #[schemars(extend("x-kubernetes-map-type" = "atomic"))]
     pub selector: BTreeMap<String, String>,
-    /// Kept; `None` makes the Service headless.
+    /// Stored only; `None` makes the Service headless.
     #[serde(rename = "clusterIP", skip_serializing_if = "String::is_empty")]
     pub cluster_ip: String,
-    /// Kept.
+    /// Stored only; has no effect.
     #[serde(rename = "clusterIPs", skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 2))]
     pub cluster_ips: Vec<String>,
@@ -70,10 +70,10 @@ pub struct ServiceSpec {
     /// DNS name that stands in for the Service when `type` is `ExternalName`.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub external_name: String,
-    /// Kept.
+    /// Stored only; has no effect.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub external_traffic_policy: Option<ExternalTrafficPolicy>,
-    /// Kept.
+    /// Stored only; has no effect.
     #[serde(skip_serializing_if = "is_default")]
     pub health_check_node_port: u16,
     /// Whether endpoints that are not ready get sessions as if they were.
@@ -89,16 +89,16 @@ pub struct ServiceSpec {
     /// Whether the load balancer gets an address of each family.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub ip_family_policy: Option<IpFamilyPolicy>,
-    /// Kept.
+    /// Stored only; has no effect.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub allocate_load_balancer_node_ports: Option<bool>,
     /// `guideway.dev/load-balancer`, or absent; a Service of another class gets no address.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub load_balancer_class: Option<String>,
-    /// Kept.
+    /// Stored only; has no effect.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub internal_traffic_policy: Option<InternalTrafficPolicy>,
-    /// Kept.
+    /// Stored only; has no effect.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub traffic_distribution: Option<String>,
 }
@@ -174,7 +174,7 @@ pub struct SessionAffinityConfig {
     pub client_ip: Option<ClientIpConfig>,
 }
 
-/// Figures of affinity by client address.
+/// Settings of client-IP affinity.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct ClientIpConfig {

@@ -32,7 +32,7 @@ pub(in crate::resource) struct SpanBounds {
 /// Text that is no span of time.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "{text:?} is not a span of time such as 1h30m or 500ms: up to four numbers of up to five digits with h, m, s or ms"
+    "{text:?} is not a duration such as 1h30m or 500ms: up to four numbers of up to five digits with h, m, s or ms"
 )]
 pub struct NotATimeSpan {
     /// The text.
@@ -73,21 +73,21 @@ impl SpanBounds {
         least: Duration::from_secs(1),
         most: Duration::from_secs(3600),
         whole_seconds: false,
-        rule: "must be between 1s and 1h; leave slowStart out for none",
+        rule: "must be between 1s and 1h; omit slowStart to disable it",
     };
     /// For `TCP_USER_TIMEOUT`, which the kernel keeps as a signed number of milliseconds.
     pub(in crate::resource) const USER_TIMEOUT: SpanBounds = SpanBounds {
         least: Duration::from_millis(1),
         most: Duration::from_secs(596 * 3600),
         whole_seconds: false,
-        rule: "must be between 1ms and 596h; leave it out for the kernel's",
+        rule: "must be between 1ms and 596h; leave it out for the kernel's default",
     };
     /// For `TCP_KEEPIDLE` and `TCP_KEEPINTVL`.
     pub(in crate::resource) const KEEPALIVE: SpanBounds = SpanBounds {
         least: Duration::from_secs(1),
         most: Duration::from_secs(32_767),
         whole_seconds: true,
-        rule: "must be whole seconds between 1s and 32767s; leave it out for the kernel's",
+        rule: "must be whole seconds between 1s and 32767s; leave it out for the kernel's default",
     };
 
     /// Checks a span that may be absent.

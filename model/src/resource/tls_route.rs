@@ -16,12 +16,12 @@ use crate::validation::Faults;
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct TlsRoute {
-    /// Name, labels, versions.
+    /// Standard object metadata.
     #[serde(default)]
     pub metadata: ObjectMeta,
-    /// What is wanted.
+    /// Desired state.
     pub spec: TlsRouteSpec,
-    /// What is.
+    /// Observed state.
     #[serde(default, skip_serializing_if = "is_default")]
     pub status: RouteStatus,
 }
@@ -33,8 +33,7 @@ pub struct TlsRouteSpec {
     /// Parents and rules.
     #[serde(flatten)]
     pub route: RouteSpec,
-    /// Names that clients ask for (SNI), perhaps with a wildcard as first label. Optional only in `v1alpha2`, where none
-    /// means all.
+    /// SNI hostnames, optionally with a wildcard as first label. Optional only in `v1alpha2`, where none means all.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 1024), extend("items" = hostname()))]
     pub hostnames: Vec<String>,

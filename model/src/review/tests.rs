@@ -78,14 +78,14 @@ fn the_chain_of_reasons_reads_well() {
     let row = found.row.expect("a row");
     let generation = plan.generation;
     assert_eq!(found.steps[..5], [
-        "listener \"pg\" of Gateway default/g has TCP port 5432".to_owned(),
-        "TCPRoute default/r carries all of it".to_owned(),
-        "affinity is FiveTuple: the client's address and port, 192.0.2.7:50000, are hashed for a connection, which its own \
-         socket holds and which needs no pin".to_owned(),
-        format!("row {row} of 65537 in the table of generation {generation} names {endpoint} of Service/default/s"),
-        format!("so it goes to {endpoint} of Service/default/s: the active table says so"),
+        "listener \"pg\" of Gateway default/g listens on TCP port 5432".to_owned(),
+        "TCPRoute default/r carries all of its traffic".to_owned(),
+        "affinity is FiveTuple: the client's address and port, 192.0.2.7:50000, are hashed for a connection, which stays on \
+         its socket and needs no pin".to_owned(),
+        format!("row {row} of 65537 in the table of generation {generation} selects {endpoint} of Service/default/s"),
+        format!("so it goes to {endpoint} of Service/default/s: the active table selects it"),
     ]);
-    assert!(found.steps[5].starts_with("if a node cannot connect there, the next along is 10.0.0."));
+    assert!(found.steps[5].starts_with("if a node cannot connect there, it redispatches to 10.0.0."));
     assert_eq!(found.route.as_deref(), Some("default/r"));
 
     // The same by port, and a flow.
@@ -94,8 +94,8 @@ fn the_chain_of_reasons_reads_well() {
         port: 53,
     };
     let found = review(&world.state, &plan, &ask(port, "192.0.2.7:50000"));
-    assert_eq!(found.steps[1], "UDPRoute default/u carries all of it");
-    assert_eq!(found.steps[3], "no pin names it");
+    assert_eq!(found.steps[1], "UDPRoute default/u carries all of its traffic");
+    assert_eq!(found.steps[3], "it has no pin");
     let json = serde_json::to_value(&found).expect("JSON");
     assert_eq!(json["why"], "table");
 }
@@ -155,16 +155,16 @@ fn names_of_a_tls_port_are_matched_as_the_plan_does() {
     assert_eq!(
         found.steps[..2],
         [
-            "on TCP port 443, server name \"X.b.test\" belongs to listener \"wide\" of Gateway default/g, which has *.test",
-            "TLSRoute default/r carries *.b.test there, the most specific that fits",
+            "on TCP port 443, server name \"X.b.test\" matches listener \"wide\" of Gateway default/g, which serves *.test",
+            "TLSRoute default/r carries *.b.test there, the most specific match",
         ]
     );
     let elsewhere = ask(Some("a.test"));
     assert_eq!(elsewhere.listener.expect("a listener").listener, "narrow");
     assert!(elsewhere.steps[1].contains("so it does not reach listener \"wide\""));
-    assert!(elsewhere.steps[2].contains("less specific listeners are not asked"));
-    assert!(ask(None).steps[0].contains("has a ClientHello without server name, only a.test, *.test"));
-    assert!(ask(Some("c.test")).steps[1].starts_with("no route of that listener has it"));
+    assert!(elsewhere.steps[2].contains("less specific listeners are not tried"));
+    assert!(ask(None).steps[0].contains("matches a ClientHello without server name, only a.test, *.test"));
+    assert!(ask(Some("c.test")).steps[1].starts_with("no route of that listener matches it"));
 }
 
 #[test]
@@ -223,7 +223,7 @@ fn endpoints_are_taken_for_gone_or_drained() {
     let second = review(&world.state, &plan, &request);
     assert_eq!(second.why, Some(Why::Table));
     assert_ne!(second.endpoint, Some(first));
-    assert!(second.steps.contains(&format!("taken for gone: {first}")));
+    assert!(second.steps.contains(&format!("assumed to be removed: {first}")));
     request.without.extend(second.endpoint);
     let third = review(&world.state, &plan, &request);
     request.without.extend(third.endpoint);
@@ -288,12 +288,12 @@ fn client_addresses_are_hashed_with_affinity() {
     let found = ask("192.0.2.7:1");
     assert_eq!(
         found.steps[2],
-        "affinity is ClientIP: the first 24 bits of 192.0.2.7 are hashed; such a client stays for 600 s after its last \
-         session"
+        "affinity is ClientIP: the first 24 bits of 192.0.2.7 are hashed; the client keeps its endpoint for 600 s after \
+         its last session"
     );
     assert_eq!(
         found.steps[3],
-        "no pin names it; an entry on the node that takes the session would go first"
+        "it has no pin; an affinity entry on the node that accepts the session would take precedence"
     );
     for client in ["192.0.2.9:2", "192.0.2.255:3"] {
         assert_eq!((ask(client).endpoint, ask(client).row), (found.endpoint, found.row));

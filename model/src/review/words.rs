@@ -51,8 +51,8 @@ pub(super) fn key(affinity: &AffinityKind, kind: KeyKind, client: SocketAddr) ->
     match affinity {
         AffinityKind::FiveTuple => {
             let what = match kind {
-                KeyKind::Flow => "a flow, which can go on through another node and then follows a pin",
-                KeyKind::Relayed | KeyKind::Client => "a connection, which its own socket holds and which needs no pin",
+                KeyKind::Flow => "a flow, which follows a pin if it moves to another node",
+                KeyKind::Relayed | KeyKind::Client => "a connection, which stays on its socket and needs no pin",
             };
             format!("affinity is FiveTuple: the client's address and port, {client}, are hashed for {what}")
         }
@@ -63,8 +63,8 @@ pub(super) fn key(affinity: &AffinityKind, kind: KeyKind, client: SocketAddr) ->
         } => {
             let prefix = if client.is_ipv4() { v4_prefix } else { v6_prefix };
             format!(
-                "affinity is ClientIP: the first {prefix} bits of {} are hashed; such a client stays for {} s after its \
-                 last session",
+                "affinity is ClientIP: the first {prefix} bits of {} are hashed; the client keeps its endpoint for {} s after \
+                 its last session",
                 client.ip(),
                 timeout.as_secs()
             )
@@ -75,28 +75,28 @@ pub(super) fn key(affinity: &AffinityKind, kind: KeyKind, client: SocketAddr) ->
 pub(super) fn entry(entry: &Entry) -> String {
     match entry {
         Entry::Endpoint { address, origin, .. } => format!("{address} of {origin}"),
-        Entry::Reject { origin } => format!("the share of a backendRef that is refused ({origin})"),
+        Entry::Reject { origin } => format!("the share of an invalid backendRef, which is refused ({origin})"),
     }
 }
 
 pub(super) fn standing(standing: Option<Standing>) -> &'static str {
     match standing {
         Some(Standing::Ready) => "takes new sessions",
-        Some(Standing::Draining) => "is being drained: it keeps its sessions and takes none",
-        Some(Standing::Closing) => "is drained, or the deadline of its drain has passed: it takes no session",
-        Some(Standing::Down) => "is agreed to be down: it takes no session",
-        Some(Standing::Leaving) => "is leaving: it takes no session",
+        Some(Standing::Draining) => "is being drained: it keeps its sessions and takes no new ones",
+        Some(Standing::Closing) => "is drained, or its drain deadline has passed: it takes no sessions",
+        Some(Standing::Down) => "is marked down by health checks: it takes no sessions",
+        Some(Standing::Leaving) => "is being removed: it takes no sessions",
         None => "is not in the pool",
     }
 }
 
 pub(super) fn why(why: Why) -> &'static str {
     match why {
-        Why::Table => "the active table says so",
-        Why::Leaving => "the active table's endpoint takes nothing new, and this is what comes in its place",
-        Why::Pin => "the pin says so",
+        Why::Table => "the active table selects it",
+        Why::Leaving => "the active table's endpoint takes no new sessions, and this one replaces it",
+        Why::Pin => "the session is pinned to it",
         Why::Affinity => "the client has an affinity entry",
-        Why::Grace => "the table of the lost node says so, until its grace ends",
+        Why::Grace => "the failed node's table selects it, until the failover grace period ends",
         Why::Redispatch => "the chosen endpoint could not be reached",
     }
 }

@@ -102,7 +102,7 @@ fn an_envelope_opens_for_its_object_alone() {
         ..two.clone()
     };
     let error = open(&moved, &sealer).expect_err("another's").to_string();
-    assert_eq!(error, "Secret default/two cannot be opened: sealed elsewhere");
+    assert_eq!(error, "Secret default/two cannot be decrypted: sealed elsewhere");
     let mut later = one;
     later.metadata.uid = Uid("a later one of the name".to_owned());
     assert!(open(&later, &sealer).is_err());

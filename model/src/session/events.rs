@@ -95,7 +95,7 @@ impl fmt::Display for Marks {
 
 /// Text that says nothing of what has been seen.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("it was not given out by a list or a watch of sessions")]
+#[error("it was not returned by a list or watch of sessions")]
 pub struct NoMarks;
 
 impl FromStr for Marks {

@@ -72,8 +72,7 @@ impl SessionSort {
                 return Err(SessionQueryError {
                     field: "sort".to_owned(),
                     value: text.to_owned(),
-                    rule: "must be one of name, age, idle, bytes, rate, client, endpoint, with - before it for the \
-                           greatest first",
+                    rule: "must be one of name, age, idle, bytes, rate, client, endpoint, with a leading - for descending order",
                 });
             }
         };

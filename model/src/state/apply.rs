@@ -15,6 +15,7 @@ use crate::object::{Object, ObjectKey, validate_update};
 use crate::outcome::{Outcome, Refusal};
 use crate::resource::{GatewayClass, Namespace};
 use crate::status::overlay::keep_ours;
+use crate::status::wording;
 
 /// Name of the namespace that is always there.
 pub const DEFAULT_NAMESPACE: &str = "default";
@@ -327,7 +328,7 @@ impl State {
         let stored = self.expect(&key, expected, uid)?;
         let replaced = match part {
             Part::Main => {
-                let causes = validate_update(stored, &object);
+                let causes = wording::update_causes(self, validate_update(stored, &object));
                 if !causes.is_empty() {
                     return Err(Refusal::Invalid { key, causes });
                 }

@@ -8,6 +8,7 @@ use crate::digest::Digest;
 use crate::meta::UnixMillis;
 use crate::node::{NodeFacts, NodeId};
 use crate::outcome::{Refusal, TokenFault};
+use crate::status::wording;
 
 /// A token with which a node joins, as the state knows it: not the secret itself.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -67,7 +68,7 @@ impl State {
             .collect();
         if self.join_tokens.len() - ended.len() >= State::JOIN_TOKENS_KEPT {
             return Err(Refusal::TooMany {
-                what: "tokens to join with".to_owned(),
+                what: wording::JOIN_TOKENS.at(self).to_owned(),
                 limit: State::JOIN_TOKENS_KEPT as u64,
             });
         }

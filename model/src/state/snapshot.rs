@@ -235,7 +235,7 @@ impl Reader {
     fn take(&mut self, bytes: &[u8]) -> Result<(), String> {
         let (mark, piece) = bytes.split_first().ok_or("it is empty")?;
         if self.pending.len() + piece.len() > JOINED_BYTES {
-            return Err(format!("continued records pass {JOINED_BYTES} bytes"));
+            return Err(format!("continued records exceed {JOINED_BYTES} bytes"));
         }
         self.pending.extend_from_slice(piece);
         match *mark {
@@ -293,14 +293,14 @@ impl Reader {
     fn finish(mut self) -> Result<State, String> {
         let header = self.header.take().ok_or("there is no header")?;
         if !self.pending.is_empty() {
-            return Err("the last record goes on, and nothing follows".to_owned());
+            return Err("the last record is continued, but nothing follows".to_owned());
         }
         let mut state = self.state;
         for (what, announced, found) in [
             ("nodes", header.nodes, state.nodes.len()),
-            ("tokens to join with", header.join_tokens, state.join_tokens.len()),
+            ("join tokens", header.join_tokens, state.join_tokens.len()),
             ("resolved names", header.resolved, state.resolved.len()),
-            ("names with something to say", header.names, self.names.len()),
+            ("DNS name records", header.names, self.names.len()),
             ("listeners that are held back", header.held_back, state.held_back.len()),
             ("objects", header.objects, state.objects.len()),
             (

@@ -5,6 +5,7 @@ use std::net::IpAddr;
 
 use super::condition::enumerate;
 use super::owner::gateway_key;
+use super::wording;
 use crate::node::{BindAddress, BindResult, NodeRecord, SocketKey};
 use crate::resource::{Gateway, GatewayAddress, GatewayStatusAddress};
 use crate::state::State;
@@ -34,14 +35,9 @@ pub(crate) fn unsupported(state: &State, gateway: &Gateway) -> Option<String> {
 }
 
 /// Which entries of `spec.addresses` are addresses on which no one can listen for connections, on whatever machine.
-pub(crate) fn unusable(gateway: &Gateway) -> Option<String> {
+pub(crate) fn unusable(state: &State, gateway: &Gateway) -> Option<String> {
     let unusable = named(gateway, |address| value(address).is_some_and(|ip| !is_usable(ip)));
-    (!unusable.is_empty()).then(|| {
-        format!(
-            "a listener needs an address of one machine, which is none of {}",
-            enumerate(&unusable, ", ")
-        )
-    })
+    (!unusable.is_empty()).then(|| format!("{} {}", wording::NOT_UNICAST.at(state), enumerate(&unusable, ", ")))
 }
 
 /// Where the listeners bind. Without addresses, and for an address without a value, that is the nodes' data address, unless the

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use super::condition::{ACCEPTED, Derived, Moment, RESOLVED_REFS, enumerate, merge};
+use super::wording;
 use crate::resource::{Backend, BackendStatus};
 use crate::state::State;
 
@@ -49,11 +50,7 @@ fn names(state: &State, backend: &Backend) -> Derived {
         let message = format!("{} have not been looked up yet", enumerate(&pending, ", "));
         Derived::unknown(RESOLVED_REFS, "Pending", message)
     } else if resolved.is_empty() {
-        Derived::holds(
-            RESOLVED_REFS,
-            "ResolvedRefs",
-            "every endpoint has an address of its own",
-        )
+        Derived::holds(RESOLVED_REFS, "ResolvedRefs", wording::NO_HOSTNAMES.at(state))
     } else {
         Derived::holds(RESOLVED_REFS, "ResolvedRefs", enumerate(&resolved, "; "))
     }

@@ -11,6 +11,7 @@ use super::certificates::authorities;
 use super::condition::{ACCEPTED, Derived, Moment, RESOLVED_REFS, enumerate};
 use super::owner::Owner;
 use super::policy::{as_ancestor, conflicted, rival, status, winner};
+use super::wording;
 use crate::kind::Kind;
 use crate::object::{Object, ObjectKey};
 use crate::plan::{BackendTls, Roots};
@@ -98,7 +99,7 @@ pub(crate) fn derive(state: &State, policy: &BackendTlsPolicy, moment: Moment) -
         status: &policy.status,
     };
     let found = look_up(state, policy, None);
-    let resolved = resolved(&found);
+    let resolved = resolved(state, &found);
     let mut entries = Vec::new();
     for target in &policy.spec.target_refs {
         let accepted = accepted(state, policy, &any, target, &found);
@@ -148,10 +149,7 @@ fn accepted(
         return Derived::fails(ACCEPTED, "Invalid", problem);
     }
     if found.roots.is_none() {
-        let message = format!(
-            "no authority can be trusted, so connections to the endpoints are refused: {}",
-            messages(&found.faults)
-        );
+        let message = format!("{}: {}", wording::NO_VALID_CA.at(state), messages(&found.faults));
         return Derived::fails(ACCEPTED, "NoValidCACertificate", message);
     }
     let message = if state.enforces_settings() {
@@ -162,9 +160,9 @@ fn accepted(
     Derived::holds(ACCEPTED, "Accepted", message)
 }
 
-fn resolved(found: &Authorities) -> Derived {
+fn resolved(state: &State, found: &Authorities) -> Derived {
     match found.faults.first() {
-        None => Derived::holds(RESOLVED_REFS, "ResolvedRefs", "every authority is there"),
+        None => Derived::holds(RESOLVED_REFS, "ResolvedRefs", wording::CA_REFS_RESOLVED.at(state)),
         Some((reason, _)) => Derived::fails(RESOLVED_REFS, reason, messages(&found.faults)),
     }
 }
@@ -223,14 +221,18 @@ fn bundle(
     let kind = Kind::by_name(&reference.group, &reference.kind);
     let Some(kind) = kind.filter(|kind| matches!(kind, Kind::ConfigMap | Kind::Secret)) else {
         let message = format!(
-            "kind {:?} of group {:?} holds no authorities; use a ConfigMap or a Secret with the key \"ca.crt\"",
-            reference.kind, reference.group
+            "kind {:?} of group {:?} {}; use a ConfigMap or a Secret with the key \"ca.crt\"",
+            reference.kind,
+            reference.group,
+            wording::NOT_A_CA_BUNDLE.at(state)
         );
         return Err(("InvalidKind", message));
     };
     let key = name.key(kind);
     let invalid = |problem: String| ("InvalidCACertificateRef", format!("{key}: {problem}"));
-    let object = state.get(&key).ok_or_else(|| invalid("it is not there".to_owned()))?;
+    let object = state
+        .get(&key)
+        .ok_or_else(|| invalid(wording::NOT_FOUND.at(state).to_owned()))?;
     authorities(object, sealer).map_err(invalid)
 }
 

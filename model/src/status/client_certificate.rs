@@ -5,6 +5,7 @@ use std::sync::Arc;
 use super::certificates::authorities;
 use super::condition::{Derived, RESOLVED_REFS, enumerate};
 use super::grants::{not_permitted, permits};
+use super::wording;
 use crate::certificate;
 use crate::kind::Kind;
 use crate::object::{Object, ObjectKey};
@@ -41,13 +42,14 @@ pub(crate) fn resolved(state: &State, policy: &ClientTrafficPolicy) -> Option<De
     policy.spec.client_certificate.as_ref()?;
     let (_, _, faults) = look_up(state, policy, None);
     Some(match faults.first() {
-        None => Derived::holds(RESOLVED_REFS, "ResolvedRefs", "every authority and list is there"),
+        None => Derived::holds(
+            RESOLVED_REFS,
+            "ResolvedRefs",
+            wording::CA_AND_CRL_REFS_RESOLVED.at(state),
+        ),
         Some((reason, _)) => {
             let messages: Vec<&str> = faults.iter().map(|(_, message)| message.as_str()).collect();
-            let message = format!(
-                "clients of listeners of mode Terminate are refused until this is put right: {}",
-                enumerate(&messages, "; ")
-            );
+            let message = format!("{}: {}", wording::CLIENTS_REFUSED.at(state), enumerate(&messages, "; "));
             Derived::fails(RESOLVED_REFS, reason, message)
         }
     })
@@ -123,7 +125,7 @@ fn referent<'a>(
     let key = name.key(kind);
     match state.get(&key) {
         Some(object) => Ok((key, object)),
-        None => Err(invalid(&key, "it is not there")),
+        None => Err(invalid(&key, wording::NOT_FOUND.at(state))),
     }
 }
 

@@ -65,8 +65,8 @@ fn accepted(state: &State, drain: &Drain) -> Derived {
                 Drained::Endpoint(_) => format!("{target} takes no new sessions"),
                 Drained::Backend { .. } => format!("the endpoints of {target} take no new sessions"),
                 Drained::Node(_) if state.level() >= State::FLOATING_ADDRESSES => format!(
-                    "{target} gives up its floating addresses, is not ready (/readyz) and does not lead; clients that use its \
-                     own address must go elsewhere"
+                    "{target} gives up its floating addresses and Raft leadership, and is not ready (/readyz); clients that \
+                     use its own address must go elsewhere"
                 ),
                 Drained::Node(_) => {
                     format!("{target} is not ready (/readyz) and does not lead; whoever sends clients there must stop")

@@ -125,7 +125,7 @@ fn programmed(state: &State, gateway: &Gateway, accepted: &Derived, views: &[Vie
     if !accepted.is_true() {
         return Derived::fails(PROGRAMMED, "Invalid", accepted.message.clone());
     }
-    if let Some(message) = unusable(gateway) {
+    if let Some(message) = unusable(state, gateway) {
         return Derived::fails(PROGRAMMED, "AddressNotUsable", message);
     }
     if let Some((reason, message)) = state.address_shortfall(&gateway_key(gateway)) {

@@ -10,7 +10,8 @@ use super::condition::{ACCEPTED, Derived, HEALTHY, PROGRAMMED, enumerate};
 use super::listener::shape;
 use super::owner::{Owner, gateway_key};
 use super::view::{NO_CERTIFICATE, View};
-use crate::diagnosis::{Cause, Finding, Subject, advice, explain};
+use super::wording;
+use crate::diagnosis::{Cause, Finding, Subject};
 use crate::meta::ConditionStatus;
 use crate::plan::pool::originates_tls;
 use crate::plan::{ListenerName, undrained};
@@ -80,12 +81,7 @@ pub(super) fn of_route(
             route => route == own && names.contains(listener),
         }
     };
-    Some(told(
-        state,
-        owner,
-        concerns,
-        "no cause of trouble is seen in its traffic",
-    ))
+    Some(told(state, owner, concerns, wording::ROUTE_HEALTHY.at(state)))
 }
 
 /// Of a Gateway or ListenerSet that is accepted.
@@ -123,12 +119,7 @@ pub(super) fn of_listeners(state: &State, owner: &Owner<'_>, views: &[View<'_>])
     if let Some(condition) = unassigned(state, owner) {
         return condition;
     }
-    told(
-        state,
-        owner,
-        |_| true,
-        "no cause of trouble is seen in the traffic of its listeners",
-    )
+    told(state, owner, |_| true, wording::LISTENERS_HEALTHY.at(state))
 }
 
 /// Why a listener serves nobody on account of its configuration, according to its status.
@@ -210,10 +201,10 @@ fn without_endpoints(state: &State, route: &AnyRoute<'_>) -> Option<String> {
     }
     let origins: Vec<&str> = refs.iter().map(|(origin, _)| origin.as_str()).collect();
     let whose = match origins.as_slice() {
-        [] => "no backendRef leads anywhere".to_owned(),
+        [] => wording::NO_BACKEND.at(state).to_owned(),
         origins => format!("no endpoint is ready: {}", enumerate(origins, "; ")),
     };
-    Some(format!("{whose}; {}", advice(Cause::NoEndpoints)))
+    Some(format!("{whose}; {}", wording::advice(state, Cause::NoEndpoints)))
 }
 
 /// What live nodes have found of the subjects of `owner` that `concerns` chooses.
@@ -230,7 +221,7 @@ fn told(state: &State, owner: &Owner<'_>, concerns: impl Fn(&Subject) -> bool, n
         });
         for (subject, findings) in of_owner.filter(|(subject, _)| concerns(subject)) {
             for finding in findings {
-                let text = sighting(&node.facts.name, subject, finding);
+                let text = sighting(state, &node.facts.name, subject, finding);
                 found.entry(finding.cause).or_default().push(text);
             }
         }
@@ -245,15 +236,15 @@ fn told(state: &State, owner: &Owner<'_>, concerns: impl Fn(&Subject) -> bool, n
     };
     let messages: Vec<String> = found
         .into_iter()
-        .map(|(cause, sightings)| format!("{}: {}", enumerate(&sightings, "; "), advice(cause)))
+        .map(|(cause, sightings)| format!("{}: {}", enumerate(&sightings, "; "), wording::advice(state, cause)))
         .collect();
     Derived::fails(HEALTHY, worst.reason(), enumerate(&messages, ". "))
 }
 
-fn sighting(node: &str, subject: &Subject, finding: &Finding) -> String {
+fn sighting(state: &State, node: &str, subject: &Subject, finding: &Finding) -> String {
     format!(
         "node {node:?}, listener {:?}: {}",
         subject.listener.listener,
-        explain(finding)
+        wording::explain(state, finding)
     )
 }

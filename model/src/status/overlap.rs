@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use super::condition::{Derived, OVERLAPPING_TLS_CONFIG, enumerate};
 use super::owner::Owner;
 use super::view::Judged;
+use super::wording;
 use crate::state::State;
 use crate::state::index::Takes;
 
@@ -60,8 +61,9 @@ fn certificates(state: &State, owner: &Owner<'_>, judged: &Judged<'_>) -> Option
     let shared: Vec<String> = shared.into_iter().collect();
     (!shared.is_empty()).then(|| {
         format!(
-            "other listeners of the port show certificates for names of its own: {}; a client that sends requests for \
-             several names over one connection reaches the routes of the name that it connected with",
+            "{}: {}; a client that sends requests for several names over one connection reaches the routes of the name that it \
+             connected with",
+            wording::OVERLAPPING_CERTIFICATES.at(state),
             enumerate(&shared, ", ")
         )
     })

@@ -7,6 +7,7 @@ use super::condition::{
 };
 use super::healthy;
 use super::owner::Owner;
+use super::wording;
 use crate::kind::Kind;
 use crate::resource::{AnyRoute, Listener, ParentReference, RouteParentStatus, RouteStatus};
 use crate::state::host::HostKey;
@@ -92,7 +93,7 @@ fn resolved_refs(state: &State, route: &AnyRoute<'_>) -> Derived {
         return Derived::holds(RESOLVED_REFS, "ResolvedRefs", "every backendRef leads to a backend");
     };
     let messages: Vec<&str> = faults.iter().map(|fault| fault.message.as_str()).collect();
-    let message = format!("{}; the share of each is refused", enumerate(&messages, "; "));
+    let message = format!("{}; {}", enumerate(&messages, "; "), wording::SHARE_REFUSED.at(state));
     Derived::fails(RESOLVED_REFS, worst.as_str(), message)
 }
 

@@ -14,6 +14,7 @@ use super::gateway_tls;
 use super::listener::{SERVED, Shape, rivals, shape};
 use super::overlap::overlapping;
 use super::owner::Owner;
+use super::wording;
 use crate::node::{BindAddress, SocketKey};
 use crate::resource::ListenerStatus;
 use crate::state::State;
@@ -86,7 +87,7 @@ impl<'a> Judged<'a> {
         Judged {
             conflicted: match conflict {
                 Some((reason, message)) => Derived::holds(CONFLICTED, reason, message),
-                None => Derived::fails(CONFLICTED, "NoConflicts", "no other listener stands in its way"),
+                None => Derived::fails(CONFLICTED, "NoConflicts", wording::NO_CONFLICTS.at(state)),
             },
             shape,
             accepted,
@@ -366,11 +367,7 @@ fn resolved(state: &State, owner: &Owner<'_>, shape: &Shape<'_>) -> (Derived, bo
     }
     let derived = match reason {
         Some(reason) => Derived::fails(RESOLVED_REFS, reason, enumerate(&messages, "; ")),
-        None => Derived::holds(
-            RESOLVED_REFS,
-            "ResolvedRefs",
-            "the listener refers to nothing that is missing",
-        ),
+        None => Derived::holds(RESOLVED_REFS, "ResolvedRefs", wording::LISTENER_REFS_RESOLVED.at(state)),
     };
     (derived, certified)
 }

@@ -32,7 +32,7 @@ fn endpoints_that_are_refused() {
         ),
         (
             "[{ip: 1.1.1.1, hostname: a.b, port: 80}]",
-            vec![("spec.endpoints[0].hostname", "must not be set beside ip")],
+            vec![("spec.endpoints[0].hostname", "must not be set together with ip")],
         ),
         (
             "[{ip: 1.1.1, port: 80}]",
@@ -71,7 +71,7 @@ fn endpoints_that_are_refused() {
             "[{ip: 1.1.1.1, port: 1}, {ip: 1.1.1.1, port: 2}, {ip: 1.1.1.1, port: 1, weight: 3}]",
             vec![(
                 "spec.endpoints[2]",
-                "address and port are those of spec.endpoints[0] too",
+                "duplicates the address and port of spec.endpoints[0]",
             )],
         ),
     ] {

@@ -173,7 +173,7 @@ fn a_flood_of_faults_is_cut() {
     json["spec"]["ports"] = ports.into();
     let causes = decode(Kind::Service, json).expect_err("refused");
     assert_eq!(causes.len(), 101);
-    assert!(causes[100].message.ends_with("more faults: mend these first"));
+    assert!(causes[100].message.ends_with("more errors: fix these first"));
 }
 
 #[test]

@@ -360,12 +360,12 @@ fn client_policies_that_are_refused() {
         (
             "authorization: {rules: [{action: Allow, principal: {clientCIDRs: [10.0.0.0/8, 10.0.0.0/33]}}]}",
             "spec.authorization.rules[0].principal.clientCIDRs[1]",
-            "\"10.0.0.0/33\": must be an address such as 10.0.0.7, or a network such as 10.0.0.0/8",
+            "\"10.0.0.0/33\": must be an address such as 10.0.0.7, or a CIDR such as 10.0.0.0/8",
         ),
         (
             "authorization: {rules: [{action: Deny, principal: {clientCIDRs: [10.0.0.0/8]}}]}",
             "spec.authorization.defaultAction",
-            "must be Allow where every rule says Deny: nobody would be served",
+            "must be Allow when every rule is Deny",
         ),
         (
             "authorization: {rules: [{action: Deny, principal: {clientCIDRs: [10.0.0.0/8]}},
@@ -419,7 +419,7 @@ fn backend_policies_that_are_refused() {
         (
             "circuitBreaker: {maxPendingRequests: 5}",
             "spec.circuitBreaker.maxPendingRequests",
-            "must only be set beside perEndpoint.maxConnections",
+            "must only be set together with perEndpoint.maxConnections",
         ),
         (
             "affinity: {type: Cookie}",

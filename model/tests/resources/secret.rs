@@ -127,7 +127,7 @@ fn config_maps_that_are_refused() {
     for (body, expected) in [
         (
             "data: {a: x}\nbinaryData: {a: QQ==}",
-            vec![("binaryData[a]", "\"a\" is a key of data too: must be there only once")],
+            vec![("binaryData[a]", "\"a\" is a key of data too: must be unique")],
         ),
         (
             "binaryData: {a: x}",

@@ -218,10 +218,7 @@ fn services_that_are_refused() {
         ),
         (
             "{ports: [{port: 1}], type: LoadBalancer, loadBalancerSourceRanges: [10.0.0.0/33]}",
-            vec![(
-                "spec.loadBalancerSourceRanges[0]",
-                "\"10.0.0.0/33\": must be an address and a prefix length",
-            )],
+            vec![("spec.loadBalancerSourceRanges[0]", "\"10.0.0.0/33\": must be a CIDR")],
         ),
         (
             "{ports: [{port: 1}], trafficDistribution: Far}",

@@ -14,52 +14,53 @@ use crate::validation::Faults;
 /// Kubernetes has it.
 const TIMEOUT: Duration = Duration::from_secs(3 * 3600);
 
-/// Which endpoint a client's sessions go to.
+/// Session affinity: which sessions go to the same endpoint.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct BackendAffinity {
-    /// What is kept together.
+    /// The affinity key.
     #[serde(rename = "type")]
     pub affinity_type: AffinityType,
-    /// What a client is; only with type ClientIP.
+    /// Prefix lengths and timeout of client-IP affinity; only with type ClientIP.
     #[serde(rename = "clientIP", skip_serializing_if = "Option::is_none")]
     pub client_ip: Option<ClientIpAffinity>,
-    /// Which clients' endpoints all nodes know; Always only with type ClientIP.
+    /// Which affinity entries are replicated to all nodes; Always only with type ClientIP.
     pub replication: AffinityReplication,
 }
 
-/// What is kept together.
+/// The affinity key.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub enum AffinityType {
     /// One connection or flow: client address and port.
     #[default]
     FiveTuple,
-    /// All sessions of one client address, or of one network of clients.
+    /// All sessions of one client address or prefix.
     ClientIP,
 }
 
-/// What a client is, and how long it is remembered.
+/// Prefix lengths and timeout of client-IP affinity.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct ClientIpAffinity {
-    /// Bits of an IPv4 address that are the client.
+    /// Prefix length that identifies an IPv4 client.
     #[schemars(range(min = 1, max = 32))]
     pub ipv4_prefix_length: u8,
-    /// Bits of an IPv6 address that are the client. The default, 64, is what one household or host has.
+    /// Prefix length that identifies an IPv6 client. The default, 64, is the usual allocation of one household or host.
     #[schemars(range(min = 1, max = 128))]
     pub ipv6_prefix_length: u8,
-    /// How long a client goes to the same endpoint after its last session has ended. Default 3h.
+    /// How long a client keeps its endpoint after its last session has ended. Default 3h.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub timeout: Option<TimeSpan>,
 }
 
-/// Which clients' endpoints all nodes know.
+/// Which affinity entries are replicated to all nodes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub enum AffinityReplication {
-    /// Those that the tables do not give, or will not give after a change that is under way.
+    /// Only entries that differ from the Maglev table, or will differ after a pending change.
     #[default]
     OnChange,
-    /// All: clients stay through the loss of a node and any change thereafter, and each new client is written to the log.
+    /// All entries: clients keep their endpoint through a node failure and later changes, at the cost of a Raft log write for each
+    /// new client.
     Always,
 }
 
@@ -112,7 +113,7 @@ impl BackendAffinity {
         if self.replication == AffinityReplication::Always {
             faults.forbidden(
                 format!("{path}.replication"),
-                "must only be Always when type is ClientIP: a connection or flow by itself has no entry to replicate",
+                "must only be Always when type is ClientIP: a single connection or flow has no affinity entry to replicate",
             );
         }
     }

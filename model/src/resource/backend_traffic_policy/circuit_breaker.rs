@@ -8,24 +8,24 @@ use crate::validation::Faults;
 /// How many sessions wait for one endpoint unless something else is asked for: as many as in Envoy Gateway.
 const PENDING: u32 = 1024;
 
-/// How much an endpoint gets at a time, through one route, from each node.
+/// Connection limits of an endpoint, counted per route and per node.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct CircuitBreaker {
-    /// Of each endpoint by itself.
+    /// Limits that apply to each endpoint separately.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub per_endpoint: Option<PerEndpointCircuitBreaker>,
-    /// TCP and TLS sessions at most that wait for one endpoint which has as many as it may; 0: none. One waits as long as a
-    /// connection may take (`timeout.tcp.connectTimeout`), and then tries the next endpoint. Default 1024.
+    /// Maximum number of TCP and TLS sessions queued for one endpoint that is at its connection limit; 0 disables queueing. A
+    /// session waits up to `timeout.tcp.connectTimeout`, and then tries the next endpoint. Default 1024.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub max_pending_requests: Option<u32>,
 }
 
-/// What one endpoint gets.
+/// Limits of one endpoint.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct PerEndpointCircuitBreaker {
-    /// TCP and TLS sessions at most with one endpoint. Default: not limited.
+    /// Maximum number of TCP and TLS sessions to one endpoint. Default: unlimited.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1))]
     pub max_connections: Option<u32>,
@@ -42,7 +42,7 @@ impl CircuitBreaker {
         if self.settings().0.is_none() && self.max_pending_requests.is_some() {
             faults.forbidden(
                 format!("{path}.maxPendingRequests"),
-                "must only be set beside perEndpoint.maxConnections: nothing waits for an endpoint that is not limited",
+                "must only be set together with perEndpoint.maxConnections: without that limit no connection is queued",
             );
         }
     }

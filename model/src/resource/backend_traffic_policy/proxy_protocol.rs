@@ -6,17 +6,16 @@ use serde::{Deserialize, Serialize};
 use crate::meta::is_default;
 use crate::plan::{ProxyOut, ProxyVersion};
 
-/// PROXY protocol toward endpoints: a header before the first byte of a connection, or in a datagram, that says who the
-/// client is.
+/// PROXY protocol toward endpoints: a header with the client's address, at the start of a connection or in a datagram.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct BackendProxyProtocol {
-    /// Which version. UDP knows V2 alone: with V1 datagrams have no header.
+    /// Protocol version. UDP supports only V2; with V1, datagrams have no header.
     pub version: BackendProxyVersion,
     /// Which datagrams of a UDP flow have a header. Default: the first, which may get lost.
     #[serde(default, skip_serializing_if = "is_default")]
     pub udp: BackendProxyUdp,
-    /// Whether headers of V2 have a CRC32C. Default: they have none.
+    /// Whether V2 headers include a CRC32C checksum. Default false.
     #[serde(default, skip_serializing_if = "is_default")]
     pub checksum: bool,
 }
@@ -24,19 +23,19 @@ pub struct BackendProxyProtocol {
 /// A version of the PROXY protocol.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub enum BackendProxyVersion {
-    /// A line of text with the addresses.
+    /// Text format, with the addresses.
     V1,
-    /// Binary: the addresses, and the server name, the protocol and the name of the session.
+    /// Binary format, with the addresses, the server name, the protocol and the session name.
     V2,
 }
 
 /// Which datagrams of a UDP flow have a header.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub enum BackendProxyUdp {
-    /// The first.
+    /// Only the first datagram.
     #[default]
     FirstDatagram,
-    /// Each.
+    /// Every datagram.
     EachDatagram,
 }
 

@@ -13,46 +13,45 @@ use crate::validation::Faults;
 /// Networks at most in all rules of one policy. A body of at most 3 MiB holds as many of any usual length.
 const NETWORKS: usize = 100_000;
 
-/// Who may connect, by source address.
+/// Source address ACL.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct Authorization {
-    /// What holds for an address that is in no network of the rules.
+    /// Action for an address that matches no rule.
     pub default_action: AuthorizationAction,
-    /// Networks, and what holds for their addresses. Where several have an address, the longest prefix decides; at most
-    /// 100 000 networks in all rules together.
+    /// Rules by client CIDR. The longest matching prefix wins; at most 100 000 CIDRs in all rules together.
     #[schemars(length(min = 1, max = 16))]
     pub rules: Vec<AuthorizationRule>,
 }
 
-/// What holds for a client.
+/// Whether a client is allowed or denied.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub enum AuthorizationAction {
-    /// It is served.
+    /// The client is served.
     Allow,
-    /// It is refused with `acl_denied`.
+    /// The client is refused with `acl_denied`.
     #[default]
     Deny,
 }
 
-/// What holds for the clients of some networks.
+/// An action for the clients in some CIDRs.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct AuthorizationRule {
-    /// What it is called, for people.
+    /// Descriptive name of the rule.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 253))]
     pub name: Option<String>,
-    /// What holds.
+    /// Whether matching clients are allowed or denied.
     pub action: AuthorizationAction,
-    /// For whom.
+    /// The clients that the rule matches.
     pub principal: AuthorizationPrincipal,
 }
 
-/// Clients that a rule is for.
+/// The clients that a rule matches.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct AuthorizationPrincipal {
-    /// Their networks; an address alone is a network of one. IPv4-mapped IPv6 addresses are IPv4.
+    /// Client CIDRs or single addresses. IPv4-mapped IPv6 addresses count as IPv4.
     #[serde(rename = "clientCIDRs")]
     #[schemars(length(min = 1, max = 100_000))]
     pub client_cidrs: Vec<Cidr>,
@@ -84,7 +83,7 @@ impl Authorization {
         if denies && self.default_action == AuthorizationAction::Deny {
             faults.forbidden(
                 format!("{path}.defaultAction"),
-                "must be Allow where every rule says Deny: nobody would be served; to serve nobody, delete the listener",
+                "must be Allow when every rule is Deny, or every client would be refused; to serve no client, delete the listener",
             );
         }
         self.check_contradictions(path, faults);
@@ -113,7 +112,7 @@ impl Authorization {
                 faults.forbidden(
                     format!("{path}.{}", entry(*second, *again)),
                     format_args!(
-                        "{network}/{prefix} must not be both allowed and denied: it is in {} too; take one of them out",
+                        "{network}/{prefix} must not be both allowed and denied: it is in {} too; remove one of them",
                         entry(*first, *number)
                     ),
                 );

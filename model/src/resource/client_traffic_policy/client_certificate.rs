@@ -6,22 +6,21 @@ use serde::{Deserialize, Serialize};
 use crate::meta::is_default;
 use crate::resource::reference::ReferentReference;
 
-/// Which certificates clients show to listeners of mode Terminate. Other listeners cannot verify them, and refuse clients if one is required.
+/// Client certificate authentication (mTLS) on listeners of mode Terminate. Other listeners cannot verify certificates, and refuse
+/// clients if one is required.
 ///
-/// Where a reference leads to nothing that can be used, every client is refused: a listener that is to ask for certificates
-/// does not serve without.
+/// If a reference is missing or invalid, the listener fails closed and refuses every client.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct ClientCertificate {
-    /// Whether clients without a certificate are served, too; one that shows a certificate which is not valid never is.
-    /// Default: they are refused.
+    /// Whether clients without a certificate are also served; an invalid certificate is always refused. Default false.
     #[serde(default, skip_serializing_if = "is_default")]
     pub optional: bool,
-    /// Who may have signed them: ConfigMaps or Secrets with the key `ca.crt`; in another namespace with a ReferenceGrant.
+    /// Trusted CAs: ConfigMaps or Secrets with the key `ca.crt`; one in another namespace needs a ReferenceGrant.
     #[schemars(length(min = 1, max = 8))]
     pub ca_certificate_refs: Vec<ReferentReference>,
-    /// Which of them are revoked: ConfigMaps with the key `ca.crl`, PEM of lists that these authorities signed. An authority
-    /// without a list has revoked nothing.
+    /// Certificate revocation lists: ConfigMaps with the key `ca.crl`, holding PEM CRLs signed by these CAs. A CA without a CRL
+    /// has revoked nothing.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 8))]
     pub crl_refs: Vec<ReferentReference>,

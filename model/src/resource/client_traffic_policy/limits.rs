@@ -10,69 +10,69 @@ use crate::plan::{ClientPrefix, Rate};
 use crate::resource::time_span::{SpanBounds, TimeSpan};
 use crate::validation::Faults;
 
-/// Bounds of connections. All of them hold on each node by itself.
+/// Connection and rate limits. Each node enforces them separately.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct ClientConnection {
-    /// Limits.
+    /// Limits on concurrent connections.
     #[serde(skip_serializing_if = "is_default")]
     pub connection_limit: ClientConnectionLimit,
-    /// How many new connections, and new UDP flows, in a time.
+    /// Rate limits on new connections and new UDP flows.
     #[serde(skip_serializing_if = "is_default")]
     pub rate_limit: ClientRateLimit,
 }
 
-/// Limits of TCP and TLS connections; those of UDP flows are in `udp`. One that begins beyond a limit is refused with
+/// Limits on TCP and TLS connections; those of UDP flows are in `udp`. A connection over a limit is refused with
 /// `connection_limit`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct ClientConnectionLimit {
-    /// Connections at most of a listener, on each node. Default: not limited.
+    /// Maximum connections per listener, on each node. Default: unlimited.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1))]
     pub value: Option<u32>,
-    /// Connections at most of one client with a listener, on each node. Default: not limited.
+    /// Maximum connections per client and listener, on each node. Default: unlimited.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1))]
     pub per_client: Option<u32>,
-    /// Connections at most of one route, through whichever listener, on each node. Default: not limited.
+    /// Maximum connections per route, across all listeners, on each node. Default: unlimited.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1))]
     pub per_route: Option<u32>,
-    /// A session is closed this long after it was accepted, whatever it does. Default: never.
+    /// Closes a session this long after it was accepted, even if it is active. Default: never.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub max_connection_duration: Option<TimeSpan>,
 }
 
-/// How many new connections and flows in a time; one beyond it is refused with `rate_limited`.
+/// Rate limits on new connections and flows; one over a limit is refused with `rate_limited`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct ClientRateLimit {
-    /// Of a listener, on each node. Default: not limited.
+    /// Rate limit per listener, on each node. Default: unlimited.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub listener: Option<ConnectionRate>,
-    /// Of one client with a listener, on each node. Default: not limited.
+    /// Rate limit per client and listener, on each node. Default: unlimited.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub client: Option<ConnectionRate>,
 }
 
-/// New connections in a time: a bucket that holds `burst` of them and fills with `connections` in each `unit`.
+/// A token bucket of size `burst` that refills at `connections` per `unit`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct ConnectionRate {
-    /// So many.
+    /// New connections allowed per `unit`.
     #[schemars(range(min = 1, max = 1_000_000))]
     pub connections: u32,
-    /// In each of these.
+    /// Time unit of the rate.
     #[serde(default)]
     pub unit: RateUnit,
-    /// So many at once, after a silence. Default: `connections`.
+    /// Size of the token bucket. Default: `connections`.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1, max = 1_000_000))]
     pub burst: Option<u32>,
 }
 
-/// The time of a rate.
+/// Time unit of a rate.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub enum RateUnit {
     /// One second.
@@ -88,22 +88,22 @@ pub enum RateUnit {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct ClientIdentity {
-    /// Bits of an IPv4 address that are the client.
+    /// Prefix length that identifies an IPv4 client.
     #[schemars(range(min = 1, max = 32))]
     pub ipv4_prefix_length: u8,
-    /// Bits of an IPv6 address that are the client. The default, 64, is what one household or host has.
+    /// Prefix length that identifies an IPv6 client. The default, 64, is the usual allocation of one household or host.
     #[schemars(range(min = 1, max = 128))]
     pub ipv6_prefix_length: u8,
 }
 
-/// How clients that are refused learn of it.
+/// How a client is refused.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub enum RefusalAction {
-    /// By a reset at once. A datagram gets no answer.
+    /// Send a TCP reset at once. A datagram is dropped without a reply.
     #[default]
     Reset,
-    /// Not at all, where the node may do that (`CAP_NET_ADMIN`), else by a reset: the client learns of it from the kernel
-    /// when it sends something, or from its own timeout.
+    /// Drop the connection silently if the node has `CAP_NET_ADMIN`, otherwise reset it. The client gets a reset from the kernel
+    /// when it next sends data, or times out.
     Drop,
 }
 

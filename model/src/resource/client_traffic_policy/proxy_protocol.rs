@@ -17,25 +17,25 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 /// How long a header may be, where a policy does not say.
 const MAX_HEADER_BYTES: u32 = 1024;
 
-/// PROXY protocol, version 1 and 2, from load balancers in front of a TCP or TLS listener.
+/// PROXY protocol, versions 1 and 2, from load balancers in front of a TCP or TLS listener.
 ///
-/// Listeners that share a TLS port share its first bytes: the port follows the strictest of their policies, one that requires
-/// a header before one that does not, and that before none.
+/// Listeners that share a TLS port follow the strictest of their policies: a required header takes precedence over an optional
+/// one, and that over none.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct ClientProxyProtocol {
-    /// Whether connections without a header are taken as well; those of sources that are not trusted are, header or not, and
-    /// theirs is passed on as what it is: bytes. Default: they are closed.
+    /// Whether connections without a header are also accepted. Connections from untrusted sources are then accepted too, and any
+    /// header that they send is forwarded as ordinary data. Default false: they are closed.
     #[serde(default, skip_serializing_if = "is_default")]
     pub optional: bool,
-    /// Who may say for whom it speaks: addresses such as 10.0.0.7 and networks such as 10.0.0.0/8.
+    /// Sources that may send a PROXY header: addresses such as 10.0.0.7 and CIDRs such as 10.0.0.0/8.
     #[serde(rename = "trustedCIDRs")]
     #[schemars(length(min = 1, max = 64))]
     pub trusted_cidrs: Vec<String>,
-    /// Time for a whole header, from accept. Default 5s.
+    /// Timeout for the complete header, counted from accept. Default 5s.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub timeout: Option<TimeSpan>,
-    /// Bytes of the longest header that is taken. Default 1024.
+    /// Maximum header size in bytes. Default 1024.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 232, max = 4096))]
     pub max_header_bytes: Option<u32>,

@@ -9,52 +9,51 @@ use crate::meta::is_default;
 use crate::plan::{Amplification, DatagramBounds, Rate};
 use crate::validation::Faults;
 
-/// Bounds of UDP flows, on each node; beyond `maxFlows` and `maxFlowsPerClient` new flows are not admitted.
+/// UDP limits, on each node. New flows over `maxFlows` or `maxFlowsPerClient` are refused.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct ClientUdp {
-    /// Flows at most on each listener, on each node.
+    /// Maximum flows per listener, on each node.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1))]
     pub max_flows: Option<u32>,
-    /// Flows at most of one client (see `client`) on each listener, on each node.
+    /// Maximum flows per client (see `client`) and listener, on each node.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1))]
     pub max_flows_per_client: Option<u32>,
-    /// What one client may send.
+    /// Datagram rate limit per client.
     #[serde(skip_serializing_if = "is_default")]
     pub rate_limit: DatagramRateLimit,
-    /// Guards others against answers to questions that they did not ask. Default: off.
+    /// Protection against reflection and amplification attacks. Default: off.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub amplification: Option<AmplificationGuard>,
 }
 
-/// What one client may send to a listener, through all of its flows together, on each node. A datagram beyond it is dropped
-/// with `rate_limited`. After a silence a second's worth may come at once.
+/// Rate limit per client and listener, across all of the client's flows, on each node. A datagram over it is dropped with
+/// `rate_limited`. The burst is one second's worth.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct DatagramRateLimit {
-    /// Datagrams in a second. Default: not limited.
+    /// Datagrams per second. Default: unlimited.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1, max = 100_000_000))]
     pub packets_per_second: Option<u64>,
-    /// Bytes of their contents in a second; at least one datagram of the greatest length. Default: not limited.
+    /// Payload bytes per second; at least one datagram of the maximum size. Default: unlimited.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 65_536, max = 10_000_000_000_u64))]
     pub bytes_per_second: Option<u64>,
 }
 
-/// Bounds what is answered to a client that may not be who it says it is. An answer beyond the bound is dropped with
-/// `amplification`.
+/// Limits the replies to a client whose source address may be spoofed. A reply over the limit is dropped with `amplification`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct AmplificationGuard {
-    /// Bytes answered at most for each byte received.
+    /// Maximum reply bytes for each byte received.
     #[schemars(range(min = 1, max = 1000))]
     pub ratio: u32,
-    /// Exchanges after which a flow is bounded no more: datagrams of the client that came after an answer to those before. Who
-    /// forges an address sees no answers, but can send on without them, so this is only for endpoints that make sure themselves
-    /// of who asks before they answer at length, as QUIC does. Default: 0, which is never.
+    /// Number of exchanges after which the limit is lifted from a flow. An exchange is a client datagram that follows a reply. An
+    /// attacker who spoofs an address can keep sending without seeing replies, so use this only with endpoints that validate the
+    /// client's address before they send large replies, as QUIC does. Default 0: never.
     #[schemars(range(max = 1000))]
     pub proved_after_exchanges: u32,
 }

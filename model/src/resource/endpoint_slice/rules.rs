@@ -6,7 +6,7 @@ use super::{AddressType, EndpointPort, EndpointSlice, SliceEndpoint};
 use crate::format::{self, is_dns_label, labels_fit};
 use crate::meta::rules::{check_label, check_qualified_name};
 use crate::resource::rules::{IMMUTABLE, Rules, check_endpoint_address, repeated};
-use crate::validation::Faults;
+use crate::validation::{Faults, ShownVariant};
 
 impl Rules for EndpointSlice {
     fn check(&self, _version: &str, faults: &mut Faults) {
@@ -30,8 +30,9 @@ impl Rules for EndpointSlice {
                 "addressType",
                 IMMUTABLE,
                 format_args!(
-                    "it is {:?} and cannot become {:?}; create another EndpointSlice",
-                    old.address_type, self.address_type
+                    "it is {} and cannot become {}; create another EndpointSlice",
+                    ShownVariant(old.address_type),
+                    ShownVariant(self.address_type)
                 ),
             );
         }

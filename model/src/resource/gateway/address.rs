@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::format;
 
-/// An address that is wanted.
+/// A requested address.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct GatewayAddress {
@@ -13,7 +13,7 @@ pub struct GatewayAddress {
     #[serde(rename = "type", default = "ip_address")]
     #[schemars(length(min = 1, max = 253), regex(pattern = format::ADDRESS_TYPE))]
     pub address_type: String,
-    /// The address; absent asks for one to be given.
+    /// The address; if absent, one is assigned.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 253))]
     pub value: Option<String>,

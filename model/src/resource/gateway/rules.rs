@@ -75,7 +75,7 @@ fn check_addresses(addresses: &[GatewayAddress], faults: &mut Faults) {
             faults.broken_rule(
                 "spec.addresses",
                 message,
-                format_args!("{:?} is there more than once", values[*first]),
+                format_args!("{:?} appears more than once", values[*first]),
             );
         }
     }
@@ -138,7 +138,7 @@ fn check_frontend(frontend: &FrontendTls, faults: &mut Faults) {
         faults.broken_rule(
             "spec.tls.frontend.perPort",
             "Port for TLS configuration must be unique within the Gateway",
-            format_args!("{} is there more than once", frontend.per_port[*first].port),
+            format_args!("{} appears more than once", frontend.per_port[*first].port),
         );
     }
 }

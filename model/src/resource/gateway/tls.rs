@@ -22,7 +22,7 @@ pub struct GatewayTls {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct GatewayBackendTls {
-    /// Certificate and key that are shown to backends.
+    /// Client certificate and key that are presented to backends.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub client_certificate_ref: Option<SecretReference>,
 }
@@ -31,9 +31,9 @@ pub struct GatewayBackendTls {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct FrontendTls {
-    /// For ports without their own.
+    /// Default for ports that are not in `perPort`.
     pub default: FrontendTlsConfig,
-    /// For single ports.
+    /// Overrides for individual ports.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 64), extend("x-kubernetes-list-type" = "map", "x-kubernetes-list-map-keys" = ["port"]))]
     pub per_port: Vec<PortFrontendTls>,
@@ -43,10 +43,10 @@ pub struct FrontendTls {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct PortFrontendTls {
-    /// The port; each once.
+    /// The port; must be unique.
     #[schemars(range(min = 1))]
     pub port: u16,
-    /// Its TLS.
+    /// TLS settings of the port.
     pub tls: FrontendTlsConfig,
 }
 
@@ -63,21 +63,21 @@ pub struct FrontendTlsConfig {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct FrontendValidation {
-    /// Certificate authorities.
+    /// Trusted CA certificates.
     #[schemars(length(min = 1, max = 16))]
     pub ca_certificate_refs: Vec<ReferentReference>,
-    /// What becomes of clients without a valid certificate.
+    /// What happens to clients without a valid certificate.
     #[serde(default)]
     pub mode: FrontendValidationMode,
 }
 
-/// What becomes of clients without a valid certificate.
+/// What happens to clients without a valid certificate.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub enum FrontendValidationMode {
     /// They are refused.
     #[default]
     AllowValidOnly,
-    /// They are let in.
+    /// They are accepted.
     AllowInsecureFallback,
 }
 

@@ -20,31 +20,31 @@ const LONGEST_EJECTION_TIME: Duration = Duration::from_secs(300);
 /// Endpoints that may be out at once, in percent, unless something else is asked for.
 const MAX_EJECTION_PERCENT: u8 = 50;
 
-/// Sessions themselves tell: an endpoint that refuses or times out, resets before its first byte, or whose UDP port is
-/// unreachable, is left out by the node that meets it so.
+/// Passive health checks (outlier detection): a node ejects an endpoint that refuses connections, times out, resets before its
+/// first byte, or whose UDP port is unreachable.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct PassiveHealthCheck {
-    /// Failures in a row after which the endpoint is left out. Default 5.
+    /// Consecutive failures after which the endpoint is ejected. Default 5.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1, max = 10000))]
     pub consecutive_local_origin_failures: Option<u32>,
-    /// Share of the attempts within an interval, in percent, that fail when it is left out; judged from 20 attempts on.
-    /// Default: not judged.
+    /// Percentage of failed attempts within an interval at which the endpoint is ejected; needs at least 20 attempts. Default:
+    /// off.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1, max = 100))]
     pub failure_percentage_threshold: Option<u8>,
-    /// How long attempts are added up for `failurePercentageThreshold`. Default 3s.
+    /// Interval over which attempts are counted for `failurePercentageThreshold`. Default 3s.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub interval: Option<TimeSpan>,
-    /// How long the endpoint is left out the first time; each time that follows soon it is twice as long. Default 30s.
+    /// Duration of the first ejection; it doubles with each ejection that follows soon after. Default 30s.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub base_ejection_time: Option<TimeSpan>,
-    /// How long it is left out at most. Default 300s, or `baseEjectionTime` if that is longer.
+    /// Maximum duration of an ejection. Default 300s, or `baseEjectionTime` if that is longer.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub max_ejection_time: Option<TimeSpan>,
-    /// Endpoints of a backendRef that may be out at once, in percent, with those that are agreed to be down; nor may so many
-    /// be that fewer than `panicThreshold` are left. Default 50.
+    /// Maximum percentage of a backendRef's endpoints that may be ejected at once, counting those that the cluster has marked
+    /// down. Ejection also never leaves fewer than `panicThreshold`. Default 50.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(range(max = 100))]
     pub max_ejection_percent: Option<u8>,

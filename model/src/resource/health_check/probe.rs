@@ -9,81 +9,80 @@ use crate::format;
 use crate::health::{DnsProbe, Exchange, HttpProbe, Probe, TlsProbe, Trust};
 use crate::meta::is_default;
 use crate::resource::{BackendTlsValidation, Blob};
-use crate::validation::Faults;
+use crate::validation::{Faults, ShownVariant};
 
-/// What is asked.
+/// Type of a probe.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub enum ActiveHealthCheckType {
-    /// A TCP connection, and what `tcp` says is to be exchanged on it.
+    /// A TCP connect, with the optional exchange in `tcp`.
     #[default]
     TCP,
-    /// A request by HTTP/1.1, as `http` says.
+    /// An HTTP/1.1 request, configured in `http`.
     HTTP,
-    /// A datagram, and the answer to it, as `udp` says.
+    /// A datagram and its reply, configured in `udp`.
     UDP,
-    /// A question to a name server by UDP, as `dns` says.
+    /// A DNS query over UDP, configured in `dns`.
     DNS,
-    /// PostgreSQL: the user `guideway` wants to sign in. That it may not is an answer; that the server starts, stops or is full is
-    /// none.
+    /// PostgreSQL: a login as the user `guideway`. An authentication failure passes; a server that is starting, shutting down or
+    /// out of connections fails.
     PostgreSQL,
-    /// Redis and those who speak like it: `PING`. That a password is needed is an answer, that data is being loaded is none.
+    /// Redis and compatible servers: `PING`. A request for a password passes; a server that is loading its data fails.
     Redis,
-    /// MQTT 3.1.1: a connection of a client without a name. That it is turned away is an answer, but for "server unavailable".
+    /// MQTT 3.1.1: a CONNECT with an empty client ID. A refusal passes, except "server unavailable".
     MQTT,
     /// SMTP: the greeting, and `QUIT`.
     SMTP,
-    /// A TLS handshake, as `tls` says.
+    /// A TLS handshake, configured in `tls`.
     TLS,
-    /// MySQL and MariaDB: the greeting, and whether the user `guideway` may sign in without a password. That it may not is an
-    /// answer.
+    /// MySQL and MariaDB: the greeting, and a login as the user `guideway` without a password. An authentication failure passes.
     MySQL,
 }
 
-/// A request by HTTP/1.1.
+/// An HTTP/1.1 probe.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct HttpActiveHealthCheck {
-    /// What is asked for, such as `/primary`. Default `/`.
+    /// Request path, such as `/primary`. Default `/`.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 1024))]
     pub path: Option<String>,
-    /// Default GET.
+    /// Request method. Default GET.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 32))]
     pub method: Option<String>,
-    /// The `Host` header. Default: the address that is asked.
+    /// The `Host` header. Default: the probed address.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 253))]
     pub hostname: Option<String>,
-    /// Status codes that are good. Default 200.
+    /// Status codes that count as healthy. Default 200.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 32), inner(range(min = 100, max = 599)))]
     pub expected_statuses: Vec<u16>,
-    /// What the first 64 KiB of the body must have in them. Default: nothing.
+    /// Payload that the first 64 KiB of the response body must contain. Default: none.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub expected_response: Option<HealthCheckPayload>,
 }
 
-/// What is exchanged on a TCP connection.
+/// The exchange of a TCP probe.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct TcpActiveHealthCheck {
-    /// What is sent first. Default: nothing.
+    /// Payload to send after connecting. Default: none.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub send: Option<HealthCheckPayload>,
-    /// What the first 64 KiB that come then must have in them. Default: nothing.
+    /// Payload that the first 64 KiB of the response must contain. Default: none.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub receive: Option<HealthCheckPayload>,
 }
 
-/// A datagram and the answer to it.
+/// The datagram of a UDP probe and its expected reply.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct UdpActiveHealthCheck {
-    /// What is sent.
+    /// Payload to send.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub send: Option<HealthCheckPayload>,
-    /// What a datagram that comes back must have in it. Default: anything.
+    /// Payload that the reply must contain. Default: any reply passes.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub receive: Option<HealthCheckPayload>,
 }
@@ -92,48 +91,48 @@ pub struct UdpActiveHealthCheck {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct TlsActiveHealthCheck {
-    /// The name that is asked for (SNI). Default: none.
+    /// Server name to send (SNI). Default: none.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 253), regex(pattern = format::DNS_NAME_INPUT))]
     pub hostname: Option<String>,
-    /// Certificates of authorities, in PEM: one of them must have signed the endpoint's, which must be for `hostname`, or
-    /// without one for the address.
+    /// CA certificates in PEM. One of them must have signed the endpoint's certificate, which must match `hostname`, or without
+    /// one the address.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 16384))]
     pub ca_certificates: Option<String>,
-    /// `System`: the authorities that the machine trusts, instead.
+    /// `System` to use the node's system trust store instead.
     #[serde(rename = "wellKnownCACertificates", skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 253))]
     pub well_known_ca_certificates: Option<String>,
 }
 
-/// A question to a name server.
+/// A DNS probe.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct DnsActiveHealthCheck {
-    /// The name whose start of authority is asked for. Default: the root.
+    /// The name whose SOA record is queried. Default: the root.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 253), regex(pattern = format::DNS_NAME_INPUT))]
     pub name: Option<String>,
 }
 
-/// Bytes, as text or in base64.
+/// A payload, as text or in base64.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct HealthCheckPayload {
-    /// Which of the two it is.
+    /// Encoding of the payload.
     #[serde(rename = "type")]
     pub payload_type: HealthCheckPayloadType,
-    /// With type Text.
+    /// The payload, with type Text.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 1024))]
     pub text: Option<String>,
-    /// With type Binary.
+    /// The payload in base64, with type Binary.
     #[serde(skip_serializing_if = "is_default")]
     pub binary: Option<Blob>,
 }
 
-/// How bytes are written down.
+/// Encoding of a payload.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub enum HealthCheckPayloadType {
     /// As text.
@@ -190,8 +189,9 @@ impl ActiveHealthCheck {
                 faults.forbidden(
                     format!("{path}.{field}"),
                     format_args!(
-                        "must only be set with type {needed:?}, the type is {:?}",
-                        self.check_type
+                        "must only be set with type {}, the type is {}",
+                        ShownVariant(needed),
+                        ShownVariant(self.check_type)
                     ),
                 );
             }
@@ -207,7 +207,7 @@ impl ActiveHealthCheck {
         if self.check_type == ActiveHealthCheckType::UDP && self.udp.as_ref().is_none_or(|udp| udp.send.is_none()) {
             faults.required(
                 format!("{path}.udp.send"),
-                "must be set with type UDP: without a datagram there is no answer to wait for",
+                "must be set with type UDP: the probe needs a datagram to send",
             );
         }
         if let Some(name) = self.dns.as_ref().and_then(|dns| dns.name.as_deref())
@@ -250,13 +250,13 @@ impl TlsActiveHealthCheck {
                 faults.invalid_text(
                     format!("{path}.caCertificates"),
                     &format!("{} characters", pem.len()),
-                    format!("must be certificates of authorities in PEM: {fault}"),
+                    format!("must be CA certificates in PEM: {fault}"),
                 );
             }
             if self.well_known_ca_certificates.is_some() {
                 faults.forbidden(
                     format!("{path}.wellKnownCACertificates"),
-                    "must not be set beside caCertificates",
+                    "must not be set together with caCertificates",
                 );
             }
         }
@@ -355,13 +355,13 @@ fn check_payload(payload: Option<&HealthCheckPayload>, path: &str, faults: &mut 
     if !is_there {
         faults.required(
             format!("{path}.{needed}"),
-            format_args!("must be set with type {:?}", payload.payload_type),
+            format_args!("must be set with type {}", ShownVariant(payload.payload_type)),
         );
     }
     if is_wrong {
         faults.forbidden(
             format!("{path}.{wrong}"),
-            format_args!("must not be set with type {:?}", payload.payload_type),
+            format_args!("must not be set with type {}", ShownVariant(payload.payload_type)),
         );
     }
     if let Some(blob) = &payload.binary

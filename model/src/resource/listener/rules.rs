@@ -31,7 +31,7 @@ pub(in crate::resource) fn check_listeners(listeners: &[Listener], faults: &mut 
         faults.broken_rule(
             PATH,
             "Listener name must be unique within the Gateway",
-            format_args!("{:?} is there more than once", listeners[*first].name),
+            format_args!("{:?} appears more than once", listeners[*first].name),
         );
     }
     let distinct = |listener: &Listener| (listener.port, listener.protocol.clone(), listener.hostname.clone());

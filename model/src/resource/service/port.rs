@@ -18,7 +18,7 @@ pub struct ServicePort {
     /// Transport protocol.
     #[serde(default)]
     pub protocol: IpProtocol,
-    /// What is spoken on it.
+    /// Application protocol of the port.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub app_protocol: Option<String>,
     /// The port that routes name.
@@ -27,7 +27,7 @@ pub struct ServicePort {
     /// Port, or name of the port, of the endpoints; EndpointSlices carry the number that is used.
     #[serde(default, skip_serializing_if = "is_default")]
     pub target_port: IntOrString,
-    /// Kept.
+    /// Stored only; has no effect.
     #[serde(default, skip_serializing_if = "is_default")]
     pub node_port: u16,
 }

@@ -8,7 +8,7 @@ use crate::format::{self, is_dns_label, is_port_name, labels_fit};
 use crate::meta::rules::{NameRule, check_label, check_qualified_name};
 use crate::resource::rules::{Rules, check_endpoint_address, repeated};
 use crate::session::parse_cidr;
-use crate::validation::Faults;
+use crate::validation::{Faults, ShownVariant};
 
 /// Cluster address of a Service that has none.
 const HEADLESS: &str = "None";
@@ -134,7 +134,10 @@ fn check_cluster_addresses(spec: &ServiceSpec, faults: &mut Faults) {
     for (index, first) in repeated(&spec.ip_families) {
         faults.duplicate(
             format!("spec.ipFamilies[{index}]"),
-            format_args!("{:?} is spec.ipFamilies[{first}] too", spec.ip_families[index]),
+            format_args!(
+                "{} is spec.ipFamilies[{first}] too",
+                ShownVariant(spec.ip_families[index])
+            ),
         );
     }
 }
@@ -158,7 +161,7 @@ fn check_load_balancer(spec: &ServiceSpec, faults: &mut Faults) {
             faults.invalid_text(
                 format!("spec.loadBalancerSourceRanges[{index}]"),
                 range,
-                "must be an address and a prefix length, such as 192.0.2.0/24",
+                "must be a CIDR, such as 192.0.2.0/24",
             );
         }
     }

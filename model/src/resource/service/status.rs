@@ -10,7 +10,7 @@ use crate::meta::{Condition, is_default};
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct ServiceStatus {
-    /// Where it can be reached.
+    /// Addresses of the load balancer.
     #[serde(skip_serializing_if = "is_default")]
     pub load_balancer: LoadBalancerStatus,
     /// Conditions.
@@ -42,7 +42,7 @@ pub struct LoadBalancerIngress {
     /// `VIP` or `Proxy`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub ip_mode: Option<String>,
-    /// Ports, with what is wrong with them.
+    /// Status of each port.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub ports: Vec<LoadBalancerPortStatus>,
 }
@@ -56,7 +56,7 @@ pub struct LoadBalancerPortStatus {
     pub port: u16,
     /// Transport protocol.
     pub protocol: IpProtocol,
-    /// What is wrong with it.
+    /// Error of the port, if any.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub error: Option<String>,
 }

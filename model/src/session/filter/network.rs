@@ -17,7 +17,7 @@ pub struct Network {
 
 /// Text that is no network.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("must be an address such as 10.0.0.7, or a network such as 10.0.0.0/8 or 2001:db8::/32")]
+#[error("must be an address such as 10.0.0.7, or a CIDR such as 10.0.0.0/8 or 2001:db8::/32")]
 pub struct NoNetwork;
 
 impl Network {

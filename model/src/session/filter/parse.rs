@@ -18,7 +18,7 @@ pub(super) fn tests(selector: &str) -> Result<Vec<Test>, SessionQueryError> {
     let mut tests = Vec::new();
     for term in terms(selector) {
         if tests.len() == TESTS {
-            return Err(fault("fieldSelector", selector, "must have at most 32 tests"));
+            return Err(fault("fieldSelector", selector, "must have at most 32 terms"));
         }
         tests.push(test(&term)?);
     }
@@ -106,7 +106,7 @@ fn field(name: &str, operator: Operator, value: &str) -> Result<Field, &'static 
         "protocol" => match value.to_ascii_uppercase().as_str() {
             "TCP" => Ok(Field::Protocol(Protocol::Tcp)),
             "UDP" => Ok(Field::Protocol(Protocol::Udp)),
-            _ => Err("must be TCP or UDP; sessions of TLS listeners are of TCP"),
+            _ => Err("must be TCP or UDP; sessions of TLS listeners count as TCP"),
         },
         "state" => state(value).map(Field::State),
         "sni" => Ok(Field::Sni(text(value)?.to_ascii_lowercase())),
@@ -168,8 +168,8 @@ fn place(value: &str) -> Result<Place, &'static str> {
         return Ok(Place::Socket(canonical(address)));
     }
     value.parse().map(Place::Network).map_err(|_| {
-        "must be an address such as 10.0.0.7, an address and port such as 10.0.0.7:5432 or [2001:db8::7]:5432, or a \
-         network such as 10.0.0.0/8"
+        "must be an address such as 10.0.0.7, an address and port such as 10.0.0.7:5432 or [2001:db8::7]:5432, or a CIDR such \
+         as 10.0.0.0/8"
     })
 }
 

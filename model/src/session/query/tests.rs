@@ -135,7 +135,7 @@ fn what_cannot_be_read_is_named() {
         ("bytes>99999999999T", "must be a number of bytes"),
         ("route=a/", "must be a name, or a namespace and a name"),
         ("sni=", "sni: \"\": must not be empty"),
-        (many.as_str(), "must have at most 32 tests"),
+        (many.as_str(), "must have at most 32 terms"),
     ] {
         let error = SessionFilter::parse(selector).expect_err(selector).to_string();
         assert!(error.contains(message), "{selector}: {error}");

@@ -234,7 +234,7 @@ impl PhasesReader {
     pub(super) fn phases(&mut self, record: PhasesRecord) -> Result<(), String> {
         match self.phases.replace(record) {
             None => Ok(()),
-            Some(_) => Err("generations for a second time".to_owned()),
+            Some(_) => Err("a second generations record".to_owned()),
         }
     }
 
@@ -367,10 +367,10 @@ fn read_holds(state: &mut State, record: HoldsRecord, last_serial: u64) -> Resul
     let rows = compact::read_rows(&holds).map_err(|error| error.to_string())?;
     for (key, endpoint, serial) in rows {
         if !state.knows_endpoint(key.pool, endpoint) {
-            return Err(format!("a pin to {endpoint}, which pool {} has not", key.pool.0));
+            return Err(format!("a pin to {endpoint}, which is not in pool {}", key.pool.0));
         }
         if serial > last_serial || state.pins.held(&key, holder).is_some() {
-            return Err(format!("a pin of node {node} that is there twice, or too new"));
+            return Err(format!("a pin of node {node} that appears twice, or too new"));
         }
         state.pins.put(key, endpoint, holder, serial);
     }

@@ -179,11 +179,11 @@ fn phases_that_are_damaged_are_refused() {
     assert!(without(pool).contains("1 pools, 0 were found"));
     assert!(without(holds).contains("holds"));
     let twice = problem(&|records| records.push(records[phases].clone()));
-    assert!(twice.contains("second time"), "{twice}");
+    assert!(twice.contains("a second generations record"), "{twice}");
     let twice = problem(&|records| records.push(records[holds].clone()));
     assert!(twice.contains("twice"), "{twice}");
     assert!(replaced(pool, "\"name\":\"r\"", "\"name\":\"x\"").contains("not in the snapshot"));
-    assert!(replaced(pool, "10.0.0.2:15432", "10.0.0.2:15433").contains("10.0.0.2:15432, which pool"));
+    assert!(replaced(pool, "10.0.0.2:15432", "10.0.0.2:15433").contains("10.0.0.2:15432, which is not in pool"));
     assert!(replaced(pool, "{\"Reject\":1}", "{\"Endpoint\":\"10.0.0.0:1\"}").contains("out of order"));
     assert!(replaced(phases, "\"last_serial\":3", "\"last_serial\":2").contains("too new"));
     let record = text[holds].replace("\"holds\":\"", "\"holds\":\"*");
@@ -306,7 +306,7 @@ fn what_is_damaged_is_refused() {
     let mut continued = whole.clone();
     let last = continued.len() - 1;
     continued[last][0] = b'+';
-    assert!(problem(&continued).contains("goes on"));
+    assert!(problem(&continued).contains("is continued"));
     let text = String::from_utf8(whole[0].clone()).expect("JSON");
     for (from, to, expected) in [
         (
