@@ -64,7 +64,7 @@ pub struct Backup {
 #[derive(Debug, thiserror::Error)]
 pub enum BackupError {
     /// It cannot be read.
-    #[error("{path:?} cannot be read: {source}")]
+    #[error("failed to read {path:?}: {source}")]
     Io {
         /// The file.
         path: PathBuf,
@@ -72,14 +72,14 @@ pub enum BackupError {
         source: std::io::Error,
     },
     /// Something else.
-    #[error("{path:?} is no backup of Guideway: `guideway backup` makes one")]
+    #[error("{path:?} is not a Guideway backup; create one with `guideway backup`")]
     Foreign {
         /// The file.
         path: PathBuf,
     },
     /// Made by a newer release.
     #[error(
-        "{path:?} is a backup of version {found}, this binary reads up to version {VERSION}: run the binary that made it, or a newer one"
+        "{path:?} is a backup of format version {found}, this binary reads up to version {VERSION}: run the binary that created it, or a newer one"
     )]
     Newer {
         /// The file.
@@ -88,7 +88,7 @@ pub enum BackupError {
         found: u32,
     },
     /// Not what was written.
-    #[error("{path:?} is damaged: {problem}; use another copy of it")]
+    #[error("{path:?} is corrupt: {problem}; use another copy")]
     Damaged {
         /// The file.
         path: PathBuf,
@@ -96,7 +96,7 @@ pub enum BackupError {
         problem: String,
     },
     /// Whole, and the state in it cannot be read.
-    #[error("the state in {path:?} cannot be read: {source}")]
+    #[error("failed to decode the state in {path:?}: {source}")]
     State {
         /// The file.
         path: PathBuf,
@@ -190,39 +190,41 @@ fn decode(path: &Path, bytes: &[u8]) -> Result<Backup, BackupError> {
         .ok_or_else(|| BackupError::Foreign { path: path() })?;
     let found: u32 = version
         .parse()
-        .map_err(|_| damaged(format!("its version is {version:?}")))?;
+        .map_err(|_| damaged(format!("invalid version {version:?}")))?;
     if !(LEVEL_6_VERSION..=VERSION).contains(&found) {
         return Err(BackupError::Newer { path: path(), found });
     }
-    let (header, mut rest) = line(rest).ok_or_else(|| damaged("its header is cut off".to_owned()))?;
+    let (header, mut rest) = line(rest).ok_or_else(|| damaged("truncated header".to_owned()))?;
     let header: BackupHeader =
-        serde_json::from_str(header).map_err(|error| damaged(format!("its header cannot be read: {error}")))?;
+        serde_json::from_str(header).map_err(|error| damaged(format!("invalid header: {error}")))?;
     let mut records = Vec::new();
     loop {
-        let cut = || damaged(format!("it ends within record {}", records.len()));
+        let cut = || damaged(format!("truncated in record {}", records.len()));
         let (length, after) = number(rest).ok_or_else(cut)?;
         let (checksum, after) = number(after).ok_or_else(cut)?;
         if length == 0 {
             let covered = bytes.len() - after.len() - size_of::<u32>();
             if !after.is_empty() {
-                return Err(damaged(format!("{} bytes follow its end", after.len())));
+                return Err(damaged(format!("{} trailing bytes", after.len())));
             }
             if crc32fast::hash(&bytes[..covered]) != checksum {
-                return Err(damaged("its checksum is wrong".to_owned()));
+                return Err(damaged("checksum mismatch".to_owned()));
             }
             break;
         }
         let length = usize::try_from(length).unwrap_or(usize::MAX);
         let (record, after) = after.split_at_checked(length).ok_or_else(cut)?;
         if crc32fast::hash(record) != checksum {
-            return Err(damaged(format!("record {} has a wrong checksum", records.len())));
+            return Err(damaged(format!("checksum mismatch in record {}", records.len())));
         }
         records.push(record);
         rest = after;
     }
     let state = State::from_snapshot_records(records).map_err(|source| BackupError::State { path: path(), source })?;
     if state.cluster().is_none_or(|cluster| cluster.0 != header.cluster) {
-        return Err(damaged("header and state are of two clusters".to_owned()));
+        return Err(damaged(
+            "the header and the state belong to different clusters".to_owned(),
+        ));
     }
     Ok(Backup { header, state })
 }

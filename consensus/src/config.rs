@@ -139,8 +139,7 @@ impl Tuning {
         let heartbeat = millis(self.heartbeat_interval);
         if heartbeat == 0 || shortest <= heartbeat || shortest >= lease {
             return Err(format!(
-                "election_timeout_min {:?} must be more than half of election_timeout_max {:?} by more than \
-                 heartbeat_interval {:?}, and less than all of it",
+                "election_timeout_min {:?} must exceed half of election_timeout_max {:?} by more than heartbeat_interval {:?}, and be less than election_timeout_max",
                 self.election_timeout_min, self.election_timeout_max, self.heartbeat_interval
             ));
         }

@@ -39,7 +39,9 @@ pub enum MembershipError {
     #[error("node {0} is the only voter: promote another member first")]
     LastVoter(NodeId),
     /// The member has not caught up with the log, so that promoting it would risk the majority.
-    #[error("node {node} has {matched} of {last} log entries: it becomes a voter by itself when it has caught up")]
+    #[error(
+        "node {node} has {matched} of {last} log entries: it is promoted to voter automatically once it has caught up"
+    )]
     NotCaughtUp {
         /// Which.
         node: NodeId,
@@ -49,7 +51,7 @@ pub enum MembershipError {
         last: u64,
     },
     /// Another change is being made.
-    #[error("another change of membership is in progress; try again when it is done")]
+    #[error("another membership change is in progress; try again when it has finished")]
     InProgress,
     /// The change did not get into the log, or its fate is unknown.
     #[error(transparent)]
@@ -60,16 +62,16 @@ pub enum MembershipError {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum TransferError {
     /// This node does not lead.
-    #[error("this node does not lead; node {leader:?} does")]
+    #[error("this node is not the leader; {}", describe_leader(*.leader))]
     NotLeader {
         /// Who does, as far as this node knows.
         leader: Option<NodeId>,
     },
     /// No other voter is alive and caught up, or none but such as are emptied like this node.
-    #[error("no other voter is alive, caught up and there to stay")]
+    #[error("no other voter is eligible: a successor must be live, caught up and not leaving")]
     NoSuccessor,
     /// The chosen voter did not take over in time; this node may lead on.
-    #[error("node {to} did not take over leadership in time")]
+    #[error("leadership transfer to node {to} timed out")]
     TimedOut {
         /// Who was chosen.
         to: NodeId,
@@ -80,6 +82,13 @@ pub enum TransferError {
         /// Why.
         problem: String,
     },
+}
+
+fn describe_leader(leader: Option<NodeId>) -> String {
+    leader.map_or_else(
+        || "no leader is known".to_owned(),
+        |node| format!("the leader is node {node}"),
+    )
 }
 
 /// How long a change of membership may take.
@@ -114,7 +123,7 @@ impl Engine {
             .wait_for(SETTLE_TIMEOUT, |metrics| !Group::new(metrics).changing)
             .await
         {
-            tracing::warn!(waited = ?SETTLE_TIMEOUT, "leadership is handed over in the middle of a change");
+            tracing::warn!(waited = ?SETTLE_TIMEOUT, "transferring leadership during a membership change");
         }
         let to = self.able_successor(&running, handover).await;
         let to = to.ok_or(TransferError::NoSuccessor)?;
@@ -218,6 +227,18 @@ impl Engine {
         gone.then_some(index).ok_or(MembershipError::InProgress)
     }
 
+    /// A membership change as text for the log.
+    fn describe_step(&self, step: &Step) -> String {
+        let name = |node: &u64| self.name_of(NodeId(*node));
+        match step {
+            Step::Settle => "complete the pending change".to_owned(),
+            Step::AddLearner { node, address } => format!("add {} at {address} as a learner", name(node)),
+            Step::Promote { node } => format!("promote {} to voter", name(node)),
+            Step::Remove { node } => format!("remove {}", name(node)),
+            Step::HandOver { to } => format!("transfer leadership to {}", name(to)),
+        }
+    }
+
     /// Takes one step of a change as the leader.
     pub(crate) async fn take_step(&self, running: &Running, step: &Step) -> Result<(), MembershipError> {
         let raft = &running.raft;
@@ -247,7 +268,7 @@ impl Engine {
                 }
                 Step::HandOver { to } => {
                     if let Err(error) = self.hand_over_to(running, *to).await {
-                        tracing::warn!(%error, "a leader that was removed could not hand over");
+                        tracing::warn!(%error, "leadership transfer from the removed leader failed");
                     }
                     Ok(())
                 }
@@ -256,7 +277,7 @@ impl Engine {
         match tokio::time::timeout(self.timeouts.for_log(CHANGE_TIMEOUT), changed).await {
             Ok(Ok(())) => Ok(()),
             Ok(Err(error)) => {
-                tracing::info!(?step, %error, "a change of membership was not made");
+                tracing::info!(change = self.describe_step(step), %error, "membership change failed");
                 Err(MembershipError::InProgress)
             }
             Err(_) => Err(MembershipError::Propose(ProposeError::Unconfirmed {

@@ -265,7 +265,7 @@ impl Consensus {
         if let Some(tasks) = tasks
             && tokio::time::timeout(STOP_TIMEOUT, tasks.join_all()).await.is_err()
         {
-            tracing::error!(waited = ?STOP_TIMEOUT, "the tasks of this node did not end in time");
+            tracing::error!(waited = ?STOP_TIMEOUT, "timeout while waiting for consensus tasks to stop");
         }
     }
 }

@@ -41,7 +41,7 @@ pub(crate) enum OpenError {
     #[error("{path:?}: {source}")]
     Io { path: PathBuf, source: std::io::Error },
     /// Something that was acknowledged is not there, or cannot be read.
-    #[error("{path:?} is damaged at log index {index}: {problem}")]
+    #[error("{path:?} is corrupt at log index {index}: {problem}")]
     Corrupted { path: PathBuf, index: u64, problem: String },
 }
 
@@ -75,7 +75,9 @@ impl Store {
         })?;
         let promised = mark.promise();
         // Said first: what sled finds in damaged files may end the process in ways that no error survives.
-        tracing::info!(?path, last = ?promised.last, vote = ?promised.vote, "the store has acknowledged this; it is opened");
+        let last_log_id = promised.last.map(|last| last.to_string());
+        let vote = promised.vote.map(|vote| vote.to_string());
+        tracing::info!(?path, last_log_id, vote, "opening the store");
         let damaged = |source: std::io::Error| check::damaged(&path, promised, source);
         let database = Arc::new(Database::open(&path).map_err(damaged)?);
         let found = check::check(&database, promised)?;

@@ -65,7 +65,7 @@ impl Stopped {
     pub async fn close(self) {
         let store = self.store;
         if blocking(move || store.close()).await.is_err() {
-            tracing::error!("the store could not be closed to its end");
+            tracing::error!("failed to close the store cleanly");
         }
     }
 }

@@ -64,7 +64,7 @@ pub struct LostMember {
 pub enum RecoverError {
     /// Nothing is lost.
     #[error(
-        "{answering} of {voters} voters answer, which is a majority: nothing is lost. Take single members out with `guideway remove`"
+        "{answering} of {voters} voters are reachable, so the cluster has quorum and needs no recovery. Remove individual members with `guideway remove`"
     )]
     QuorumLives {
         /// Voters that answer, this node included.
@@ -74,20 +74,20 @@ pub enum RecoverError {
     },
     /// The node is nobody's.
     #[error(
-        "node {0} is no member in its own state: it was removed, or has never caught up. Use the data folder of another"
+        "node {0} is not a member according to its own state: it was removed, or never caught up. Use another node's data directory"
     )]
     NotAMember(NodeId),
     /// The folder cannot be used.
     #[error(transparent)]
     Folder(#[from] StartError),
     /// The store cannot be written.
-    #[error("the store cannot be written: {0}")]
+    #[error("failed to write the store: {0}")]
     Store(io::Error),
     /// The node does something else.
-    #[error("the node is about to rebuild its cluster already, or to stop")]
+    #[error("the node is already recovering the cluster, or is shutting down")]
     Busy,
     /// Not in time.
-    #[error("the store is rebuilt, and the node does not lead after {0:?}: look at its log")]
+    #[error("the store was rebuilt, but the node did not become leader within {0:?}; check its log")]
     NotLeading(Duration),
 }
 

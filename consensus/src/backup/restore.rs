@@ -19,6 +19,7 @@ use crate::identity::credentials::keyring::Keyring;
 use crate::identity::credentials::{Credentials, CredentialsError};
 use crate::identity::file::Identity;
 use crate::membership::join::{Founding, InitError, clear};
+use crate::raft::messages::describe_refusal;
 use crate::raft::shared::blocking;
 use crate::runtime::clock;
 use crate::runtime::raft_types::{LeaderId, LogId, Membership, SnapshotMeta, StoredMembership, Vote};
@@ -44,7 +45,7 @@ pub enum RestoreError {
     Init(#[from] InitError),
     /// Secrets are in it, and no key.
     #[error(
-        "the backup holds {secrets} sealed Secrets, which nobody can open without key {key}: give a kept copy of the folder `identity` of a member with --identity"
+        "the backup contains {secrets} encrypted Secrets that need key {key}: pass a saved copy of a member's `identity` directory with --identity"
     )]
     NeedsIdentity {
         /// How many.
@@ -54,7 +55,7 @@ pub enum RestoreError {
     },
     /// The key is another one.
     #[error(
-        "{path:?} holds sealing key {found}, and the backup's Secrets are sealed with key {wanted}: it is of another cluster, or was copied before a key rotation"
+        "{path:?} contains encryption key {found}, but the backup's Secrets are encrypted with key {wanted}: it belongs to another cluster, or was copied before a key rotation"
     )]
     OtherKey {
         /// The folder.
@@ -65,7 +66,7 @@ pub enum RestoreError {
         wanted: String,
     },
     /// The state does not take the node.
-    #[error("the backup's state refused the new node: {0:?}")]
+    #[error("the restored state rejected the new node: {}", describe_refusal(.0))]
     Refused(Box<Refusal>),
 }
 

@@ -9,19 +9,19 @@ use crate::identity::credentials::CredentialsError;
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
     /// The folder holds no node.
-    #[error("{path:?} holds no node: make a cluster with `init`, or a place in one with `join`")]
+    #[error("{path:?} holds no node: create a cluster with `guideway init`, or join one with `guideway join`")]
     NotInitialised {
         /// The folder.
         path: PathBuf,
     },
     /// The node has nothing to prove itself with.
     #[error(
-        "the folder `identity` beside the store cannot be used: {0}; restore it, or remove this node from the cluster, empty the data folder and join again"
+        "failed to load the `identity` directory: {0}; restore it, or remove this node from the cluster, empty the data directory and join again"
     )]
     Credentials(#[from] CredentialsError),
     /// This node has another key for Secrets than the cluster.
     #[error(
-        "{path:?} is not the key of this cluster: Secrets are sealed with key {wanted}, and the file holds {found}. Copy the file from the data folder of another member, readable for its owner alone"
+        "{path:?} is not this cluster's encryption key: Secrets are encrypted with key {wanted}, but the file contains {found}. Copy the file from another member's data directory, with mode 0600"
     )]
     SealingKey {
         /// The file.
@@ -32,7 +32,7 @@ pub enum StartError {
         found: String,
     },
     /// The transport's address cannot be bound.
-    #[error("peer_listen {address} cannot be bound: {source}")]
+    #[error("failed to bind peer.listen {address}: {source}")]
     Bind {
         /// The address.
         address: SocketAddr,
@@ -49,7 +49,7 @@ pub enum StartError {
     },
     /// The store has lost something that it had acknowledged, or cannot be read.
     #[error(
-        "the store {path:?} is damaged at log index {index}: {problem}; restore the folder, or remove this node from the cluster, empty the folder and join again"
+        "the store {path:?} is corrupt at log index {index}: {problem}; restore the data directory, or remove this node from the cluster, empty the directory and join again"
     )]
     Corrupted {
         /// File or folder.
@@ -60,13 +60,13 @@ pub enum StartError {
         problem: String,
     },
     /// Raft refused to start.
-    #[error("Raft did not start: {problem}")]
+    #[error("failed to start Raft: {problem}")]
     Raft {
         /// Why.
         problem: String,
     },
     /// A time or size in [`crate::Tuning`] makes no sense.
-    #[error("tuning: {problem}")]
+    #[error("invalid Raft settings: {problem}")]
     Tuning {
         /// Which and why.
         problem: String,

@@ -69,14 +69,14 @@ pub enum CredentialsError {
     },
     /// There is no key for Secrets.
     #[error(
-        "{path} is not there: Secrets of this cluster cannot be read or written without it. Copy it from the data folder of another member, readable for its owner alone"
+        "{path} is missing: this cluster's Secrets cannot be read or written without it. Copy it from another member's data directory, with mode 0600"
     )]
     NoSealingKey {
         /// Where it belongs.
         path: String,
     },
     /// The file of keys for Secrets holds none.
-    #[error("{path}: {source}; copy it from the data folder of another member, readable for its owner alone")]
+    #[error("{path}: {source}; copy it from another member's data directory, with mode 0600")]
     SealingKey {
         /// Which.
         path: String,
@@ -84,7 +84,7 @@ pub enum CredentialsError {
         source: SealingKeysError,
     },
     /// A certificate could not be signed.
-    #[error("this node's certificate cannot be signed: {0}")]
+    #[error("failed to sign this node's certificate: {0}")]
     Sign(AuthorityError),
 }
 

@@ -61,7 +61,7 @@ impl Identity {
         let identity: Identity = serde_json::from_slice(&bytes)?;
         if !(LEVEL_6_VERSION..=VERSION).contains(&identity.version) {
             let problem = format!(
-                "it is of version {}, this binary reads up to version {VERSION}: run the binary that wrote it, or a newer one",
+                "the file has format version {}, this binary reads up to version {VERSION}: run the binary that wrote it, or a newer one",
                 identity.version
             );
             return Err(io::Error::new(io::ErrorKind::InvalidData, problem));

@@ -13,7 +13,7 @@ use guideway_model::command::Command;
 use guideway_model::{NodeId, Outcome, wire};
 
 use crate::config::audit::WriteErrand;
-use crate::raft::messages::Beside;
+use crate::raft::messages::{Beside, describe_refusal};
 use crate::raft::propose::Handed;
 use crate::raft::shared::Engine;
 use crate::transport::authentication::{Caller, RemotePeer};
@@ -26,7 +26,7 @@ impl Engine {
     /// Answers what only a command on the node's own machine may ask.
     pub(crate) async fn answer_beside(&self, visitor: &RemotePeer, call: Call, body: Bytes) -> Answer {
         if !matches!(&visitor.caller, Caller::Member(member) if member.number == self.id()) {
-            return Answer::forbidden("this is for a command on the node's own machine");
+            return Answer::forbidden("this request is accepted only from a command on the node's own machine");
         }
         let who = (self.config.facts.name.clone(), visitor.from);
         match call {
@@ -65,7 +65,7 @@ impl Engine {
                 let loss: Beside<_> = self.loss().await.map_err(|error| error.to_string());
                 Answer::json(&loss)
             }
-            other => Answer::bad_request(format!("{} is no call of a command", other.name())),
+            other => Answer::bad_request(format!("{} is not an admin request", other.name())),
         }
     }
 
@@ -84,7 +84,9 @@ impl Engine {
                 by,
                 from,
                 index: None,
-                outcome: Err("whoever asked went away before the end; it may have been done".to_owned()),
+                outcome: Err(
+                    "the client disconnected before the operation finished; it may have taken effect".to_owned(),
+                ),
             },
         };
         let done = work.await;
@@ -100,7 +102,7 @@ impl Engine {
             Err(error) => return Answer::bad_request(error.to_string()),
         };
         let Command::CreateJoinToken { id, .. } = &command else {
-            return Answer::bad_request("only tokens to join with are made in this way");
+            return Answer::bad_request("this request can only create join tokens");
         };
         let act = Act::Invite { token: id.clone() };
         let mut handed = None;
@@ -108,7 +110,7 @@ impl Engine {
             let committed = self.propose(&command).await;
             let done = match &committed {
                 Ok(committed) => match &committed.outcome {
-                    Outcome::Refused(refusal) => Err(format!("{refusal:?}")),
+                    Outcome::Refused(refusal) => Err(describe_refusal(refusal)),
                     _ => Ok(((), Some(committed.index))),
                 },
                 Err(error) => Err(error.to_string()),

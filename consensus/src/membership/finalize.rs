@@ -133,7 +133,7 @@ pub(crate) async fn mark_data_directory(engine: Arc<Engine>) {
         let Ok(Err(error)) = blocking(move || identity.write(&data_dir)).await else {
             return;
         };
-        tracing::warn!(%error, path = ?engine.config.data_dir, "cannot write the new format version to identity.json; retrying");
+        tracing::warn!(%error, path = ?engine.config.data_dir, "failed to write the new format version to identity.json; retrying");
         if engine.pause(RETRY_PAUSE).await {
             return;
         }

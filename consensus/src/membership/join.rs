@@ -23,7 +23,7 @@ use crate::identity::credentials::directory::{self, IdentityDirectory};
 use crate::identity::credentials::keyring::StoredAuthorities;
 use crate::identity::credentials::{Credentials, CredentialsError, Names, certified};
 use crate::identity::file::Identity;
-use crate::raft::messages::{JOIN_TIMEOUT, JoinRequest, JoinResponse};
+use crate::raft::messages::{JOIN_TIMEOUT, JoinRequest, JoinResponse, describe_refusal};
 use crate::raft::shared::Raft;
 use crate::raft::shared::blocking;
 use crate::raft::state_machine::{Machine, SnapshotPressure};
@@ -39,7 +39,7 @@ use crate::transport::{Call, CallError, Dialer, Levels, Peers, Target};
 #[derive(Debug, thiserror::Error)]
 pub enum InitError {
     /// The folder holds a node already.
-    #[error("{path:?} holds node {node} already: start it, or choose an empty folder")]
+    #[error("{path:?} already holds node {node}: start it, or choose an empty directory")]
     NotEmpty {
         /// The folder.
         path: PathBuf,
@@ -50,7 +50,7 @@ pub enum InitError {
     #[error("the first command of a cluster must be InitCluster")]
     NotInitCluster,
     /// The state refused the command.
-    #[error("the new cluster's first command was refused: {0:?}")]
+    #[error("the new cluster's first command was rejected: {}", describe_refusal(.0))]
     Refused(Box<Refusal>),
     /// The folder cannot be written.
     #[error("{path:?}: {source}")]
@@ -61,7 +61,7 @@ pub enum InitError {
         source: std::io::Error,
     },
     /// The store cannot be made.
-    #[error("the store in {path:?} cannot be made: {problem}")]
+    #[error("failed to create the store in {path:?}: {problem}")]
     Store {
         /// The folder.
         path: PathBuf,
@@ -77,7 +77,7 @@ pub enum InitError {
 #[derive(Debug, thiserror::Error)]
 pub enum JoinError {
     /// The folder holds a node that has been started.
-    #[error("{path:?} holds node {node} already: start it, or choose an empty folder")]
+    #[error("{path:?} already holds node {node}: start it, or choose an empty directory")]
     NotEmpty {
         /// The folder.
         path: PathBuf,
@@ -85,7 +85,7 @@ pub enum JoinError {
         node: NodeId,
     },
     /// The member cannot be asked.
-    #[error("member {member} cannot be asked: {problem}")]
+    #[error("join request to member {member} failed: {problem}")]
     Unreachable {
         /// Its peer address.
         member: String,
@@ -93,11 +93,11 @@ pub enum JoinError {
         problem: String,
     },
     /// The token names no one to ask, and no one was named.
-    #[error("the token names no member to ask: name one with --member HOST:PORT")]
+    #[error("the token contains no member address: pass one with --member HOST:PORT")]
     NoMember,
     /// The token opens nothing.
     #[error(
-        "member {member} does not let this node in: the token {fault}; make another with `guideway invite` on a member"
+        "member {member} rejected the join request: the token {fault}; create a new one with `guideway invite` on a member"
     )]
     Token {
         /// Its peer address.
@@ -109,10 +109,10 @@ pub enum JoinError {
     #[error(transparent)]
     Credentials(#[from] CredentialsError),
     /// The cluster refused.
-    #[error("the cluster refused: {0:?}")]
+    #[error("the cluster rejected the join request: {}", describe_refusal(.0))]
     Refused(Box<Refusal>),
     /// The cluster could not decide.
-    #[error("member {member} could not have it decided: {problem}")]
+    #[error("member {member} failed to commit the join request: {problem}")]
     Undecided {
         /// Its peer address.
         member: String,

@@ -58,7 +58,9 @@ pub(crate) enum RotateKeysError {
     Exposed,
     #[error("another key rotation was started at the same time, and replaces this one")]
     Superseded,
-    #[error("the key rotation still waits for {waiting}, and continues in the background; see the log of that node")]
+    #[error(
+        "the key rotation is still waiting for {waiting}, and continues in the background; see the log of that node"
+    )]
     TimedOut { waiting: String },
     #[error(transparent)]
     Keys(#[from] CredentialsError),

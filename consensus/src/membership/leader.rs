@@ -16,7 +16,7 @@ use openraft::async_runtime::watch::WatchReceiver;
 
 use crate::membership::group::Group;
 use crate::membership::liveness::{self, Watchdog};
-use crate::membership::log_throttle::{LogThrottle, Notice};
+use crate::membership::log_throttle::LogThrottle;
 use crate::raft::messages::Pong;
 use crate::raft::propose::Handover;
 use crate::raft::shared::{Engine, Running};
@@ -54,16 +54,15 @@ pub(crate) async fn watch_members(engine: Arc<Engine>) {
             .should_resign(engine.id(), engine.applied_now().state.nodes().count())
             && let Ok(to) = engine.transfer_leadership(Handover::Wanted).await
         {
-            tracing::warn!(%to, path = ?engine.config.data_dir, "this node leads no longer: its disk is full");
+            tracing::warn!(to = engine.name_of(to), path = ?engine.config.data_dir, "transferred leadership: this node's disk is full");
             continue;
         }
         let state = engine.applied_now().state;
         let (silent, may_judge) = listen(&engine, &state, watchdog, timeout / LOOKS).await;
         let down: Vec<NodeId> = silent.iter().copied().filter(|node| !is_live(&state, *node)).collect();
-        silence
-            .look(&silent, &down, Instant::now())
-            .iter()
-            .for_each(Notice::log);
+        for notice in silence.look(&silent, &down, Instant::now()) {
+            notice.log(|node| engine.name_of(node));
+        }
         for node in silent.into_iter().filter(|_| may_judge) {
             say_down(&engine, &state, node, timeout / LOOKS).await;
         }
@@ -92,9 +91,10 @@ async fn follow(engine: &Engine, running: &Running, group: &Group, state: &State
         // Learners become voters once they have caught up, which changes no state.
         return group.learners.is_empty();
     };
-    tracing::info!(?step, "the Raft group follows the members of the cluster");
+    let change = engine.describe_step(&step);
+    tracing::info!(change, "changing Raft membership");
     if let Err(error) = engine.take_step(running, &step).await {
-        tracing::warn!(?step, %error, "the Raft group does not follow yet");
+        tracing::warn!(change, %error, "Raft membership change failed; retrying");
     }
     false
 }
@@ -134,8 +134,8 @@ async fn say_down(engine: &Engine, state: &State, node: NodeId, patience: Durati
     // Without a majority it cannot be agreed; the others must be listened to meanwhile.
     match tokio::time::timeout(engine.timeouts.for_log(patience), engine.propose(&down)).await {
         Ok(Ok(_)) => {}
-        Ok(Err(error)) => tracing::debug!(%node, %error, "the cluster could not agree that a member is down"),
-        Err(_) => tracing::debug!(%node, "the cluster has not agreed yet that a member is down"),
+        Ok(Err(error)) => tracing::debug!(node = engine.name_of(node), %error, "failed to mark node DOWN"),
+        Err(_) => tracing::debug!(node = engine.name_of(node), "timeout while marking node DOWN"),
     }
 }
 

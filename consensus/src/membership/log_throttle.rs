@@ -69,14 +69,16 @@ impl LogThrottle {
 
 impl Notice {
     /// Writes it to the log.
-    pub(crate) fn log(&self) {
+    pub(crate) fn log(&self, name_of: impl Fn(NodeId) -> String) {
         match self {
-            Notice::Fell(node) => tracing::warn!(%node, "a member is silent; the leader says that it is down"),
-            Notice::Heard { node, after } => tracing::info!(%node, silent_for = ?after, "a member is heard again"),
+            Notice::Fell(node) => tracing::warn!(node = name_of(*node), "node is unreachable; marking it DOWN"),
+            Notice::Heard { node, after } => {
+                tracing::info!(node = name_of(*node), silent_for = ?after, "node is reachable again")
+            }
             Notice::Still { nodes, longest } => tracing::warn!(
-                ?nodes,
+                nodes = nodes.iter().copied().map(&name_of).collect::<Vec<_>>().join(", "),
                 silent_for = ?longest,
-                "members are silent, and without a majority of the voters the cluster cannot agree that they are down"
+                "nodes are unreachable, and cannot be marked DOWN without a quorum"
             ),
         }
     }

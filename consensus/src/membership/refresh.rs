@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use guideway_model::NodeId;
 
 use crate::raft::shared::Engine;
 use crate::transport::authentication::{MemberList, membership};
@@ -72,9 +73,9 @@ async fn ask_members(engine: &Engine) {
         let index = roster.index;
         if engine.trust.hear(roster) {
             tracing::info!(
-                node = number,
+                node = engine.name_of(NodeId(number)),
                 index,
-                "a member has told of members that this node had not heard of"
+                "updated the member list from a peer"
             );
         }
     }

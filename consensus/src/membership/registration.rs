@@ -10,6 +10,7 @@ use guideway_model::Outcome;
 use guideway_model::command::Command;
 
 use crate::raft::disk_space::SAMPLE_INTERVAL;
+use crate::raft::messages::describe_refusal;
 use crate::raft::shared::{Engine, blocking};
 use crate::raft::status::StoreHealth;
 use crate::runtime::metrics;
@@ -39,7 +40,10 @@ pub(crate) async fn announce(engine: Arc<Engine>) {
         };
         match known {
             None => {
-                tracing::warn!(node = %engine.node_id(), "this node is no longer a member of the cluster");
+                tracing::warn!(
+                    node = engine.config.facts.name,
+                    "this node is no longer a member of the cluster"
+                );
                 return;
             }
             Some(false) if !say_up(&engine).await => {
@@ -69,7 +73,11 @@ async fn introduce(engine: &Engine) -> bool {
         .filter(|node| *node != engine.node_id());
     for node in others {
         if engine.propose_through(node, &up(engine)).await {
-            tracing::info!(leader = %node, address = engine.config.facts.peer_address, "the cluster knows this node's new address");
+            tracing::info!(
+                leader = engine.name_of(node),
+                address = engine.config.facts.peer_address,
+                "registered this node's new peer address"
+            );
             return true;
         }
     }
@@ -87,17 +95,20 @@ fn up(engine: &Engine) -> Command {
 async fn say_up(engine: &Engine) -> bool {
     match engine.propose(&up(engine)).await.map(|committed| committed.outcome) {
         Ok(Outcome::Refused(refusal)) => {
-            tracing::error!(?refusal, "the cluster refuses this node's start");
+            tracing::error!(
+                reason = describe_refusal(&refusal),
+                "node registration rejected by the cluster"
+            );
             // Each try is written to every log, and only somebody can change the answer.
             engine.pause(REFUSED_PAUSE).await;
             false
         }
         Ok(_) => {
-            tracing::info!(node = %engine.node_id(), "the cluster knows that this node is up");
+            tracing::info!(node = engine.config.facts.name, "node registered as UP");
             true
         }
         Err(error) => {
-            tracing::debug!(%error, "the cluster does not know yet that this node is up");
+            tracing::debug!(%error, "node registration failed; retrying");
             false
         }
     }
@@ -113,13 +124,13 @@ pub(crate) async fn snapshots(engine: Arc<Engine>) {
         }
         // A disk that a snapshot fills would stop the log, which grows by little while space is short.
         if let Err(full) = engine.space.guard_here(engine.id()) {
-            tracing::warn!(%full, "no snapshot is made");
+            tracing::warn!(error = %full, "snapshot skipped: low disk space");
             continue;
         }
         if let Some(running) = engine.running()
             && let Err(fatal) = running.raft.trigger().snapshot().await
         {
-            tracing::warn!(%fatal, "no snapshot is made");
+            tracing::warn!(error = %fatal, "failed to trigger a snapshot");
         }
     }
 }

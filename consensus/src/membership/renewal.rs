@@ -15,6 +15,7 @@ use guideway_model::{Outcome, digest};
 use rustls_pki_types::UnixTime;
 
 use crate::identity::credentials::CredentialsError;
+use crate::raft::messages::describe_refusal;
 use crate::raft::propose::ProposeError;
 use crate::raft::shared::{Engine, blocking};
 use crate::runtime::metrics;
@@ -35,10 +36,10 @@ pub enum RotateError {
     #[error(transparent)]
     Credentials(#[from] CredentialsError),
     /// The cluster could not be told.
-    #[error("the cluster was not told of the new key, which is not used: {0}")]
+    #[error("failed to register the new key with the cluster, so the old key stays in use: {0}")]
     Propose(#[from] ProposeError),
     /// The cluster does not take it.
-    #[error("the cluster does not take the new key, which is not used: {0}")]
+    #[error("the cluster rejected the new key, so the old key stays in use: {0}")]
     Refused(String),
     /// This node is shutting down.
     #[error("this node is shutting down")]
@@ -65,14 +66,11 @@ pub(crate) async fn renew(engine: Arc<Engine>) {
         match blocking(move || renewing.renew()).await {
             Ok(Ok(renewed)) => {
                 metrics::certificate_signed("renewed");
-                tracing::info!(
-                    ends = renewed.not_after.as_secs(),
-                    "this node's certificate was renewed"
-                );
+                tracing::info!(not_after = renewed.not_after.as_secs(), "node certificate renewed");
             }
             Ok(Err(error)) => {
                 metrics::certificate_signed("failed");
-                tracing::error!(%error, ends = ends.as_secs(), "this node's certificate could not be renewed");
+                tracing::error!(%error, not_after = ends.as_secs(), "failed to renew the node certificate");
                 if engine.pause(RETRY_PAUSE).await {
                     return;
                 }
@@ -95,10 +93,10 @@ impl Engine {
         taken.map_err(|_| RotateError::ShuttingDown)??;
         self.peers.connect_anew().await;
         metrics::certificate_signed("rotated");
-        tracing::info!(key = %fingerprint, "this node has another key");
+        tracing::info!(key = %fingerprint, "node key rotated");
         // Should it fail, the old key, which nobody has any more, is forgotten with the next rotation.
         if let Err(error) = self.tell_keys(&[fingerprint]).await {
-            tracing::warn!(%error, "the cluster still takes this node's old key");
+            tracing::warn!(%error, "failed to revoke this node's old key");
         }
         Ok(fingerprint)
     }
@@ -110,7 +108,7 @@ impl Engine {
         };
         let committed = self.propose(&command).await?;
         match committed.outcome {
-            Outcome::Refused(refusal) => Err(RotateError::Refused(format!("{refusal:?}"))),
+            Outcome::Refused(refusal) => Err(RotateError::Refused(describe_refusal(&refusal))),
             _ => Ok(committed.index),
         }
     }
@@ -131,7 +129,7 @@ impl Engine {
             }
         };
         if tokio::time::timeout(SPREAD_TIMEOUT, spread).await.is_err() {
-            tracing::warn!(waited = ?SPREAD_TIMEOUT, "not every live member has heard of this node's new key");
+            tracing::warn!(waited = ?SPREAD_TIMEOUT, "not every live member has applied this node's new key");
         }
     }
 }

@@ -94,10 +94,10 @@ impl Space {
                 if free >= self.mark_bytes + 2 * self.ballast_bytes
                     && let Err(error) = self.lay_ballast()
                 {
-                    tracing::warn!(path = ?self.data_dir, %error, "the ballast file cannot be made");
+                    tracing::warn!(path = ?self.data_dir, %error, "failed to create the ballast file");
                 }
             }
-            Err(error) => tracing::warn!(path = ?self.data_dir, %error, "free space cannot be measured"),
+            Err(error) => tracing::warn!(path = ?self.data_dir, %error, "failed to measure free disk space"),
         }
     }
 
@@ -105,7 +105,7 @@ impl Space {
     pub(crate) fn drop_ballast(&self) {
         let short = free_bytes(&self.data_dir).is_ok_and(|free| free < self.mark_bytes);
         if short && std::fs::remove_file(self.data_dir.join(BALLAST)).is_ok() {
-            tracing::warn!(path = ?self.data_dir, "the disk is full: the ballast file is given up so that the log can go on");
+            tracing::warn!(path = ?self.data_dir, "disk full: released the ballast file so that Raft log writes can continue");
         }
     }
 

@@ -35,14 +35,14 @@ pub struct Committed {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error, Serialize, Deserialize)]
 pub enum ProposeError {
     /// No leader took the proposal in time; it has not happened.
-    #[error("no leader took the proposal within {waited:?}: the cluster has no quorum, or is electing a leader")]
+    #[error("no leader accepted the proposal within {waited:?}: the cluster has no quorum, or is electing a leader")]
     NoLeader {
         /// How long one was looked for.
         waited: Duration,
     },
     /// A leader took the proposal, and its answer did not come: whether it happened is not known.
     #[error(
-        "the proposal was handed to node {leader} and not confirmed within {waited:?}: it may or may not take effect; read before trying again"
+        "the proposal was sent to node {leader} and not confirmed within {waited:?}: it may or may not take effect; read before trying again"
     )]
     Unconfirmed {
         /// Who took it.
@@ -52,7 +52,7 @@ pub enum ProposeError {
     },
     /// A disk of the cluster is nearly full; it has not happened.
     #[error(
-        "node {node} has {free_bytes} bytes free beside {path:?}, below its mark of {mark_bytes}: free space there, then try again"
+        "disk full: node {node} has {free_bytes} bytes free at {path:?}, below the threshold of {mark_bytes} (see store.free_space_mark): free space there, then try again"
     )]
     DiskFull {
         /// Whose disk.
@@ -65,7 +65,7 @@ pub enum ProposeError {
         mark_bytes: u64,
     },
     /// The command is larger than one log entry may be; it has not happened.
-    #[error("the command is {bytes} bytes long; at most {limit} fit into one log entry")]
+    #[error("the command is {bytes} bytes long; the limit for a log entry is {limit}")]
     TooLarge {
         /// Its encoded length.
         bytes: usize,
@@ -193,7 +193,10 @@ impl Engine {
         if matches!(command, Command::RemoveNode { node } if *node == self.node_id())
             && let Ok(to) = self.transfer_leadership(Handover::Needed).await
         {
-            tracing::info!(%to, "this node leads no longer: it is about to be removed");
+            tracing::info!(
+                to = self.name_of(to),
+                "transferred leadership: this node is being removed"
+            );
             return Handed::NotLeader;
         }
         let members = self.applied_now().state.nodes().count();
@@ -244,7 +247,7 @@ impl Engine {
         match self.peers.call_bytes(&target, Call::Propose, proposal, timeout).await {
             Ok(handed) => handed,
             Err(error) => {
-                tracing::debug!(leader, %error, "a proposal could not be handed to the leader");
+                tracing::debug!(leader = self.name_of(NodeId(leader)), %error, "failed to forward a proposal to the leader");
                 not_confirmed(&error, leader, began)
             }
         }

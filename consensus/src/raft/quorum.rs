@@ -57,7 +57,7 @@ impl Engine {
             Headroom::Exceeded => format!("latency exceeds the Raft timeouts: {latency}; {REMEDY}"),
             Headroom::Stretched => format!("an election is in progress, and is slow: {latency}"),
             Headroom::Ample | Headroom::Close => {
-                "an election is in progress; if this lasts, check that every node reaches the peer.listen of every other".to_owned()
+                "an election is in progress; if this persists, check that every node can reach the peer.listen address of every other".to_owned()
             }
         }
     }

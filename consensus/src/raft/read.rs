@@ -2,6 +2,7 @@
 
 use std::time::{Duration, Instant};
 
+use guideway_model::NodeId;
 use guideway_model::state::Applied;
 use openraft::ReadPolicy;
 use serde::{Deserialize, Serialize};
@@ -22,7 +23,7 @@ pub enum ReadError {
         waited: Duration,
     },
     /// The leader named an index that this node has not applied in time.
-    #[error("this node has applied log index {applied} and must apply {wanted} first; it did not within {waited:?}")]
+    #[error("this node has applied log index {applied} and did not catch up to {wanted} within {waited:?}")]
     Behind {
         /// What this node has applied.
         applied: u64,
@@ -131,7 +132,7 @@ impl Engine {
             )
             .await;
         answer.unwrap_or_else(|error| {
-            tracing::debug!(leader, %error, "the leader did not name the index to read at");
+            tracing::debug!(leader = self.name_of(NodeId(leader)), %error, "read index request to the leader failed");
             ReadIndex::NotLeader
         })
     }

@@ -238,10 +238,10 @@ impl Engine {
                 .await
                 .is_err()
         {
-            tracing::warn!(waited = ?STOP_TIMEOUT, "Raft did not stop in time; its store is closed under it");
+            tracing::warn!(waited = ?STOP_TIMEOUT, "timeout while stopping Raft; closing the store anyway");
         }
         if blocking(move || store.close()).await.is_err() {
-            tracing::error!("the store could not be closed to its end");
+            tracing::error!("failed to close the store cleanly");
         }
     }
 

@@ -98,7 +98,7 @@ impl Machine {
             EntryPayload::Blank => Outcome::Done,
             EntryPayload::Normal(Payload(bytes)) => {
                 let proposal = wire::decode_proposal(&bytes).map_err(|error| {
-                    let problem = format!("log entry {} cannot be applied: {error}", entry.log_id.index);
+                    let problem = format!("failed to apply log entry {}: {error}", entry.log_id.index);
                     io::Error::new(io::ErrorKind::Unsupported, problem)
                 })?;
                 self.bytes_since_snapshot += bytes.len() as u64;

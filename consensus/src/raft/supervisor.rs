@@ -48,7 +48,7 @@ pub(crate) async fn supervise(
         if let Some(problem) = &problem {
             tracing::error!(
                 problem,
-                "the store has failed; Raft stops on this node and the store is opened again"
+                "the store has failed; stopping Raft on this node and reopening the store"
             );
             metrics::store_failed();
         }
@@ -74,12 +74,12 @@ enum Ended {
 
 /// Stops Raft, makes this node the only one, and starts Raft again.
 async fn rebuild(engine: &Arc<Engine>, store: Store, request: crate::raft::shared::Request) -> Option<Store> {
-    tracing::warn!("the quorum is given up, as an operator asks; this node becomes the only member");
+    tracing::warn!("forced recovery requested by an operator; this node becomes the only member");
     let problem = "the cluster is being rebuilt from this node".to_owned();
     engine.close(store, Some(problem)).await;
     let rebuilt = engine.rebuild_store().await;
     if let Err(error) = &rebuilt {
-        tracing::error!(%error, "the store could not be rebuilt; it is opened as it is");
+        tracing::error!(%error, "failed to rebuild the store; reopening it as it is");
     }
     let opened = reopen(engine).await;
     // Who has asked may have gone away: what was done is in the log all the same.
@@ -91,7 +91,7 @@ async fn rebuild(engine: &Arc<Engine>, store: Store, request: crate::raft::share
 async fn failure(engine: &Engine) -> Option<String> {
     let mut stopping = engine.stopping.subscribe();
     let Some(running) = engine.running() else {
-        return Some("Raft does not run".to_owned());
+        return Some("Raft is not running".to_owned());
     };
     // All metrics change with every tick of Raft; these seldom do, and end with it.
     let mut watched = running.raft.server_metrics();
@@ -107,7 +107,7 @@ async fn failure(engine: &Engine) -> Option<String> {
             _ = stopping.wait_for(|stopping| *stopping) => return None,
             changed = watched.changed() => if changed.is_err() {
                 let ended = running.metrics().running_state.err();
-                return Some(ended.map_or_else(|| "Raft has ended".to_owned(), |fatal| fatal.to_string()));
+                return Some(ended.map_or_else(|| "Raft has stopped".to_owned(), |fatal| fatal.to_string()));
             }
         }
     }
@@ -133,11 +133,11 @@ async fn reopen(engine: &Arc<Engine>) -> Option<Store> {
         }
         match engine.open(false).await {
             Ok(store) => {
-                tracing::info!("the store is open again; Raft runs");
+                tracing::info!("store reopened; Raft is running");
                 return Some(store);
             }
             Err(error) => {
-                tracing::error!(%error, "the store cannot be opened yet");
+                tracing::error!(%error, "failed to reopen the store; retrying");
                 engine.still_down(error.to_string());
             }
         }

@@ -36,32 +36,43 @@ const CERTIFICATES: &str = "guideway_consensus_certificates_total";
 /// Says what each metric means; called once, when a node starts.
 pub fn describe() {
     describe_gauge!(TERM, "Raft term of this node");
-    describe_gauge!(IS_LEADER, "1 while this node leads, else 0");
-    describe_counter!(LEADER_CHANGES, Unit::Count, "Changes of the leader that this node saw");
-    describe_gauge!(APPLIED_INDEX, "Log index of the last entry applied here");
-    describe_gauge!(COMMIT_INDEX, "Log index of the last entry known committed here");
+    describe_gauge!(IS_LEADER, "1 if this node is the leader, otherwise 0");
+    describe_counter!(LEADER_CHANGES, Unit::Count, "Leader changes seen by this node");
+    describe_gauge!(APPLIED_INDEX, "Index of the last log entry applied on this node");
+    describe_gauge!(
+        COMMIT_INDEX,
+        "Index of the last log entry that this node knows to be committed"
+    );
     describe_gauge!(
         LOG_BYTES,
         Unit::Bytes,
-        "Log entries in the store; purged ones count until they are removed, which keeps pace with writing"
+        "Log entries in the store, including purged entries that are not deleted yet"
     );
     describe_gauge!(CLUSTER_LEVEL, "Cluster level in force, as applied on this node");
     describe_gauge!(
         SUPPORTED_LEVEL,
         "Highest cluster level that this binary supports; above the cluster level until `guideway cluster finalize`"
     );
-    describe_gauge!(FREE_BYTES, Unit::Bytes, "Free space beside the data folder");
-    describe_gauge!(STORE_HEALTHY, "1 while the store works, else 0");
+    describe_gauge!(
+        FREE_BYTES,
+        Unit::Bytes,
+        "Free space on the file system of the data directory"
+    );
+    describe_gauge!(STORE_HEALTHY, "1 if the store is healthy, otherwise 0");
     describe_counter!(
         STORE_FAILURES,
         Unit::Count,
         "Times the store failed and Raft stopped on this node"
     );
-    describe_histogram!(FSYNC_SECONDS, Unit::Seconds, "One sync of the log");
+    describe_histogram!(
+        FSYNC_SECONDS,
+        Unit::Seconds,
+        "Duration of one sync of the Raft log to disk"
+    );
     describe_histogram!(
         COMMIT_SECONDS,
         Unit::Seconds,
-        "From a proposal on this node, as leader, to its application"
+        "Time from proposing an entry to applying it, measured on the leader"
     );
     describe_timeouts();
     describe_gauge!(
@@ -70,42 +81,34 @@ pub fn describe() {
     );
     describe_counter!(PROPOSALS, Unit::Count, "Proposals made on this node, by outcome");
     describe_counter!(READS, Unit::Count, "Linearizable reads on this node, by outcome");
-    describe_histogram!(SNAPSHOT_SECONDS, Unit::Seconds, "Making one snapshot");
+    describe_histogram!(SNAPSHOT_SECONDS, Unit::Seconds, "Time to build a snapshot");
     describe_gauge!(
         SNAPSHOT_BYTES,
         Unit::Bytes,
-        "Size of the last snapshot made or received"
+        "Size of the last snapshot built or received"
     );
     describe_counter!(SNAPSHOTS_RECEIVED, Unit::Count, "Snapshots received from a leader");
-    describe_counter!(
-        PEER_ERRORS,
-        Unit::Count,
-        "Calls to other members that failed, by call and kind"
-    );
-    describe_counter!(
-        PEER_CONNECTIONS,
-        Unit::Count,
-        "Connections made to other members, by outcome"
-    );
+    describe_counter!(PEER_ERRORS, Unit::Count, "Failed peer RPCs, by call and kind of error");
+    describe_counter!(PEER_CONNECTIONS, Unit::Count, "Outgoing peer connections, by outcome");
     describe_gauge!(
         QUESTIONS,
         Unit::Count,
-        "Questions of members, about sessions and the like, that wait until others are answered"
+        "Requests from peers, such as session listings, queued behind the concurrency limit"
     );
     describe_counter!(
         HANDSHAKES,
         Unit::Count,
-        "Callers of the transport between nodes, by outcome: `accepted`, or why they were not let in or had to go"
+        "Incoming peer connections, by outcome: `accepted`, or the reason they were rejected or closed"
     );
     describe_gauge!(
         CERTIFICATE_EXPIRES,
         Unit::Seconds,
-        "When this node's certificate ends, in seconds since 1970"
+        "Expiry of this node's certificate, as a Unix timestamp"
     );
     describe_counter!(
         CERTIFICATES,
         Unit::Count,
-        "Certificates that this node has signed for itself since it started, by outcome"
+        "Renewals of this node's certificate since it started, by outcome"
     );
 }
 

@@ -43,7 +43,7 @@ struct Alarm {
 impl Drop for Alarm {
     fn drop(&mut self) {
         if std::thread::panicking() {
-            tracing::error!(task = self.name, "a task of consensus panicked");
+            tracing::error!(task = self.name, "a consensus task panicked");
             self.panicked.send_replace(Some(self.name));
         }
     }

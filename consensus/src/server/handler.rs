@@ -15,7 +15,7 @@ use serde::de::DeserializeOwned;
 use tokio::sync::watch;
 
 use crate::identity::file::Identity;
-use crate::raft::messages::{JoinRequest, JoinResponse, Pong};
+use crate::raft::messages::{JoinRequest, JoinResponse, Pong, describe_refusal};
 use crate::raft::shared::{Engine, Running, blocking};
 use crate::runtime::metrics;
 use crate::runtime::raft_types::Types;
@@ -82,7 +82,7 @@ impl Service for Engine {
                 Some(running) => raft_call(&running, call, body).await,
                 None => self.raft_is_down(),
             },
-            Call::Snapshot => Answer::bad_request("a snapshot comes in frames"),
+            Call::Snapshot => Answer::bad_request("a snapshot must be sent as a stream of frames"),
         }
     }
 
@@ -117,7 +117,7 @@ impl Engine {
 
     async fn give_place(&self, visitor: &RemotePeer, question: JoinRequest) -> JoinResponse {
         let Caller::Joiner(joiner) = &visitor.caller else {
-            return JoinResponse::Undecided("a member has a place already".to_owned());
+            return JoinResponse::Undecided("the caller is already a member".to_owned());
         };
         let act = Act::Join {
             token: joiner.token.clone(),
@@ -128,7 +128,7 @@ impl Engine {
             let (given, index) = self.admit(joiner, question).await;
             let done = match &given {
                 JoinResponse::Given { .. } => Ok(((), index)),
-                JoinResponse::Refused(refusal) => Err(format!("{refusal:?}")),
+                JoinResponse::Refused(refusal) => Err(describe_refusal(refusal)),
                 JoinResponse::Undecided(problem) => Err(problem.clone()),
             };
             place = Some(given);
@@ -150,7 +150,10 @@ impl Engine {
             Ok(committed) => match committed.outcome {
                 Outcome::NodeId(node) => (node, Some(committed.index)),
                 Outcome::Refused(refusal) => return (JoinResponse::Refused(refusal), None),
-                other => return (JoinResponse::Undecided(format!("the cluster answered {other:?}")), None),
+                Outcome::Done | Outcome::Object(_) | Outcome::Together(_) => {
+                    let problem = "the join command returned no node ID".to_owned();
+                    return (JoinResponse::Undecided(problem), None);
+                }
             },
             Err(error) => return (JoinResponse::Undecided(error.to_string()), None),
         };
@@ -162,7 +165,7 @@ impl Engine {
         let authority = keyring.active();
         let place = match authority.issue_node(&subject, &joiner.public_key, validity) {
             Ok(certificate) => {
-                tracing::info!(%node, name, token = joiner.token, "a node has joined");
+                tracing::info!(node = name, id = %node, token = joiner.token, "node joined the cluster");
                 JoinResponse::Given {
                     node,
                     cluster: self.identity.cluster.clone(),
@@ -203,7 +206,7 @@ impl Engine {
         }
         let snapshot = writer.finish().map_err(failed)?;
         metrics::snapshot_received(snapshot.bytes());
-        tracing::info!(covers = %preamble.meta, bytes = snapshot.bytes(), "a snapshot has come from the leader");
+        tracing::info!(covers = %preamble.meta, bytes = snapshot.bytes(), "received a snapshot from the leader");
         let snapshot = openraft::Snapshot {
             meta: preamble.meta,
             snapshot,

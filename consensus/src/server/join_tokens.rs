@@ -8,6 +8,7 @@ use guideway_model::meta::UnixMillis;
 use guideway_model::{Outcome, Refusal, digest};
 use rustls_pki_types::UnixTime;
 
+use crate::raft::messages::describe_refusal;
 use crate::raft::propose::{Committed, ProposeError};
 use crate::server::Consensus;
 use crate::server::local_client::{Beside, BesideError};
@@ -19,7 +20,7 @@ pub enum InviteError {
     #[error(transparent)]
     Token(#[from] TokenError),
     /// The cluster does not take it.
-    #[error("the cluster does not take another token to join with: {0:?}; revoke some, or wait until they expire")]
+    #[error("failed to create a join token: {}; revoke unused tokens, or wait until they expire", describe_refusal(.0))]
     Refused(Box<Refusal>),
     /// The cluster was not told.
     #[error(transparent)]

@@ -35,13 +35,13 @@ pub struct Beside {
 #[derive(Debug, thiserror::Error)]
 pub enum BesideError {
     /// The folder holds no node.
-    #[error("{0} holds no node: run this on a member's machine, with its configuration")]
+    #[error("{0} holds no node: run this command on a member's machine, with that member's configuration")]
     NoNode(String),
     /// The folder cannot be read.
     #[error(transparent)]
     Credentials(#[from] CredentialsError),
     /// The node does not answer.
-    #[error("the node at {address} does not answer: {problem}; is it running?")]
+    #[error("the node at {address} is unreachable: {problem}; is it running?")]
     Silent {
         /// Its peer address.
         address: String,
@@ -52,7 +52,7 @@ pub enum BesideError {
     #[error(transparent)]
     Propose(#[from] ProposeError),
     /// The node could not do it.
-    #[error("the node could not: {0}")]
+    #[error("the request failed on the node: {0}")]
     Failed(String),
 }
 

@@ -19,7 +19,7 @@ pub enum AskError {
         node: NodeId,
     },
     /// The question is too long; nobody was asked.
-    #[error("the question is {bytes} bytes long; at most {limit} are taken")]
+    #[error("the request is {bytes} bytes long; the limit is {limit}")]
     QuestionTooLong {
         /// Its length.
         bytes: usize,
@@ -27,7 +27,7 @@ pub enum AskError {
         limit: usize,
     },
     /// The answer is too long.
-    #[error("the answer of node {node} is {bytes} bytes long; at most {limit} are sent: ask for less")]
+    #[error("the response of node {node} is {bytes} bytes long; the limit is {limit}: narrow the request")]
     AnswerTooLong {
         /// Who was asked.
         node: NodeId,
@@ -37,7 +37,7 @@ pub enum AskError {
         limit: usize,
     },
     /// The answer did not come in time.
-    #[error("node {node} did not answer within {waited:?}")]
+    #[error("request to node {node} failed: timeout after {waited:?}")]
     TimedOut {
         /// Who was asked.
         node: NodeId,
@@ -45,7 +45,7 @@ pub enum AskError {
         waited: Duration,
     },
     /// It cannot be reached, or refused, or the answer was lost.
-    #[error("node {node} gave no answer: {problem}")]
+    #[error("request to node {node} failed: {problem}")]
     NoAnswer {
         /// Who was asked.
         node: NodeId,
@@ -91,7 +91,7 @@ impl Engine {
         let answer = self.own_answer(question).await;
         if answer.len() > ANSWER_LIMIT {
             return Answer::unavailable(format!(
-                "the answer is {} bytes long; at most {ANSWER_LIMIT} are sent: ask for less",
+                "the response is {} bytes long; the limit is {ANSWER_LIMIT}: narrow the request",
                 answer.len()
             ));
         }

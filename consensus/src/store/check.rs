@@ -70,7 +70,7 @@ fn check_vote(database: &Database, promised: Promise, vote: Option<Vote>) -> Res
         database,
         promised.last.index().unwrap_or_default(),
         format!(
-            "the vote {} was acknowledged, the store has {}",
+            "vote {} was acknowledged, but the store has {}",
             text(promised.vote),
             text(vote)
         ),
@@ -104,7 +104,7 @@ fn check_log(database: &Database, promised: Promise, found: &mut Found) -> Resul
     if let Some(last) = promised.last
         && found.last < Some(last)
     {
-        let text = problem.unwrap_or_else(|| format!("the log ends before it, and {last} was acknowledged"));
+        let text = problem.unwrap_or_else(|| format!("the log is truncated: {last} was acknowledged"));
         return Err(corrupted(database, next, text));
     }
     let Some(problem) = problem else {
@@ -113,7 +113,7 @@ fn check_log(database: &Database, promised: Promise, found: &mut Found) -> Resul
     tracing::warn!(
         index = next,
         problem,
-        "the log's tail was torn before it was acknowledged; it is cut"
+        "truncating a torn, unacknowledged write at the end of the Raft log"
     );
     let cut = || -> io::Result<()> {
         while let Some((index, _)) = database.entries_from(next)?.next().transpose()? {
@@ -132,7 +132,7 @@ fn read(wanted: u64, index: u64, mut bytes: bytes::Bytes) -> Result<(LogId, u64)
     let entry = record::decode(&mut bytes).map_err(|error| format!("entry {index}: {error}"))?;
     if entry.log_id.index != index || !bytes.is_empty() {
         return Err(format!(
-            "entry {index}: the record is that of entry {}",
+            "entry {index}: the record belongs to entry {}",
             entry.log_id.index
         ));
     }
@@ -143,7 +143,7 @@ fn check_snapshot(database: &Database, found: &Found) -> Result<(), OpenError> {
     let covered = found.manifest.as_ref().and_then(|manifest| manifest.meta.last_log_id);
     if covered < found.purged {
         let purged = found.purged.index().unwrap_or_default();
-        let problem = format!("entries up to {purged} are purged, and no snapshot has them");
+        let problem = format!("entries up to {purged} are purged, but no snapshot covers them");
         return Err(corrupted(
             database,
             covered.index().map_or(0, |index| index + 1),

@@ -134,7 +134,7 @@ impl Database {
             let index = key.as_slice().try_into().map(u64::from_be_bytes);
             index
                 .map(|index| (index, record))
-                .map_err(|_| io::Error::new(io::ErrorKind::InvalidData, "a key of the log is not 8 bytes long"))
+                .map_err(|_| io::Error::new(io::ErrorKind::InvalidData, "a log key is not 8 bytes long"))
         }))
     }
 
@@ -212,7 +212,7 @@ fn open_trees(path: &Path) -> io::Result<Trees> {
 fn panic_text(panic: &(dyn std::any::Any + Send)) -> String {
     let text = panic.downcast_ref::<String>().map(String::as_str);
     let text = text.or_else(|| panic.downcast_ref::<&str>().copied());
-    format!("sled gave up on its files: {}", text.unwrap_or("no reason given"))
+    format!("sled failed: {}", text.unwrap_or("no reason given"))
 }
 
 fn chunk_key(snapshot: u64, chunk: u32) -> [u8; 12] {

@@ -34,14 +34,14 @@ pub(crate) fn get<T: DeserializeOwned>(database: &Database, key: &str) -> io::Re
     };
     let invalid = |problem: String| io::Error::new(io::ErrorKind::InvalidData, format!("record {key:?}: {problem}"));
     let Some((body, checksum)) = bytes.split_last_chunk::<4>() else {
-        return Err(invalid(format!("{} bytes are too few", bytes.len())));
+        return Err(invalid(format!("truncated to {} bytes", bytes.len())));
     };
     if u32::from_be_bytes(*checksum) != crc32fast::hash(body) {
-        return Err(invalid("wrong checksum".to_owned()));
+        return Err(invalid("checksum mismatch".to_owned()));
     }
     match body.split_first() {
         Some((&VERSION, json)) => serde_json::from_slice(json).map_err(|error| invalid(error.to_string())),
-        Some((version, _)) => Err(invalid(format!("version {version} is not known to this release"))),
+        Some((version, _)) => Err(invalid(format!("unsupported version {version}"))),
         None => Err(invalid("empty".to_owned())),
     }
 }

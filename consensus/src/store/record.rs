@@ -26,17 +26,17 @@ const MEMBERSHIP: u8 = 2;
 /// A record that is not one.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum RecordError {
-    #[error("the record ends after {found} bytes, {wanted} were announced")]
+    #[error("truncated record: {found} of {wanted} bytes")]
     Short { found: usize, wanted: usize },
-    #[error("record version {0} is not known to this release")]
+    #[error("unsupported record version {0}")]
     Version(u8),
-    #[error("entry kind {0} is not known to this release")]
+    #[error("unsupported entry kind {0}")]
     Kind(u8),
-    #[error("checksum {found:08x} was stored, the bytes have {computed:08x}")]
+    #[error("checksum mismatch: stored {found:08x}, computed {computed:08x}")]
     Checksum { found: u32, computed: u32 },
-    #[error("the body is {0} bytes long, more than any entry may have")]
+    #[error("the body is {0} bytes long, above the size limit for an entry")]
     TooLong(usize),
-    #[error("the membership cannot be read: {0}")]
+    #[error("failed to decode the membership: {0}")]
     Membership(String),
 }
 

@@ -231,7 +231,7 @@ impl StoredSnapshot {
             let length = rest.try_get_u32().ok().and_then(|length| usize::try_from(length).ok());
             let record = length.and_then(|length| rest.split_at_checked(length));
             let Some((record, after)) = record else {
-                let problem = format!("record {} of the snapshot is cut off", records.len());
+                let problem = format!("record {} of the snapshot is truncated", records.len());
                 return Err(io::Error::new(io::ErrorKind::InvalidData, problem));
             };
             records.push(record);

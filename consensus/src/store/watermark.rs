@@ -84,7 +84,7 @@ impl WatermarkFile {
         let Some((sequence, promise)) = newest else {
             return Err(io::Error::new(
                 io::ErrorKind::InvalidData,
-                "neither slot of the mark is whole, so what was acknowledged is not known",
+                "both slots of the watermark file are corrupt, so the last acknowledged write is unknown",
             ));
         };
         Ok(WatermarkFile {

@@ -68,14 +68,14 @@ impl Handle {
         // A writer that has ended, for whatever reason, needs no telling.
         drop(self.commands.blocking_send(Command::Stop));
         if self.thread.join().is_err() {
-            tracing::error!("the writer of the log panicked");
+            tracing::error!("the Raft log writer panicked");
         }
     }
 }
 
 /// The error of every command after the writer has ended.
 pub(super) fn stopped() -> io::Error {
-    io::Error::new(io::ErrorKind::NotConnected, "the writer of the log has stopped")
+    io::Error::new(io::ErrorKind::NotConnected, "the Raft log writer has stopped")
 }
 
 /// Starts the writer.
@@ -106,7 +106,7 @@ pub(super) fn start(
         .spawn(move || writer.run(queue));
     let thread = thread.unwrap_or_else(|error| {
         // Without its writer every call on the store fails with `stopped`, which is how the node learns of it.
-        tracing::error!(%error, "the writer of the log cannot be started");
+        tracing::error!(%error, "failed to start the Raft log writer");
         std::thread::spawn(|| {})
     });
     Handle { thread, commands }
@@ -311,7 +311,7 @@ impl Writer {
 
     fn note(&mut self, outcome: io::Result<()>) {
         if let Err(error) = outcome {
-            tracing::error!(path = ?self.shared.database.path(), %error, "the log cannot be written");
+            tracing::error!(path = ?self.shared.database.path(), %error, "failed to write the Raft log");
             self.failed = Some((error.kind(), error.to_string()));
         }
     }

@@ -19,13 +19,13 @@ const HEADER: usize = 1 + 17 + 25 + 25 + 4;
 /// Why an append call cannot be read.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum AppendError {
-    #[error("version {0} of the append call is not known to this release")]
+    #[error("unsupported append request version {0}")]
     Version(u8),
-    #[error("the call is cut off")]
+    #[error("truncated append request")]
     Short,
-    #[error("entry {number} of the call: {source}")]
+    #[error("entry {number} of the append request: {source}")]
     Record { number: u32, source: RecordError },
-    #[error("entry {number} of the call has index {found}, {wanted} was next")]
+    #[error("entry {number} of the append request has index {found}, expected {wanted}")]
     Order { number: u32, found: u64, wanted: u64 },
 }
 

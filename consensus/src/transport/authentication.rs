@@ -27,21 +27,21 @@ use crate::runtime::clock;
 /// Why someone is not let in.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum Rejection {
-    #[error("it shows no certificate of a node: {0}")]
+    #[error("the peer presented no node certificate: {0}")]
     NoNode(String),
-    #[error("its certificate is not of this cluster's authority: {0}")]
+    #[error("the peer certificate was not issued by this cluster's CA: {0}")]
     Authority(String),
-    #[error("its certificate has expired, or is not good yet")]
+    #[error("the peer certificate has expired or is not yet valid")]
     Expired,
-    #[error("its certificate is of cluster {0}")]
+    #[error("the peer certificate belongs to cluster {0}")]
     OtherCluster(String),
-    #[error("it is node {0}, which is not a member")]
+    #[error("the peer is node {0}, which is not a member")]
     NoMember(u64),
-    #[error("it is node {0}, which was removed from the cluster")]
+    #[error("the peer is node {0}, which was removed from the cluster")]
     Removed(u64),
-    #[error("it is node {0} with another key than that member has")]
+    #[error("the peer's key is not the one registered for node {0}")]
     OtherKey(u64),
-    #[error("its token {id} {fault}")]
+    #[error("join token {id} {fault}")]
     Token { id: String, fault: TokenFault },
 }
 

@@ -31,10 +31,10 @@ pub(super) enum DialError {
     #[error(transparent)]
     Io(#[from] io::Error),
     /// Who answers is not whom we want.
-    #[error("who answers there is not taken for a member: {0}")]
+    #[error("peer certificate rejected: {0}")]
     Rejection(Error),
     /// The other end does not let this node in.
-    #[error("it does not let this node in: {meaning} (alert {0:?})", meaning = meaning(*_0))]
+    #[error("the peer rejected this node: {meaning} (TLS alert {code})", meaning = meaning(*_0), code = u8::from(*_0))]
     ShutOut(AlertDescription),
 }
 
@@ -42,9 +42,9 @@ pub(super) enum DialError {
 fn meaning(alert: AlertDescription) -> &'static str {
     match alert {
         AlertDescription::CertificateRevoked => "this node was removed from the cluster, or the token has been used",
-        AlertDescription::CertificateExpired => "the certificate or the token has expired, or clocks differ",
-        AlertDescription::AccessDenied => "it knows neither this node nor its token",
-        _ => "it speaks another way",
+        AlertDescription::CertificateExpired => "the certificate or the token has expired, or the clocks are skewed",
+        AlertDescription::AccessDenied => "unknown node or join token",
+        _ => "TLS handshake failed",
     }
 }
 
@@ -56,7 +56,7 @@ pub(super) async fn connect(address: &str, dialer: &Dialer) -> Result<(Channel, 
     let mut stream = connector.connect(dialer.name.clone(), stream).await.map_err(of_tls)?;
     let welcome = stream.read_u8().await.map_err(of_tls)?;
     if welcome != WELCOME {
-        let problem = format!("it said {welcome:#04x} where it should say that this node is let in");
+        let problem = format!("protocol error: expected the peer's welcome byte, received {welcome:#04x}");
         return Err(io::Error::new(io::ErrorKind::InvalidData, problem).into());
     }
     let leaf = stream.get_ref().1.peer_certificates().and_then(<[_]>::first);
@@ -84,10 +84,10 @@ pub(super) enum Refused {
     #[error(transparent)]
     Rejection(Rejection),
     /// It speaks no TLS, or not as nodes do.
-    #[error("it does not shake hands as a node does: {0}")]
+    #[error("TLS handshake failed: {0}")]
     Handshake(io::Error),
     /// It took too long.
-    #[error("it did not shake hands within {HANDSHAKE_TIMEOUT:?}")]
+    #[error("TLS handshake timeout after {HANDSHAKE_TIMEOUT:?}")]
     TimedOut,
 }
 

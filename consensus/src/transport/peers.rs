@@ -48,7 +48,7 @@ pub(crate) struct Peers {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum CallError {
     /// The peer never saw the call.
-    #[error("{address} cannot be reached: {problem}")]
+    #[error("{address} is unreachable: {problem}")]
     NotSent { address: String, problem: String },
     /// The peer, or who answers in its stead, does not let this node in, or is not let in by it.
     #[error("{address}: {problem}")]
@@ -59,17 +59,17 @@ pub(crate) enum CallError {
         alert: Option<AlertDescription>,
     },
     /// The peer said that it did not do it.
-    #[error("{address} answered {status}: {problem}")]
+    #[error("{address} returned {status}: {problem}")]
     Refused {
         address: String,
         status: u16,
         problem: String,
     },
     /// The answer did not come in time.
-    #[error("{address} did not answer within {waited:?}")]
+    #[error("request to {address} failed: timeout after {waited:?}")]
     TimedOut { address: String, waited: Duration },
     /// The connection broke, or the answer cannot be read.
-    #[error("the answer of {address} was lost: {problem}")]
+    #[error("failed to read the response from {address}: {problem}")]
     Lost { address: String, problem: String },
 }
 
@@ -186,7 +186,7 @@ impl Peers {
                     waited: timeout,
                 }
             } else {
-                let problem = format!("not connected within {timeout:?}");
+                let problem = format!("connect timeout after {timeout:?}");
                 CallError::NotSent { address, problem }
             })
         });
@@ -413,7 +413,8 @@ impl Link {
             .ok_or_else(|| Problem::new("not connected".to_owned()))?;
         match &connected.peer {
             Caller::Member(peer) if wanted.is_none_or(|wanted| wanted == peer.number) => Ok(connected.sender.clone()),
-            other => Err(Problem::new(format!("{other:?} answers there"))),
+            Caller::Member(peer) => Err(Problem::new(format!("the address belongs to node {}", peer.number))),
+            Caller::Joiner(_) => Err(Problem::new("the peer is not a member".to_owned())),
         }
     }
 
@@ -423,7 +424,7 @@ impl Link {
                 return Err(pause.problem.clone());
             }
             let dialer = self.dialer.clone();
-            let dialer = dialer.ok_or_else(|| Problem::new("no one is called yet".to_owned()))?;
+            let dialer = dialer.ok_or_else(|| Problem::new("no connection attempt yet".to_owned()))?;
             state.attempt = Some(tokio::spawn(attempt(self.address.clone(), dialer)));
         }
         let Some(attempt) = &mut state.attempt else {
@@ -449,7 +450,7 @@ impl Link {
                     tracing::warn!(
                         address = self.address,
                         problem = problem.text,
-                        "no connection with a member"
+                        "failed to connect to a peer"
                     );
                 }
                 let length = match &state.pause {
@@ -473,7 +474,7 @@ impl Link {
             None | Some(Ok(())) => {}
             Some(Err(Rejection::OtherKey(_))) => state.retire(),
             Some(Err(stranger)) => {
-                tracing::info!(address = self.address, %stranger, "a connection is ended");
+                tracing::info!(address = self.address, reason = %stranger, "closing the connection to a peer that is no longer trusted");
                 state.connected = None;
             }
         }
@@ -496,7 +497,7 @@ async fn attempt(address: String, dialer: Dialer) -> Result<Connected, Problem> 
         let address = address.clone();
         let driver = tokio::spawn(async move {
             if let Err(error) = connection.await {
-                tracing::debug!(address, %error, "a connection to a peer ended");
+                tracing::debug!(address, %error, "outgoing peer connection closed");
             }
         });
         Ok(Connected {
@@ -506,7 +507,7 @@ async fn attempt(address: String, dialer: Dialer) -> Result<Connected, Problem> 
         })
     };
     let connected = tokio::time::timeout(CONNECT_TIMEOUT, connect).await;
-    connected.unwrap_or_else(|_| Err(Problem::new(format!("no connection within {CONNECT_TIMEOUT:?}"))))
+    connected.unwrap_or_else(|_| Err(Problem::new(format!("connect timeout after {CONNECT_TIMEOUT:?}"))))
 }
 
 impl Drop for Connected {

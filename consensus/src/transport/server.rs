@@ -57,7 +57,7 @@ impl Answer {
             Ok(body) => Answer::Done(body.into()),
             // What was asked may have been done: a body that cannot be read is what says so.
             Err(error) => {
-                tracing::error!(%error, "an answer has no JSON form");
+                tracing::error!(%error, "failed to encode the response as JSON");
                 Answer::Done(Bytes::new())
             }
         }
@@ -128,10 +128,10 @@ pub(crate) async fn serve<S: Service>(
                         let house = house.clone();
                         connections.spawn(async move { house.receive(stream, place, from).await });
                     }
-                    None => house.turn_away(from, "crowded", "too many shake hands at this moment"),
+                    None => house.turn_away(from, "crowded", "too many pending handshakes"),
                 },
                 Err(error) => {
-                    tracing::warn!(%error, "a connection from a peer could not be accepted");
+                    tracing::warn!(%error, "failed to accept a peer connection");
                     tokio::time::sleep(ACCEPT_PAUSE).await;
                 }
             }
@@ -164,7 +164,7 @@ impl<S: Service> House<S> {
             Err(refused) => return self.turn_away(from, refused.name(), &refused.to_string()),
         };
         let Ok(_slot) = self.slots.try_acquire() else {
-            return self.turn_away(from, "full", "there are too many connections");
+            return self.turn_away(from, "full", "too many connections");
         };
         metrics::handshake("accepted");
         let visitor = Arc::new(RemotePeer { caller, from });
@@ -198,7 +198,7 @@ impl<S: Service> House<S> {
     fn turn_away(&self, from: IpAddr, kind: &'static str, problem: &str) {
         metrics::handshake(kind);
         if let Some(not_written) = self.lobby.may_write(kind, Instant::now()) {
-            tracing::warn!(%from, kind, problem, not_written, "a caller was not let in, or not any longer");
+            tracing::warn!(%from, kind, problem, suppressed = not_written, "peer connection rejected");
         }
     }
 }
@@ -227,7 +227,7 @@ async fn connection<S: Service>(
         .serve_connection(channel, call)
         .await;
     if let Err(error) = served {
-        tracing::debug!(%error, "a connection from a peer ended");
+        tracing::debug!(%error, "incoming peer connection closed");
     }
 }
 
@@ -238,7 +238,10 @@ async fn handle<S: Service>(
     lobby: &HandshakeLimiter,
 ) -> Answer {
     let Some(call) = Call::from_path(request.uri().path()) else {
-        let problem = format!("{} is not a call of this release", request.uri().path());
+        let problem = format!(
+            "{} is not a peer request that this release supports",
+            request.uri().path()
+        );
         return Answer::NotDone {
             status: StatusCode::NOT_FOUND,
             problem,
@@ -250,7 +253,7 @@ async fn handle<S: Service>(
     if joins != (call == Call::Join) {
         return Answer::NotDone {
             status: StatusCode::FORBIDDEN,
-            problem: "who has no place in the cluster may ask for one and for nothing else".to_owned(),
+            problem: "join tokens are valid only for join requests, and join requests need a join token".to_owned(),
         };
     }
     let for_us = cluster == Some(service.cluster()) && to == Some(service.node().to_string().as_str());
@@ -263,7 +266,7 @@ async fn handle<S: Service>(
     }
     if let Err(too_old) = service.levels().check(request.headers()) {
         if let Some(not_written) = lobby.may_write("too_old", Instant::now()) {
-            tracing::warn!(from = %visitor.from, not_written, "peer refused: {too_old}");
+            tracing::warn!(from = %visitor.from, suppressed = not_written, "peer refused: {too_old}");
         }
         return Answer::forbidden(too_old.to_string());
     }

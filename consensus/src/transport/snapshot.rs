@@ -93,7 +93,7 @@ pub(crate) fn split(buffer: &mut BytesMut) -> io::Result<Option<Bytes>> {
     };
     let length = usize::try_from(length).unwrap_or(usize::MAX);
     if length > Call::Snapshot.request_limit() {
-        let problem = format!("a frame of {length} bytes is longer than any chunk");
+        let problem = format!("a frame of {length} bytes exceeds the maximum chunk size");
         return Err(io::Error::new(io::ErrorKind::InvalidData, problem));
     }
     if buffer.len() - 4 < length {

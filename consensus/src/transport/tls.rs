@@ -185,7 +185,7 @@ impl ClientCertVerifier for AnyCaller {
         _certificate: &CertificateDer<'_>,
         _signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        Err(Error::General("TLS 1.2 is not spoken between nodes".to_owned()))
+        Err(Error::General("TLS 1.2 is not supported between nodes".to_owned()))
     }
 
     fn verify_tls13_signature(
@@ -277,7 +277,7 @@ impl ServerCertVerifier for Servers {
         _certificate: &CertificateDer<'_>,
         _signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        Err(Error::General("TLS 1.2 is not spoken between nodes".to_owned()))
+        Err(Error::General("TLS 1.2 is not supported between nodes".to_owned()))
     }
 
     fn verify_tls13_signature(

@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
-use guideway_model::State;
-use guideway_model::cluster_keys::ClusterKeys;
+use guideway_model::cluster_keys::{ClusterKeys, RotationPhase};
+use guideway_model::{NodeId, State};
 
 use crate::identity::credentials::CredentialsError;
 use crate::identity::credentials::keyring::{Keyring, SentKeyring};
@@ -59,7 +59,7 @@ pub(crate) async fn follow_keys(engine: Arc<Engine>) {
         };
         failures = failures.wrapping_add(1);
         if failures % WARNING_PERIOD == FIRST_WARNING {
-            tracing::warn!("cannot install the cluster's new keys: {error}");
+            tracing::warn!("failed to install the cluster's new keys: {error}");
         }
         if engine.pause(RETRY_PAUSE).await {
             return;
@@ -79,7 +79,14 @@ async fn follow(engine: &Engine, record: &ClusterKeys) -> Result<(), FollowError
         let credentials = engine.credentials.clone();
         let stored = blocking(move || credentials.set_keyring(keyring)).await;
         stored.map_err(|_| FollowError::Missing)??;
-        tracing::info!(step = record.step, active = ?record.active, phase = ?record.phase, "cluster keys installed");
+        let phase = match record.phase {
+            RotationPhase::Stable => "stable",
+            RotationPhase::Prepared(_) => "prepared",
+            RotationPhase::Distributing(_) => "distributing",
+            RotationPhase::Switching(_) => "switching",
+        };
+        let (ca, encryption_key) = (&record.active.authority, &record.active.sealing);
+        tracing::info!(step = record.step, %ca, %encryption_key, phase, "cluster keys installed");
     }
     is_complete.then_some(()).ok_or(FollowError::Missing)
 }
@@ -122,7 +129,7 @@ async fn fetch(engine: &Engine, node: u64, address: String) -> Option<Keyring> {
         .await
         .ok()?;
     sent.parse()
-        .inspect_err(|error| tracing::warn!(node, %error, "a member sent an unreadable keyring"))
+        .inspect_err(|error| tracing::warn!(node = engine.name_of(NodeId(node)), %error, "received an invalid keyring from a member"))
         .ok()
 }
 
