@@ -249,7 +249,7 @@ impl Control {
             {
                 tracing::warn!(
                     address = failure.address,
-                    "cannot listen: {}; tried again until it succeeds",
+                    "failed to bind listener: {}; retrying",
                     failure.message
                 );
             }

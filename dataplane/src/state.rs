@@ -248,9 +248,7 @@ impl IdleWarnings {
             listener,
         } = listener;
         tracing::warn!(
-            "listener {namespace}/{gateway}/{listener}: the idle timeout of {idle:?} closes sessions whose clients send TCP \
-             keepalive probes to keep them; a probe moves no byte, so it does not count: raise the idle timeout of the \
-             ClientTrafficPolicy or BackendTrafficPolicy above the longest silence of the protocol"
+            "listener {namespace}/{gateway}/{listener}: the idle timeout of {idle:?} is closing sessions whose clients send TCP keepalive probes; probes carry no data, so they do not reset it. Raise the idle timeout in the ClientTrafficPolicy or BackendTrafficPolicy above the protocol's longest idle period"
         );
     }
 

@@ -177,7 +177,7 @@ impl Worker {
         match epoll::wait(&*self.epoll, events.as_mut_slice(), at_once.as_ref()) {
             Ok((ready, _)) => ready,
             Err(Errno::INTR) => &mut [],
-            Err(errno) => panic!("epoll_wait failed on a descriptor that only this thread owns: {errno}"),
+            Err(errno) => panic!("epoll_wait failed: {errno}"),
         }
     }
 
@@ -197,7 +197,10 @@ impl Worker {
                 }
                 .carry(completions);
             }
-            debug_assert!(completions.is_empty(), "the ring speaks of connections that it has not");
+            debug_assert!(
+                completions.is_empty(),
+                "io_uring returned a completion for an unknown connection"
+            );
             if self.acceptors.has_rush() {
                 self.acceptors.carry(ring, &mut self.sessions);
             }
@@ -365,7 +368,7 @@ fn ring(shared: &Shared) -> Option<Ring> {
     }
     let ring = Ring::new().inspect_err(|error| {
         shared.metrics.rings_missing.increment(1);
-        tracing::warn!(%error, "this relay thread has no io_uring; it carries everything by system calls");
+        tracing::warn!(%error, "failed to set up io_uring on this worker thread; falling back to epoll");
     });
     ring.ok()
 }

@@ -25,43 +25,42 @@ pub const ALL: &[Metric] = &[CHECKS, LATE, UNDER_WAY, CAPACITY, SPARE, CHECKED, 
 const CHECKS: Metric = Metric {
     name: "guideway_health_checks_total",
     counts: true,
-    help: "Probes of endpoints that are over, by type and result (passed, failed, not_sent) (labels: type, result)",
+    help: "Completed health check probes, by type and result (passed, failed, not_sent) (labels: type, result)",
 };
 const LATE: Metric = Metric {
     name: "guideway_health_checks_late_total",
     counts: true,
-    help: "Probes that were sent more than 100 ms after they were due, because too many were under way",
+    help: "Probes sent more than 100 ms late because too many were in flight",
 };
 const UNDER_WAY: Metric = Metric {
     name: "guideway_health_checks_under_way",
     counts: false,
-    help: "Probes that wait for an answer",
+    help: "Probes in flight",
 };
 const CAPACITY: Metric = Metric {
     name: "guideway_health_checks_capacity",
     counts: false,
-    help: "Probes that may wait for an answer at once",
+    help: "Maximum number of probes in flight; not configurable",
 };
 const SPARE: Metric = Metric {
     name: "guideway_health_sockets_spare",
     counts: false,
-    help: "Sockets that are kept for the next probes: for each address family one in 20 endpoints, at most 256; others are closed",
+    help: "Sockets pooled for reuse by probes: per address family, one for every 20 endpoints and at most 256",
 };
 const CHECKED: Metric = Metric {
     name: "guideway_health_endpoints_checked",
     counts: false,
-    help: "Endpoints that this node probes, each once for each of its checks",
+    help: "Endpoints that this node probes, counted once per health check",
 };
 const DOWN: Metric = Metric {
     name: "guideway_health_endpoints_down",
     counts: false,
-    help: "Those of them that do not answer this node as they should, whatever the cluster agrees on",
+    help: "Probed endpoints that are DOWN on this node, regardless of their cluster-wide health",
 };
 const FAILING: Metric = Metric {
     name: "guideway_health_endpoint_failing",
     counts: false,
-    help: "1 for each endpoint that does not answer this node as it should, 0 when it does again; of at most 1000 \
-           endpoints that are checked (labels: endpoint, type)",
+    help: "1 if the endpoint is DOWN on this node, 0 once it is UP again; reported for at most 1000 checked endpoints (labels: endpoint, type)",
 };
 
 /// Endpoints that have a series of their own.

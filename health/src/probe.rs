@@ -46,33 +46,33 @@ impl Sources {
 /// Why a probe did not pass.
 #[derive(Debug, thiserror::Error)]
 enum Failure {
-    #[error("connection to {target}: {source}")]
+    #[error("connection to {target} failed: {source}")]
     Connect { target: SocketAddr, source: io::Error },
-    #[error("no socket for a probe of {target}: {source}")]
+    #[error("failed to create a socket to probe {target}: {source}")]
     Local { target: SocketAddr, source: io::Error },
-    #[error("connection to {target} broke: {source}")]
+    #[error("connection to {target} lost: {source}")]
     Broken { target: SocketAddr, source: io::Error },
-    #[error("{target} closed the connection after {bytes} bytes, before the expected answer")]
+    #[error("{target} closed the connection after {bytes} bytes, before the expected response")]
     Closed { target: SocketAddr, bytes: usize },
-    #[error("{target} answered {bytes} bytes without the expected ones")]
+    #[error("{target} sent {bytes} bytes without the expected response")]
     NotExpected { target: SocketAddr, bytes: usize },
-    #[error("{target} answered status {status}, which is none of those expected")]
+    #[error("{target} returned unexpected HTTP status {status}")]
     Status { target: SocketAddr, status: u16 },
-    #[error("name server {target} answered with code {code} (RFC 1035, 4.1.1)")]
+    #[error("DNS server {target} returned RCODE {code}")]
     Dns { target: SocketAddr, code: u8 },
-    #[error("{target} did not answer by HTTP/1.1")]
+    #[error("{target} sent an invalid HTTP/1.1 response")]
     NotHttp { target: SocketAddr },
-    #[error("TLS handshake with {target}: {source}")]
+    #[error("TLS handshake with {target} failed: {source}")]
     Tls { target: SocketAddr, source: io::Error },
-    #[error("{target} did not answer as MySQL does")]
+    #[error("{target} sent an invalid MySQL handshake")]
     NotMySql { target: SocketAddr },
-    #[error("{target} turned the connection away with error {code}: {message}")]
+    #[error("{target} rejected the connection with MySQL error {code}: {message}")]
     MySql {
         target: SocketAddr,
         code: u16,
         message: String,
     },
-    #[error("no answer from {target} within {ms} ms")]
+    #[error("timeout: no response from {target} within {ms} ms")]
     Timeout { target: SocketAddr, ms: u64 },
 }
 

@@ -208,9 +208,11 @@ impl Prober {
 fn log(watched: &Watched, opinion: Option<Opinion>) {
     let (endpoint, check) = (watched.endpoint, watched.check.probe.word());
     match opinion {
-        Some(Opinion { up: true, .. }) => tracing::info!(%endpoint, check, "an endpoint answers this node"),
+        Some(Opinion { up: true, .. }) => {
+            tracing::info!(%endpoint, check, "health check passed: endpoint is UP on this node")
+        }
         Some(Opinion { up: false, reason }) => {
-            tracing::warn!(%endpoint, check, reason, "an endpoint does not answer this node as it should");
+            tracing::warn!(%endpoint, check, reason, "health check failed: endpoint is DOWN on this node");
         }
         None => {}
     }

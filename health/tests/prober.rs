@@ -203,7 +203,7 @@ async fn datagrams_and_name_servers_are_asked_too() {
     let found = opinions(&targets).await;
     let up: Vec<bool> = found.iter().map(|opinion| opinion.up).collect();
     assert_eq!(up, [true, false, false, true, false, false], "{found:#?}");
-    assert!(found[4].reason.contains("code 2"), "{:?}", found[4]);
+    assert!(found[4].reason.contains("RCODE 2"), "{:?}", found[4]);
 }
 
 #[tokio::test]

@@ -122,9 +122,10 @@ pub(crate) fn problem(kind: ProblemKind, message: String) -> AddressProblem {
 /// A failed system call as a problem. systemd's `RestrictAddressFamilies` shows as `EAFNOSUPPORT`.
 pub(crate) fn system_problem(doing: &str, error: &io::Error) -> AddressProblem {
     if error.raw_os_error() == Some(rustix::io::Errno::AFNOSUPPORT.raw_os_error()) {
-        let message =
-            format!("cannot {doing}: {error}; allow AF_NETLINK and AF_PACKET in RestrictAddressFamilies of the unit");
+        let message = format!(
+            "failed to {doing}: {error}; allow AF_NETLINK and AF_PACKET in RestrictAddressFamilies of the unit"
+        );
         return problem(ProblemKind::MissingCapabilities, message);
     }
-    problem(ProblemKind::SystemError, format!("cannot {doing}: {error}"))
+    problem(ProblemKind::SystemError, format!("failed to {doing}: {error}"))
 }

@@ -19,7 +19,7 @@ pub enum StartError {
         field: &'static str,
     },
     /// The access log cannot be opened.
-    #[error("access log {path}: {source}; check that the folder exists and that this user may write there", path = path.display())]
+    #[error("failed to open the access log {path}: {source}; check that the directory exists and is writable by this user", path = path.display())]
     AccessLog {
         /// The file.
         path: PathBuf,
@@ -28,14 +28,14 @@ pub enum StartError {
     },
     /// io_uring was asked for by name.
     #[error(
-        "io_uring cannot be had: {source}; ask for \"auto\" to go without where that is so, or allow it (kernel.io_uring_disabled, seccomp filters of containers)"
+        "io_uring is unavailable: {source}; set data.driver to \"auto\" to fall back to epoll, or allow io_uring (kernel.io_uring_disabled, the container's seccomp profile)"
     )]
     NoIoUring {
         /// What the operating system said.
         source: io::Error,
     },
     /// A relay thread, or what it needs, cannot be had.
-    #[error("cannot create {what}: {source}")]
+    #[error("failed to create {what}: {source}")]
     Resource {
         /// What was to be created.
         what: &'static str,

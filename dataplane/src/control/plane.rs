@@ -97,7 +97,7 @@ impl DataPlane {
                 Err(source) => {
                     shared.order_all(|| WorkerCommand::Finish);
                     return Err(StartError::Resource {
-                        what: "a relay thread",
+                        what: "a worker thread",
                         source,
                     });
                 }
@@ -264,7 +264,7 @@ pub(crate) fn share(config: Config) -> Result<Shared, StartError> {
     let seats = (0..config.threads.get())
         .map(|_| WorkerHandle::new())
         .collect::<Result<Vec<_>, _>>();
-    let seats = seats.map_err(resource("an event descriptor"))?;
+    let seats = seats.map_err(resource("an eventfd"))?;
     crate::telemetry::metrics::describe();
     let metrics = NodeMetrics::register();
     let clock = Clock::start();
@@ -321,7 +321,7 @@ fn descriptors(max_sessions: Option<usize>) -> Descriptors {
         tracing::warn!(
             sessions,
             possible,
-            "max_sessions needs more descriptors than the limit allows"
+            "the session limit needs more file descriptors than RLIMIT_NOFILE allows"
         );
     }
     descriptors

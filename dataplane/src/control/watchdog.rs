@@ -41,7 +41,7 @@ impl Watchdog {
             if pulse.look(seat.heartbeat()) {
                 tracing::error!(
                     thread,
-                    "relay thread without a heartbeat for {STILL_LIMIT} s; ending the process"
+                    "a worker thread has sent no heartbeat for {STILL_LIMIT} s; aborting the process"
                 );
                 std::process::abort();
             }

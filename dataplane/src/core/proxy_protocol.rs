@@ -103,7 +103,7 @@ pub enum Instead {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum BadHeader {
     /// Longer than it may be.
-    #[error("the header has {length} bytes or more, and {bound} are allowed")]
+    #[error("the header is at least {length} bytes long; the limit is {bound}")]
     TooLong {
         /// Its length, as far as it is known.
         length: usize,
@@ -111,10 +111,10 @@ pub enum BadHeader {
         bound: usize,
     },
     /// Version 1: not a line as section 2.1 has it.
-    #[error("the line is not one of PROXY protocol version 1")]
+    #[error("invalid PROXY protocol v1 header")]
     Line,
     /// Version 2: another version, command, family or transport than section 2.2 has.
-    #[error("byte {place} of the header is {found:#04x}, which version 2 does not know here")]
+    #[error("invalid PROXY protocol v2 header: unexpected value {found:#04x} at byte {place}")]
     Unknown {
         /// Which byte, counted from 0.
         place: usize,
@@ -122,16 +122,16 @@ pub enum BadHeader {
         found: u8,
     },
     /// Version 2: the length does not hold the addresses.
-    #[error("the header has no room for its addresses")]
+    #[error("the header is too short for its addresses")]
     NoAddresses,
     /// Version 2: TLVs that do not fill the rest exactly.
-    #[error("a TLV is longer than the header that it is in, or cut short")]
+    #[error("a TLV is truncated or extends past the end of the header")]
     Tlv,
     /// Version 2: the checksum (section 2.2.3) is wrong.
-    #[error("the header's CRC32C is wrong")]
+    #[error("CRC32C mismatch in the header")]
     Checksum,
     /// Version 2: a datagram's header before a connection, or the other way round.
-    #[error("the header speaks of another transport than it came by")]
+    #[error("the header's transport protocol does not match the listener's")]
     Transport,
 }
 

@@ -7,7 +7,7 @@ pub(crate) struct AbortOnPanic;
 impl Drop for AbortOnPanic {
     fn drop(&mut self) {
         if std::thread::panicking() {
-            tracing::error!("a data plane thread panicked; ending the process");
+            tracing::error!("a data plane thread panicked; aborting the process");
             std::process::abort();
         }
     }

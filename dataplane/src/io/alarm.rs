@@ -43,7 +43,7 @@ impl Alarm {
             it_value: Timespec::try_from(longest).unwrap_or(Timespec { tv_sec: 1, tv_nsec: 0 }),
         };
         if let Err(errno) = timerfd_settime(&self.timer, TimerfdTimerFlags::empty(), &once) {
-            panic!("timerfd_settime failed on a descriptor that only this thread owns: {errno}");
+            panic!("timerfd_settime failed: {errno}");
         }
         self.due = Some(deadline);
     }

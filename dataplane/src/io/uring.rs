@@ -192,7 +192,10 @@ impl Ring {
         };
         match entered.map_err(|error| Errno::from_io_error(&error)) {
             Ok(_) | Err(Some(Errno::INTR | Errno::TIME | Errno::AGAIN | Errno::BUSY | Errno::NOMEM)) => {}
-            Err(errno) => panic!("io_uring_enter failed on a ring that only this thread owns: {errno:?}"),
+            Err(errno) => panic!(
+                "io_uring_enter failed with errno {}",
+                errno.map_or(0, Errno::raw_os_error)
+            ),
         }
     }
 

@@ -47,7 +47,7 @@ impl Descriptors {
         let allowed = match setrlimit(Resource::Nofile, raised) {
             Ok(()) => limit.maximum,
             Err(errno) => {
-                tracing::warn!(%errno, "the descriptor limit cannot be raised to its hard limit");
+                tracing::warn!(%errno, "failed to raise the file descriptor limit (RLIMIT_NOFILE) to its hard limit");
                 limit.current
             }
         };

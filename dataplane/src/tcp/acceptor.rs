@@ -69,14 +69,14 @@ impl Acceptor {
         if tuning != previous.map(Service::client_tuning).unwrap_or_default()
             && let Err(errno) = tuning.retune(&self.socket, sockets::local_address(&self.socket))
         {
-            tracing::error!(%errno, "keepalive and user timeout cannot be set; new clients of this listener go without");
+            tracing::error!(%errno, "failed to set TCP keepalive and TCP_USER_TIMEOUT on a listening socket; its new connections run without them");
         }
         // The thread then wakes once for a client and its first words.
         let defer = self.service.hears_first();
         if defer != previous.is_some_and(Service::hears_first)
             && let Err(errno) = sockets::defer_accept(&self.socket, defer)
         {
-            tracing::error!(%errno, defer, "TCP_DEFER_ACCEPT cannot be set; silent clients are accepted as before");
+            tracing::error!(%errno, defer, "failed to change TCP_DEFER_ACCEPT; the listening socket keeps its previous setting");
         }
     }
 }
@@ -194,7 +194,7 @@ impl Acceptors {
             let Ok(place) = u32::try_from(free) else { return };
             let token = Token::Listener(place).encode();
             if let Err(errno) = epoll::add(&*self.epoll, &socket, EventData::new_u64(token), EventFlags::IN) {
-                tracing::error!(%errno, "a listening socket cannot be watched; its share of clients is refused");
+                tracing::error!(%errno, "failed to register a listening socket with epoll; its share of connections is refused");
                 continue;
             }
             let acceptor = Acceptor {
@@ -241,7 +241,7 @@ impl Acceptors {
         };
         let token = Token::Listener(place).encode();
         if let Err(errno) = epoll::modify(&*self.epoll, &acceptor.socket, EventData::new_u64(token), events) {
-            tracing::error!(%errno, "a listening socket cannot be watched any more");
+            tracing::error!(%errno, "failed to update the epoll registration of a listening socket");
         }
     }
 }

@@ -52,7 +52,7 @@ impl Pipes {
             Err(errno) => {
                 self.shared.pipes.give(1);
                 self.refused_until = now.after(REFUSAL_PAUSE);
-                tracing::debug!(%errno, "no splice pipe of 1 MiB; bulk transfers are copied");
+                tracing::debug!(%errno, "failed to create a 1 MiB splice pipe; bulk transfers fall back to copying");
                 None
             }
         }

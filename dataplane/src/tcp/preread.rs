@@ -202,7 +202,7 @@ impl Preread<'_> {
         if assigned.is_ok()
             && let Err(errno) = way.lane.client_tuning().tune(&self.record.client.socket)
         {
-            tracing::debug!(%errno, "keepalive and user timeout cannot be set; a client goes without");
+            tracing::debug!(%errno, "failed to set TCP keepalive and TCP_USER_TIMEOUT on a client connection");
         }
         Some(assigned)
     }
@@ -332,7 +332,7 @@ impl Preread<'_> {
 
     /// The handshake failed for what the client said: what TLS answers is sent.
     fn break_off(&mut self, error: &rustls::Error) -> Option<Event> {
-        tracing::debug!(%error, "a client's handshake failed");
+        tracing::debug!(%error, "TLS handshake with a client failed");
         self.count_failed_greeting(Outcome::from(error));
         let record = &mut *self.record;
         if let Some(violation) = Violation::of(error) {

@@ -114,7 +114,7 @@ impl Preread<'_> {
                 Ok(Reading::Absent(Instead::Tls)) => return Some(refused(CloseReason::ProxyTlsInstead, false)),
                 Ok(Reading::Absent(Instead::Other)) => return Some(refused(CloseReason::ProxyMissing, false)),
                 Err(error) => {
-                    tracing::debug!(%error, peer = %record.account.client, "a PROXY header is refused");
+                    tracing::debug!(%error, peer = %record.account.client, "PROXY protocol header rejected");
                     return Some(refused(CloseReason::BadProxyHeader, false));
                 }
             }

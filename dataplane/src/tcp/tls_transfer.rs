@@ -62,7 +62,8 @@ impl Transfer {
                 Pulled::Bytes(bytes) => match stream.open(&ciphertext[..bytes], plaintext) {
                     Ok(opened) => length = opened,
                     Err(error) => {
-                        tracing::debug!(%error, ?from, "a TLS session is broken");
+                        let side = if from == Side::Client { "client" } else { "endpoint" };
+                        tracing::debug!(%error, side, "TLS session failed");
                         flush(stream, port);
                         if let (Side::Endpoint, rustls::Error::AlertReceived(alert)) = (from, &error) {
                             record.account.marks.note_alert(u8::from(*alert));

@@ -55,7 +55,10 @@ impl Upstream<'_> {
             ClientConnection::new_with_alpn(config, name, Vec::from_iter(protocols)).ok()
         });
         let Some(connection) = connection else {
-            return self.secure_failed(Outcome::Certificate, "the policy's hostname is no DNS name");
+            return self.secure_failed(
+                Outcome::Certificate,
+                "the hostname in the BackendTLSPolicy is not a valid DNS name",
+            );
         };
         if led && !self.lead_handshake() {
             return self.secure_failed(Outcome::Closed, CLOSED);
@@ -83,7 +86,7 @@ impl Upstream<'_> {
             match pull(port, scratch) {
                 Pulled::Bytes(bytes) => {
                     if let Err(error) = stream.take(&scratch[..bytes]) {
-                        tracing::debug!(%error, "an endpoint's handshake failed");
+                        tracing::debug!(%error, "TLS handshake with an endpoint failed");
                         flush(stream, port);
                         return self.secure_failed(Outcome::from(&error), explained(&error));
                     }
@@ -112,8 +115,8 @@ fn explained(error: &Error) -> &'static str {
                 "the endpoint requires a client certificate, or lacks TLS 1.2 or 1.3 with ECDHE, an AEAD cipher and a key of RSA, \
                  P-256, P-384, P-521 or Ed25519"
             }
-            Error::AlertReceived(_) => "the endpoint sent a TLS alert; its log says why",
-            _ => "the endpoint's answer is not a valid TLS handshake",
+            Error::AlertReceived(_) => "the endpoint sent a TLS alert; check its log for the cause",
+            _ => "the endpoint's response is not a valid TLS handshake",
         },
         Violation::rule,
     )

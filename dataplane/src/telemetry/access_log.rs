@@ -58,7 +58,7 @@ impl AccessLog {
             .name("access-log".into())
             .spawn(move || write_lines(&receiver, output, clock, &dropped))
             .map_err(|source| StartError::Resource {
-                what: "the access log's thread",
+                what: "the access log thread",
                 source,
             })?;
         Ok(Some(AccessLog {
@@ -83,7 +83,7 @@ impl AccessLog {
         }
         let writer = self.writer.lock().ok().and_then(|mut writer| writer.take());
         if writer.is_some_and(|writer| writer.join().is_err()) {
-            tracing::error!("the access log's writer panicked; its last lines are lost");
+            tracing::error!("the access log writer panicked; its last lines are lost");
         }
     }
 }
@@ -143,7 +143,7 @@ fn write_lines(queue: &Receiver<Vec<Line>>, mut output: Output, clock: Clock, dr
             Err(error) => {
                 dropped.increment(lines.len() as u64);
                 if !failing {
-                    tracing::error!(%error, "the access log cannot be written; lines are dropped and counted");
+                    tracing::error!(%error, "failed to write the access log; lines are dropped and counted");
                 }
                 failing = true;
             }

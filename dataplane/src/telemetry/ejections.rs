@@ -106,7 +106,7 @@ impl Ejections {
         ];
         metrics::counter!(list::EJECTIONS.name, &labels).increment(1);
         let seconds = until.since(now).as_secs_f64();
-        tracing::warn!(%endpoint, route, cause, seconds, "new sessions pass an endpoint by at which those before failed");
+        tracing::warn!(%endpoint, route, cause, seconds, "endpoint ejected on this node: passive health check failed");
     }
 
     /// Whether with this endpoint no more of its backendRef are out than may be.

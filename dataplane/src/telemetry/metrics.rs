@@ -70,7 +70,7 @@ metric!(
     Gauge,
     Count,
     LISTENER,
-    "Live sessions, those that still connect to an endpoint included."
+    "Active sessions, including those still connecting to an endpoint."
 );
 metric!(
     SESSIONS_CLOSED,
@@ -78,7 +78,7 @@ metric!(
     Counter,
     Count,
     &["namespace", "gateway", "listener", "route", "reason"],
-    "Sessions ended, UDP flows included, by close reason."
+    "Sessions closed, including UDP flows, by close reason."
 );
 metric!(
     SESSION_DURATION,
@@ -86,7 +86,7 @@ metric!(
     Histogram,
     Seconds,
     LISTENER,
-    "From accept to close; of a UDP flow from its first datagram."
+    "Session duration from accept to close; for a UDP flow, from its first datagram."
 );
 metric!(
     CONNECT_DURATION,
@@ -94,7 +94,7 @@ metric!(
     Histogram,
     Seconds,
     LISTENER,
-    "From the first attempt to the endpoint's accepting, redispatches included."
+    "Time to connect to an endpoint, from the first attempt and including redispatches."
 );
 metric!(
     RELAYED_BYTES,
@@ -102,7 +102,7 @@ metric!(
     Counter,
     Bytes,
     &["namespace", "gateway", "listener", "route", "direction"],
-    "Bytes taken from one side for the other; direction is to_endpoint or to_client."
+    "Bytes forwarded; direction is to_endpoint or to_client."
 );
 metric!(
     REDISPATCHES,
@@ -110,7 +110,7 @@ metric!(
     Counter,
     Count,
     LISTENER,
-    "Further endpoints tried after one that did not accept."
+    "Retries on another endpoint after a failed connection attempt."
 );
 metric!(
     IDLE_CLOSES_ALIVE,
@@ -118,7 +118,7 @@ metric!(
     Counter,
     Count,
     LISTENER,
-    "Sessions closed with idle_timeout whose client was sending TCP keepalive probes: it wanted to keep the connection longer than the idle timeout allows."
+    "Sessions closed with idle_timeout while the client was sending TCP keepalive probes, a sign that the idle timeout is too short."
 );
 metric!(
     CONNECT_ATTEMPTS,
@@ -126,7 +126,7 @@ metric!(
     Counter,
     Count,
     &["route", "endpoint"],
-    "Connections begun toward an endpoint."
+    "Connection attempts to endpoints."
 );
 metric!(
     CONNECT_FAILURES,
@@ -134,7 +134,7 @@ metric!(
     Counter,
     Count,
     &["route", "endpoint", "cause"],
-    "Connections that an endpoint did not accept; cause is refused, timeout, unreachable, no_local_port, no_resource, handshake_failed, full (it had as many sessions as it may) or other."
+    "Failed connection attempts to endpoints; cause is refused, timeout, unreachable, no_local_port, no_resource, handshake_failed, full (the endpoint is at its connection limit) or other."
 );
 metric!(
     EJECTIONS,
@@ -142,7 +142,7 @@ metric!(
     Counter,
     Count,
     &["route", "endpoint", "cause"],
-    "Endpoints that this node has left out for what its sessions met there; cause is NotAccepting, Resetting or OftenFailing."
+    "Endpoints ejected on this node by passive health checks; cause is NotAccepting, Resetting or OftenFailing."
 );
 metric!(
     EJECTIONS_SPARED,
@@ -150,7 +150,7 @@ metric!(
     Counter,
     Count,
     &[],
-    "Endpoints that would have been left out so, had enough others been left."
+    "Ejections skipped because too few other endpoints would have remained."
 );
 metric!(
     ENDPOINTS_EJECTED,
@@ -158,7 +158,7 @@ metric!(
     Gauge,
     Count,
     &[],
-    "Endpoints that get no new session from this node for what its sessions met there, each once for each route."
+    "Endpoints currently ejected on this node by passive health checks, counted once per route."
 );
 metric!(
     PROXY_HEADERS,
@@ -166,7 +166,7 @@ metric!(
     Counter,
     Count,
     &["namespace", "gateway", "listener", "route", "kind"],
-    "Connections that passed where a PROXY header is expected, by what they began with; kind is v1, v2, local (a header that names nobody) or none. Those that did not pass are in sessions_closed_total with the reasons proxy_untrusted, proxy_missing, proxy_tls_instead, bad_proxy_header and proxy_timeout."
+    "Connections accepted where a PROXY protocol header is expected, by header; kind is v1, v2, local (a header without a client address) or none. Rejected connections are in sessions_closed_total with the reasons proxy_untrusted, proxy_missing, proxy_tls_instead, bad_proxy_header and proxy_timeout."
 );
 metric!(
     PROXY_HEADERS_REJECTED,
@@ -174,7 +174,7 @@ metric!(
     Counter,
     Count,
     &["route", "endpoint"],
-    "Sessions whose endpoint closed within 10 ms of the PROXY header that it was sent, without a byte: it is likely to expect none, or another version."
+    "Sessions whose endpoint closed the connection within 10 ms of the PROXY protocol header without sending data; it probably expects no header, or another version."
 );
 metric!(
     LOCAL_PORTS_USED,
@@ -182,7 +182,7 @@ metric!(
     Gauge,
     Count,
     &["route", "endpoint"],
-    "Local ports in use toward an endpoint by live sessions."
+    "Ephemeral ports in use by active sessions to an endpoint."
 );
 metric!(
     TLS_HANDSHAKES,
@@ -190,7 +190,7 @@ metric!(
     Counter,
     Count,
     &["namespace", "gateway", "listener", "route", "side", "outcome"],
-    "TLS handshakes that this node took part in; side is client (Terminate) or endpoint (BackendTLSPolicy); outcome is ok, no_certificate, certificate, alert, incompatible, protocol, closed or timeout."
+    "TLS handshakes on this node; side is client (Terminate) or endpoint (BackendTLSPolicy); outcome is ok, no_certificate, certificate, alert, incompatible, protocol, closed or timeout."
 );
 metric!(
     TLS_HANDSHAKE_DURATION,
@@ -198,7 +198,7 @@ metric!(
     Histogram,
     Seconds,
     &["namespace", "gateway", "listener", "route", "side"],
-    "From the client's ClientHello, or from the endpoint's accepting, to the end of a handshake that succeeded."
+    "Duration of successful TLS handshakes, from the client's ClientHello or from the established endpoint connection."
 );
 metric!(
     ACCEPT_ERRORS,
@@ -206,7 +206,7 @@ metric!(
     Counter,
     Count,
     &["errno"],
-    "accept calls that failed, by errno; those of the client's own making (ECONNABORTED) included."
+    "Failed accept calls, by errno, including those caused by the client (ECONNABORTED)."
 );
 metric!(
     ACCEPT_PAUSES,
@@ -214,7 +214,7 @@ metric!(
     Counter,
     Count,
     &["cause"],
-    "Times a listening socket was left alone for a moment; cause is shortage (descriptors or memory) or sessions (max_sessions reached)."
+    "Times a listening socket paused accepting; cause is shortage (out of file descriptors or memory) or sessions (the node is at its session capacity)."
 );
 metric!(
     FAIR_SHARE_REFUSALS,
@@ -222,7 +222,7 @@ metric!(
     Counter,
     Count,
     &[],
-    "Connections and new UDP flows refused because their listener had its fair share of the node's sessions."
+    "Connections and new UDP flows rejected because their listener had reached its fair share of the node's session capacity."
 );
 metric!(
     SESSIONS_CAPACITY,
@@ -230,7 +230,7 @@ metric!(
     Gauge,
     Count,
     &[],
-    "Sessions at most (max_sessions)."
+    "Maximum number of TCP sessions, derived from the file descriptor limit (RLIMIT_NOFILE)."
 );
 metric!(
     PLAN_GENERATION,
@@ -238,7 +238,7 @@ metric!(
     Gauge,
     Count,
     &[],
-    "Generation of the plan that every relay thread runs."
+    "Generation of the plan that all worker threads run."
 );
 metric!(
     DRIVER,
@@ -246,7 +246,7 @@ metric!(
     Gauge,
     Count,
     &["driver", "reason"],
-    "1 for the driver that carries datagrams and the messages of sessions: `io_uring` or `epoll`, and why that one."
+    "1 for the I/O driver in use, `io_uring` or `epoll`; reason says why it was selected."
 );
 metric!(
     BINDS_FAILED,
@@ -254,7 +254,7 @@ metric!(
     Gauge,
     Count,
     &[],
-    "Socket groups of the plan that do not listen."
+    "Socket groups in the plan that failed to bind."
 );
 metric!(
     PIPES_USED,
@@ -262,7 +262,7 @@ metric!(
     Gauge,
     Count,
     &[],
-    "Splice pipes that exist, leased or kept ready."
+    "Splice pipes allocated, in use or pooled."
 );
 metric!(
     PIPES_CAPACITY,
@@ -270,7 +270,7 @@ metric!(
     Gauge,
     Count,
     &[],
-    "Splice pipes at most (max_pipes)."
+    "Maximum number of splice pipes; not configurable."
 );
 metric!(
     BUFFER_BYTES_USED,
@@ -278,7 +278,7 @@ metric!(
     Gauge,
     Bytes,
     &[],
-    "Bytes that wait for slow receivers."
+    "Bytes buffered for slow receivers."
 );
 metric!(
     SESSION_RECORD_BYTES,
@@ -286,7 +286,7 @@ metric!(
     Gauge,
     Bytes,
     &[],
-    "Memory that the records of sessions and UDP flows take; what a peak has left goes back to the system, from ten seconds after it on."
+    "Memory used by session and UDP flow records; unused memory is returned to the system starting ten seconds after a peak."
 );
 metric!(
     BUFFER_BYTES_CAPACITY,
@@ -294,7 +294,7 @@ metric!(
     Gauge,
     Bytes,
     &[],
-    "Bytes that may wait for slow receivers (max_buffer_bytes)."
+    "Maximum bytes buffered for slow receivers; not configurable."
 );
 metric!(
     ACCESS_LOG_LINES_DROPPED,
@@ -302,7 +302,7 @@ metric!(
     Counter,
     Count,
     &[],
-    "Access log lines lost because the writer fell behind or could not write."
+    "Access log lines dropped because the writer fell behind or a write failed."
 );
 
 metric!(
@@ -311,7 +311,7 @@ metric!(
     Counter,
     Count,
     &["namespace", "gateway", "listener", "route", "direction"],
-    "Datagrams of UDP flows taken from one side for the other; direction is to_endpoint or to_client."
+    "UDP datagrams forwarded; direction is to_endpoint or to_client."
 );
 metric!(
     DATAGRAMS_DROPPED,
@@ -319,7 +319,7 @@ metric!(
     Counter,
     Count,
     &["namespace", "gateway", "listener", "route", "reason"],
-    "Datagrams not passed on; reason is no_route, no_endpoint, rejected_share, acl_denied, rate_limited, flow_limit, ports_exhausted, overload, connect_failed or node_shutdown where no flow could be opened, and rate_limited (from the client), amplification (to the client), no_room, too_long, unsendable, handover_full, handover_lost or refused (ICMP error, and no other endpoint took it) where there was one."
+    "UDP datagrams dropped. When no flow could be opened, reason is no_route, no_endpoint, rejected_share, acl_denied, rate_limited, flow_limit, ports_exhausted, overload, connect_failed or node_shutdown. On an existing flow it is rate_limited (from the client), amplification (to the client), no_room, too_long, unsendable, handover_full, handover_lost or refused (ICMP error, and no other endpoint accepted the datagram)."
 );
 metric!(
     DATAGRAMS_HANDED_OVER,
@@ -327,7 +327,7 @@ metric!(
     Counter,
     Count,
     LISTENER,
-    "Datagrams that came to another relay thread than the one that has their flow."
+    "Datagrams received by a worker thread other than the one that owns their flow."
 );
 metric!(
     ICMP_ERRORS,
@@ -335,16 +335,16 @@ metric!(
     Counter,
     Count,
     &["route", "endpoint"],
-    "Errors (ICMP) that came back for datagrams to an endpoint."
+    "ICMP errors received for datagrams sent to an endpoint."
 );
-metric!(FLOW_TABLE_USED, "flow_table_used", Gauge, Count, &[], "Live UDP flows.");
+metric!(FLOW_TABLE_USED, "flow_table_used", Gauge, Count, &[], "Open UDP flows.");
 metric!(
     FLOW_TABLE_CAPACITY,
     "flow_table_capacity",
     Gauge,
     Count,
     &[],
-    "UDP flows at most, were there no other sessions: each takes half of what a session takes."
+    "Maximum number of UDP flows if there were no TCP sessions; a flow needs one file descriptor and a TCP session two."
 );
 metric!(
     FLOW_PORTS_CAPACITY,
@@ -352,7 +352,7 @@ metric!(
     Gauge,
     Count,
     &["family"],
-    "Local ports that UDP flows may use toward one endpoint, over all source addresses; family is ipv4 or ipv6. Those in use are local_ports_used."
+    "Ephemeral ports available to UDP flows per endpoint, over all source addresses; family is ipv4 or ipv6. Compare with local_ports_used."
 );
 metric!(
     AFFINITY_ENTRIES_USED,
@@ -360,7 +360,7 @@ metric!(
     Gauge,
     Count,
     &[],
-    "Clients that are kept to an endpoint by client-IP affinity."
+    "Client-IP affinity entries in use."
 );
 metric!(
     AFFINITY_ENTRIES_CAPACITY,
@@ -368,7 +368,7 @@ metric!(
     Gauge,
     Count,
     &[],
-    "Such clients at most (data.max_affinity_entries)."
+    "Maximum number of client-IP affinity entries (data.max_affinity_entries)."
 );
 metric!(
     AFFINITY_ENTRIES_SHED,
@@ -376,7 +376,7 @@ metric!(
     Counter,
     Count,
     &[],
-    "Clients of client-IP affinity that were forgotten before their time, or not remembered, because there were as many as may be."
+    "Client-IP affinity entries evicted early or not created because the table was full."
 );
 metric!(
     SESSIONS_WAITING,
@@ -384,7 +384,7 @@ metric!(
     Gauge,
     Count,
     &[],
-    "Sessions that wait for a place at an endpoint which has as many sessions as it may."
+    "Sessions queued for an endpoint that is at its connection limit."
 );
 metric!(
     SOURCES_USED,
@@ -392,7 +392,7 @@ metric!(
     Gauge,
     Count,
     &[],
-    "Clients that are remembered because their listener limits the sessions or the rate of each: those with sessions, and those whose rate is not replenished yet."
+    "Clients tracked for per-client connection and rate limits: those with sessions, and those whose token bucket has not refilled yet."
 );
 metric!(
     SOURCES_CAPACITY,
@@ -400,7 +400,7 @@ metric!(
     Gauge,
     Count,
     &[],
-    "Such clients without sessions at most (max_sources)."
+    "Maximum number of clients without sessions that are tracked for per-client limits; not configurable."
 );
 metric!(
     SOURCES_SHED,
@@ -408,7 +408,7 @@ metric!(
     Counter,
     Count,
     &[],
-    "Such clients that were forgotten before their rate was replenished, because there were as many as may be: those that had used the least of it."
+    "Tracked clients evicted before their token bucket had refilled because the table was full; those that used the fewest tokens go first."
 );
 metric!(
     RINGS_MISSING,
@@ -416,7 +416,7 @@ metric!(
     Gauge,
     Count,
     &[],
-    "Relay threads that have no io_uring although the driver is io_uring, and carry everything by system calls."
+    "Worker threads that fell back to epoll although the driver is io_uring."
 );
 metric!(
     RING_ACCEPTS_RECALLED,
@@ -424,7 +424,7 @@ metric!(
     Counter,
     Count,
     &[],
-    "Times that an io_uring was told to stop accepting since it had brought more clients than their thread took in (64 in a round, fewer at a limit); they wait in their order, and the next in the kernel's queue."
+    "Times an io_uring multishot accept was cancelled because it delivered more connections than the thread admits (64 per loop iteration, fewer at a limit); they wait in order, and later ones stay in the listen backlog."
 );
 metric!(
     RING_BUFFERS_EXHAUSTED,
@@ -432,7 +432,7 @@ metric!(
     Counter,
     Count,
     &[],
-    "Receives of an io_uring that stopped because all buffers of their thread were in use (128 for datagrams, 512 for messages on connections); what comes waits in its socket until they go on."
+    "io_uring receives that stopped because all of the thread's buffers were in use (128 for UDP, 512 for TCP); data waits in the socket until they resume."
 );
 metric!(
     RING_CLIENTS_PASSED_OVER,
@@ -440,7 +440,7 @@ metric!(
     Counter,
     Count,
     &[],
-    "Clients of a crowd that were served by system calls since sessions before them had to leave the io_uring (16 for each, 1024 in a row at most): bulk, resets, endpoints that are far away."
+    "Connections in a burst that bypassed io_uring because earlier sessions were moved back to epoll by bulk transfers, resets or distant endpoints (16 per such session, at most 1024 in a row)."
 );
 metric!(
     RING_CONNECTS_DECLINED,
@@ -448,7 +448,7 @@ metric!(
     Counter,
     Count,
     &[],
-    "Connects for which an io_uring had no room (128 under way on a thread, 256 operations in a round); they were made by system calls."
+    "Connects made by system call because the io_uring was full (128 in flight per thread, 256 operations per loop iteration)."
 );
 metric!(
     RING_LISTENERS,
@@ -456,7 +456,7 @@ metric!(
     Gauge,
     Count,
     &[],
-    "Listening sockets for which an io_uring accepts at this moment, since clients come in crowds and there are 4096 descriptors to spare for each thread."
+    "Listening sockets currently using io_uring multishot accept, which needs a burst of connections and 4096 spare file descriptors per thread."
 );
 metric!(
     RING_SESSIONS,
@@ -464,7 +464,7 @@ metric!(
     Gauge,
     Count,
     &[],
-    "TCP sessions that an io_uring dials or carries at this moment; the others are carried by system calls."
+    "TCP sessions currently connecting or forwarding through io_uring; the others use epoll."
 );
 metric!(
     PINS_NEEDED,
@@ -472,7 +472,7 @@ metric!(
     Gauge,
     Count,
     &[],
-    "Flow keys of this node's UDP flows and affinity entries that the active or the prepared table would send to another endpoint, so that a pin must hold them."
+    "Flow keys of this node's UDP flows and affinity entries that need a pin, because the active or the prepared table maps them to another endpoint."
 );
 metric!(
     PIN_CHANGES_WAITING,
@@ -480,7 +480,7 @@ metric!(
     Gauge,
     Count,
     &[],
-    "Of these, and of those that need a pin no more, the ones that were not taken yet to be told to the cluster."
+    "Flow keys whose pin is still waiting to be proposed to the cluster, for creation or release."
 );
 metric!(
     SESSION_EVENTS_MISSED,
@@ -488,7 +488,7 @@ metric!(
     Counter,
     Count,
     &[],
-    "Sessions opened and closed of which someone who watches them did not learn, because they were too many for him at a time."
+    "Session open and close events dropped because a watcher fell behind."
 );
 
 metric!(
@@ -497,7 +497,7 @@ metric!(
     Counter,
     Count,
     &[],
-    "Listeners with their route of which nothing is diagnosed, because as many as may be are watched already; counted by thread."
+    "Listener and route pairs left out of diagnosis because the tracking table was full; counted per thread."
 );
 
 /// Every metric of the data plane.

@@ -62,15 +62,15 @@ pub(crate) struct Trust {
 /// Why a certificate cannot be served.
 #[derive(Debug, thiserror::Error)]
 enum Unfit {
-    #[error("the chain is empty")]
+    #[error("the certificate chain is empty")]
     NoChain,
-    #[error("the private key is not PEM of a PKCS#8, PKCS#1 or SEC1 key: {0}")]
+    #[error("the private key is not a PEM-encoded PKCS#8, PKCS#1 or SEC1 key: {0}")]
     NoKey(rustls::pki_types::pem::Error),
-    #[error("the private key cannot be used: {0}")]
+    #[error("failed to load the private key: {0}")]
     Key(rustls::Error),
-    #[error("the private key does not belong to the certificate")]
+    #[error("the private key does not match the certificate")]
     Mismatch,
-    #[error("the certificate cannot be read")]
+    #[error("failed to parse the certificate")]
     Certificate,
 }
 
@@ -88,7 +88,7 @@ impl Default for Credentials {
     fn default() -> Credentials {
         let tickets = rustls::crypto::aws_lc_rs::Ticketer::new();
         if let Err(error) = &tickets {
-            tracing::error!(%error, "no key for session tickets; TLS sessions are not resumed");
+            tracing::error!(%error, "failed to create a session ticket key; TLS session resumption is disabled");
         }
         Credentials {
             provider: Arc::new(rustls::crypto::aws_lc_rs::default_provider()),
@@ -168,7 +168,7 @@ impl Credentials {
         match parse(certificate, &self.provider) {
             Ok(served) => Some(Arc::new(served)),
             Err(error) => {
-                tracing::warn!(secret = certificate.origin, %error, "a certificate cannot be served");
+                tracing::warn!(secret = certificate.origin, %error, "failed to load a listener certificate");
                 None
             }
         }
@@ -202,7 +202,7 @@ impl Credentials {
         let Ok(name) = ServerName::try_from(tls.hostname.clone()) else {
             tracing::warn!(
                 hostname = tls.hostname,
-                "the host name of a BackendTLSPolicy is no DNS name"
+                "the hostname in a BackendTLSPolicy is not a valid DNS name"
             );
             return None;
         };
@@ -216,7 +216,7 @@ impl Credentials {
         if roots.is_empty() {
             tracing::warn!(
                 hostname = tls.hostname,
-                "no authority is trusted; every handshake with its endpoints will fail"
+                "no trusted CA certificates; every TLS handshake with the policy's endpoints will fail"
             );
         }
         let verifier = Arc::new(ServerVerifier::new(
@@ -272,7 +272,7 @@ fn parse(certificate: &Certificate, provider: &CryptoProvider) -> Result<Served,
 fn system_roots() -> RootCertStore {
     let found = rustls_native_certs::load_native_certs();
     for error in &found.errors {
-        tracing::warn!(%error, "the machine's certificate authorities cannot all be read");
+        tracing::warn!(%error, "failed to load some of the system's CA certificates");
     }
     let mut roots = RootCertStore::empty();
     roots.add_parsable_certificates(found.certs);

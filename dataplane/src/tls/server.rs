@@ -61,7 +61,7 @@ impl Server {
         let mut verifier = ClientVerifier::new(provider, is_mandatory, admits_invalid);
         for trust in &trusts {
             if let Err(error) = verifier.trust(&trust.authorities, &trust.revoked) {
-                tracing::warn!(%error, "client certificates cannot be verified; the listener refuses all clients");
+                tracing::warn!(%error, "failed to set up client certificate verification; the listener rejects all clients");
                 return None;
             }
         }

@@ -127,7 +127,7 @@ impl Stream {
             Ok(0) => Ok(false),
             Ok(_) => Ok(true),
             // It holds as much as it ever will: a record, or a handshake message, beyond what the protocol allows.
-            Err(_) => Err(Error::General("too long for a record or handshake message".into())),
+            Err(_) => Err(Error::General("TLS record or handshake message too long".into())),
         }
     }
 

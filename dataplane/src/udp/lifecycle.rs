@@ -263,7 +263,7 @@ impl Flows {
         } else if let Some(record) = self.records.get(key) {
             let token = EventData::new_u64(Token::Flow(key).encode());
             if let Err(errno) = epoll::add(&*self.epoll, &record.socket, token, EventFlags::IN) {
-                tracing::warn!(%errno, "the socket of a UDP flow cannot be watched; its replies are lost");
+                tracing::warn!(%errno, "failed to poll the socket of a UDP flow; its replies are lost");
             }
         }
     }

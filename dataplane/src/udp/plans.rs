@@ -78,7 +78,7 @@ impl Flows {
                 .get(door)
                 .map(|door| epoll::add(&*self.epoll, &door.socket, token, EventFlags::IN));
             if let Some(Err(errno)) = watched {
-                tracing::error!(%errno, %address, "a UDP socket cannot be watched; its share of clients is not served");
+                tracing::error!(%errno, %address, "failed to poll a UDP listener socket; its share of clients is not served");
             }
         }
     }

@@ -63,7 +63,7 @@ impl LogFile {
             Err(error) => {
                 if !self.failing {
                     let path = self.path.display();
-                    tracing::error!(%error, "access log {path} was moved away and cannot be opened anew; lines go on into the moved file");
+                    tracing::error!(%error, "failed to reopen the access log {path} after rotation; still writing to the rotated file");
                 }
                 self.failing = true;
             }
