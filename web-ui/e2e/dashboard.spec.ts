@@ -89,7 +89,7 @@ test("nothing is shown to who has not signed in, and a wrong token opens nothing
   for (const node of demo.nodes) expect(policy).not.toContain(node.address);
   await page.getByLabel("API token").fill("gwt_0123456789_00000000000000000000000000000000");
   await page.getByRole("button", { name: "Sign in" }).click();
-  await expect(page.getByText("This token opens nothing")).toBeVisible();
+  await expect(page.getByText("Authentication failed")).toBeVisible();
 });
 
 test("a token signs in, and the cluster is there", async () => {
@@ -120,9 +120,9 @@ test("each page is drawn, in light and dark, and on a phone", async () => {
     ["routes", "routes", /shop\/web/],
     ["sessions", "sessions", /established/],
     ["groups", "sessions?group=client", /127\.20\./],
-    ["flow", "flow", /figures of/],
+    ["flow", "flow", /as of/],
     ["tables", "tables", /generation/],
-    ["drains", "drains", /Nothing is being drained/],
+    ["drains", "drains", /No drains/],
     ["health", "health", /checked endpoints, all up/],
     ["events", "events", /LeaderElected/],
     ["audit", "audit", /tcproutes shop\/web/],
@@ -167,8 +167,8 @@ test("sessions that cannot be read are not taken for none", async () => {
   const lists = /\/sessions\?/;
   await page.route(lists, (route) => route.fulfill({ status: 503, json: { kind: "Status", message: "not now" } }));
   await open("sessions");
-  await expect(page.getByText("Sessions cannot be read at the moment")).toBeVisible();
-  await expect(page.getByText("Nobody is connected")).toHaveCount(0);
+  await expect(page.getByText("Failed to load sessions")).toBeVisible();
+  await expect(page.getByText("No active sessions")).toHaveCount(0);
   await page.unroute(lists);
   await expect(page.locator(".sessions a.line").first()).toBeVisible();
 });
@@ -176,21 +176,21 @@ test("sessions that cannot be read are not taken for none", async () => {
 test("a session is found by its client's address, explained and killed", async () => {
   const visit = await demo.connect("127.20.9.7");
   await open("sessions");
-  await page.getByRole("searchbox", { name: "Find sessions" }).fill("127.20.9.7");
+  await page.getByRole("searchbox", { name: "Search sessions" }).fill("127.20.9.7");
   await expect(page.getByTestId("total")).toHaveText(/^1 session$/);
   await expect.poll(async () => (await names()).length).toBe(1);
   const [place] = await names();
   await page.locator(".sessions a.line").first().click();
   await expect(page.getByRole("heading", { name: /127\.20\.9\.7:\d+ →/ })).toBeVisible();
   await expect(page.getByTestId("steps")).toContainText(/row/);
-  await expect(page.getByText("Round trip")).toBeVisible();
+  await expect(page.getByText("RTT", { exact: true })).toBeVisible();
   await expect(page.locator(".uplot")).toBeVisible();
   await shot("session");
   await page.getByRole("button", { name: "Close session" }).click();
-  await expect(page.getByTestId("blast")).toContainText("One session on one node ends");
+  await expect(page.getByTestId("blast")).toContainText("Closes this session");
   await shot("session-close");
-  await page.getByRole("button", { name: "Close it" }).click();
-  await expect(page.getByText(/The session of 127\.20\.9\.7:\d+ is closed/)).toBeVisible();
+  await page.getByRole("button", { name: "Confirm close" }).click();
+  await expect(page.getByText(/Closed the session of 127\.20\.9\.7:\d+/)).toBeVisible();
   await visit.closed;
   await open((place ?? "").replace("#/", ""));
   await expect(page.getByText(/has ended/).first()).toBeVisible();
@@ -213,7 +213,7 @@ test("an endpoint is drained and empties", async () => {
   await shot("drained");
   await page.getByRole("button", { name: "Undo" }).click();
   await page.getByRole("button", { name: "Undo the drain" }).click();
-  await expect(page.getByText("Nothing is being drained")).toBeVisible();
+  await expect(page.getByText("No drains")).toBeVisible();
 });
 
 test("everything is reached and left with the keyboard alone", async () => {
@@ -261,9 +261,9 @@ test("who may only look is offered nothing else, and refused by the server", asy
   await expect(viewer.getByRole("article", { name: "TCPRoute shop/web" }).locator("tr[data-endpoint]").first()).toBeVisible();
   await viewer.getByRole("link", { name: "Sessions", exact: true }).click();
   const visit = await demo.connect("127.20.9.8");
-  await viewer.getByRole("searchbox", { name: "Find sessions" }).fill("127.20.9.8");
+  await viewer.getByRole("searchbox", { name: "Search sessions" }).fill("127.20.9.8");
   await viewer.locator(".sessions a.line", { hasText: "127.20.9.8:" }).click();
-  await expect(viewer.getByText("Why here")).toBeVisible();
+  await expect(viewer.getByText("Endpoint selection", { exact: true })).toBeVisible();
   visit.end();
   const wanted = [
     ["", "create", "drains"],
@@ -295,7 +295,7 @@ test("the audit log says who did what, and can be filtered", async () => {
   await expect(rows.filter({ hasText: "delete drains endpoint-" }).first()).toContainText("done");
   await expect(rows.filter({ hasText: "viewer" }).first()).toContainText("refused");
   await page.getByRole("searchbox", { name: "User" }).fill("nobody-else");
-  await expect(page.getByText("Nobody did anything like that")).toBeVisible();
+  await expect(page.getByText("No matching records")).toBeVisible();
   await page.getByRole("button", { name: "kubectl" }).click();
   await expect(page.locator("main code").first()).toHaveText("kubectl get auditrecords -o wide --field-selector 'since=1h,user=nobody-else,verb=delete'");
   await shot("audit-filtered");
@@ -309,12 +309,12 @@ test("what somebody else changes while a dialog is open is not undone", async ()
   await open("routes");
   await page.getByRole("button", { name: "Weights of shop/web" }).click();
   change(90);
-  await expect(page.getByText("Somebody else has changed this route")).toBeVisible();
+  await expect(page.getByText("This route was modified")).toBeVisible();
   await page.getByLabel("Weight of web-stable").fill("80");
-  await expect(page.getByRole("button", { name: "Change the weights" })).toBeDisabled();
+  await expect(page.getByRole("button", { name: "Save weights" })).toBeDisabled();
   await page.getByRole("button", { name: "Cancel" }).click();
   change(10);
-  await expect(page.getByRole("article", { name: "TCPRoute shop/web" }).getByRole("img", { name: "its weight asks for 10.0 %" })).toBeVisible();
+  await expect(page.getByRole("article", { name: "TCPRoute shop/web" }).getByRole("img", { name: "target share 10.0 %" })).toBeVisible();
 });
 
 test("a weight is changed with its preview", async () => {
@@ -325,8 +325,8 @@ test("a weight is changed with its preview", async () => {
   await expect(page.getByTestId("before-after")).toContainText("35.7 %");
   await expect(page.getByTestId("blast")).toContainText(/% of the rows of its table would go to another endpoint/);
   await shot("weights");
-  await page.getByRole("button", { name: "Change the weights" }).click();
-  await expect(page.getByText("The weights of shop/web are changed")).toBeVisible();
+  await page.getByRole("button", { name: "Save weights" }).click();
+  await expect(page.getByText("Weights of shop/web updated")).toBeVisible();
   const canary = route.locator("tr", { hasText: "web-canary" });
   await expect(canary).toContainText("35.7 %");
 });
@@ -334,11 +334,11 @@ test("a weight is changed with its preview", async () => {
 test("it is said what would move, were an endpoint gone", async () => {
   await open("tables");
   const table = page.getByRole("region", { name: "Table of shop/web", exact: true });
-  const choice = table.getByLabel(/What would move, were/);
+  const choice = table.getByLabel(/Preview the removal of/);
   const endpoint = (await choice.locator("option").nth(1).textContent()) ?? "";
   await choice.selectOption(endpoint);
   const changes = table.getByTestId("before-after");
-  await expect(changes).toContainText("of the rows would lead elsewhere");
+  await expect(changes).toContainText("of new connections would move");
   const row = changes.getByRole("row").filter({ has: page.getByRole("cell", { name: endpoint, exact: true }) });
   await expect(row.getByRole("cell").nth(2)).toHaveText("0 %");
   await shot("tables-without");
@@ -351,7 +351,7 @@ test("YAML is checked, compared and applied", async () => {
   await expect(page.getByText(/spec\.endpoints\[0\]\.port/).first()).toBeVisible();
   await expect(page.getByRole("button", { name: "Apply", exact: true })).toBeDisabled();
   await editor.fill("apiVersion: guideway.dev/v1alpha1\nkind: Backend\nmetadata: {name: made-here}\nspec:\n  endpoints: [{ip: 10.0.0.9, port: 80}]\n");
-  await expect(page.getByRole("region", { name: "Difference" })).toContainText("10.0.0.9");
+  await expect(page.getByRole("region", { name: "Diff" })).toContainText("10.0.0.9");
   await shot("apply-difference");
   await page.getByRole("button", { name: "Apply", exact: true }).click();
   await expect(page.getByText("Backend default/made-here applied")).toBeVisible();
@@ -364,20 +364,20 @@ test("an object that was applied is deleted", async () => {
   await open("apply");
   const editor = page.getByLabel("Manifests, as YAML");
   await editor.fill("apiVersion: guideway.dev/v1alpha1\nkind: Backend\nmetadata: {name: short-lived}\nspec:\n  endpoints: [{ip: 10.0.0.9, port: 80}]\n");
-  await expect(page.getByRole("region", { name: "Difference" })).toContainText("short-lived");
+  await expect(page.getByRole("region", { name: "Diff" })).toContainText("short-lived");
   const erase = page.getByRole("button", { name: "Delete Backend short-lived" });
   await expect(erase).toHaveCount(0);
   await page.getByRole("button", { name: "Apply", exact: true }).click();
   await expect(page.getByText("Backend default/short-lived applied")).toBeVisible();
   await erase.click();
   const dialog = page.getByRole("dialog", { name: "Delete Backend default/short-lived" });
-  await expect(dialog.getByTestId("blast")).toContainText("Nothing to the sessions that live.");
+  await expect(dialog.getByTestId("blast")).toContainText("No impact on active sessions.");
   await shot("delete");
-  await dialog.getByRole("button", { name: "Delete it" }).click();
-  await expect(page.getByText("Backend short-lived is deleted")).toBeVisible();
+  await dialog.getByRole("button", { name: "Delete", exact: true }).click();
+  await expect(page.getByText("Backend short-lived deleted")).toBeVisible();
   expect(demo.kubectl(["get", "backends", "-n", "default", "-o", "name"])).not.toContain("short-lived");
   // It could be applied anew.
-  await expect(page.getByRole("region", { name: "Difference" })).toContainText("short-lived");
+  await expect(page.getByRole("region", { name: "Diff" })).toContainText("short-lived");
 });
 
 test("what is taken out of an object is gone, whoever has put it there", async () => {
@@ -405,15 +405,15 @@ test("the node that serves the page is killed, and the page goes on at another",
   expect(serving).toBeDefined();
   process.kill(serving?.pid ?? 0, "SIGKILL");
   await expect.poll(() => new URL(page.url()).host, { timeout: 40_000 }).not.toBe(before);
-  await expect(page.getByText(`${serving?.name} does not answer any more`)).toBeVisible();
+  await expect(page.getByText(`${serving?.name} is unreachable. The dashboard failed over`)).toBeVisible();
   await expect(page.getByRole("heading", { name: "Sessions", exact: true })).toBeVisible();
-  await expect(page.getByRole("searchbox", { name: "Find sessions" })).toHaveValue("127.20.2");
+  await expect(page.getByRole("searchbox", { name: "Search sessions" })).toHaveValue("127.20.2");
   await expect(namespace).toHaveValue("shop");
   expect(page.url()).not.toContain("pass=");
   await expect(page.locator(".sessions a.line").first()).toBeVisible();
   await shot("moved");
   await open("");
-  await expect(page.getByText(`${serving?.name} is not live`)).toBeVisible();
+  await expect(page.getByText(`${serving?.name} is down. Connections`)).toBeVisible();
   // It concerns the whole cluster, whichever namespace is looked at.
   await expect(page.locator(".timeline").getByText(`NodeLost · Node ${serving?.name}`).first()).toBeVisible();
   await shot("node-lost");
@@ -424,7 +424,7 @@ test("without a majority it shows what is configured, and says what no longer wo
   const other = demo.nodes.find((node) => new URL(node.api).host !== here && isRunning(node.pid));
   expect(other).toBeDefined();
   process.kill(other?.pid ?? 0, "SIGKILL");
-  await expect(page.getByText("nothing can be changed unless more than half of the nodes are there")).toBeVisible();
+  await expect(page.getByText("configuration changes need a quorum")).toBeVisible();
   await open("routes");
   await page.reload();
   await expect(page.getByRole("article", { name: "TCPRoute shop/web" }).locator("tr[data-endpoint]").first()).toBeVisible();

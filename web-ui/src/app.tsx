@@ -75,7 +75,7 @@ function Shell({ user }: { user: string }) {
   }, [mayNotList]);
   useEffect(() => {
     const from = cameFrom();
-    if (from) say(`${from} does not answer any more. This page came here, to ${location.host}, and goes on.`, "info", 15_000);
+    if (from) say(`${from} is unreachable. The dashboard failed over to ${location.host}.`, "info", 15_000);
   }, []);
   useEffect(() => {
     document.title = `${PAGES.find((page) => page.path === at)?.title ?? "Sessions"} · Guideway`;
@@ -114,7 +114,7 @@ function Shell({ user }: { user: string }) {
           <span className="grow" />
           <LinkState />
           <span className="small quiet hide-phone">{user}</span>
-          <button type="button" className="button quiet" onClick={() => void signOut().catch((error: unknown) => say(`You are still signed in: ${error instanceof Error ? error.message : String(error)}`, "bad"))}>
+          <button type="button" className="button quiet" onClick={() => void signOut().catch((error: unknown) => say(`Sign-out failed: ${error instanceof Error ? error.message : String(error)}`, "bad"))}>
             Sign out
           </button>
         </header>
@@ -156,8 +156,8 @@ function Page({ place }: { place: Place }) {
     default:
       return (
         <div className="empty">
-          <h3>There is no page “{page}”</h3>
-          <a href="#/">To the cluster</a>
+          <h3>Page “{page}” not found</h3>
+          <a href="#/">Go to the cluster overview</a>
         </div>
       );
   }
@@ -167,9 +167,9 @@ function ThemeChoice() {
   const now = useStore(theme);
   const next: Record<Theme, Theme> = { system: "dark", dark: "light", light: "system" };
   return (
-    <button type="button" className="button quiet tiny" onClick={() => chooseTheme(next[now])} aria-label={`Colours: ${now}; change`}>
+    <button type="button" className="button quiet tiny" onClick={() => chooseTheme(next[now])} aria-label={`Theme: ${now}; change`}>
       <Icon name={now === "light" ? "sun" : "moon"} />
-      Colours: {now}
+      Theme: {now}
     </button>
   );
 }
@@ -202,12 +202,12 @@ function NamespaceChoice() {
 function LinkState() {
   const now = useStore(link);
   return now.state === "up" ? (
-    <Badge tone="good" dot title={`${location.host} answers`}>
+    <Badge tone="good" dot title={`Connected to ${location.host}`}>
       live
     </Badge>
   ) : (
     <Badge tone="bad" dot>
-      no answer
+      disconnected
     </Badge>
   );
 }
@@ -224,14 +224,14 @@ function LinkBanner() {
     <div className="banner" role="alert">
       <Icon name="warn" />
       <span>
-        <strong>{own?.name ?? location.host} does not answer</strong> since {moment(now.since)}. What you see is from before. Traffic through
-        the other nodes goes on.{" "}
+        <strong>{own?.name ?? location.host} has been unreachable</strong> since {moment(now.since)}. The data shown is stale. Traffic through
+        the other nodes continues.{" "}
         {stays ? (
           <>
-            What you have typed at <a href="#/apply">Apply YAML</a> does not come along, so this page stays: copy it, then go on at:
+            Failing over would lose your draft in <a href="#/apply">Apply YAML</a>. Copy it, then continue at:
           </>
         ) : now.tried ? (
-          "No other node could be reached from this page by itself; go on at:"
+          "Automatic failover to another node failed. Continue at:"
         ) : (
           "Looking for another node…"
         )}
@@ -258,10 +258,10 @@ class Boundary extends Component<{ children: ReactNode }, { fault?: Error }> {
     if (!fault) return this.props.children;
     return (
       <div className="said bad" role="alert">
-        <strong>This page has failed.</strong>
+        <strong>This page failed to load.</strong>
         <div>{fault.message}</div>
         <button type="button" className="button" onClick={() => location.reload()}>
-          Load it again
+          Reload
         </button>
       </div>
     );

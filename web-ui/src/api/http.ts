@@ -8,7 +8,7 @@ export class ApiError extends Error {
     readonly status: Status | undefined,
     path: string,
   ) {
-    super(status?.message ?? `${path} answered with HTTP code ${code}`);
+    super(status?.message ?? `${path} returned HTTP ${code}`);
     this.name = "ApiError";
   }
 
@@ -22,7 +22,7 @@ export class ApiError extends Error {
 /** No answer: the node is gone, or the network between. */
 export class LinkError extends Error {
   constructor(path: string, cause: unknown) {
-    super(`${location.host} does not answer (${path})`, { cause });
+    super(`${location.host} is unreachable (${path})`, { cause });
     this.name = "LinkError";
   }
 }

@@ -96,7 +96,7 @@ async function within<V>(what: Promise<V>, milliseconds: number | undefined): Pr
   if (milliseconds === undefined) return what;
   let timer: ReturnType<typeof setTimeout> | undefined;
   const late = new Promise<never>((_, fail) => {
-    timer = setTimeout(() => fail(new Error(`nothing came for ${milliseconds} ms`)), milliseconds);
+    timer = setTimeout(() => fail(new Error(`watch timeout: no data for ${milliseconds} ms`)), milliseconds);
   });
   try {
     return await Promise.race([what, late]);

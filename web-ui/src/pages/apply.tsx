@@ -100,14 +100,14 @@ export function ApplyPage() {
   const ready = settled === text && tried.isSuccess && changes.length > 0;
   return (
     <>
-      <PageHead title="Apply YAML" lead="The server checks against its own schemas while you type, and says what the change would do to the sessions that live." command={command} />
+      <PageHead title="Apply YAML" lead="The server validates manifests as you type, and a dry run shows the impact on active sessions." command={command} />
       <div className="grid-2">
         <Card title="Manifests">
           <textarea className="editor" spellCheck={false} aria-label="Manifests, as YAML" value={text} onChange={(event) => type(event.target.value)} rows={24} />
           <p className="small quiet">Objects without a namespace go to “{namespace}”.</p>
         </Card>
         <Card
-          title="What would change"
+          title="Dry run"
           actions={
             <button type="button" className="button primary" disabled={!ready || busy} onClick={() => void go()}>
               {busy ? "Applying…" : `Apply${changes.length > 1 ? ` ${changes.length} objects` : ""}`}
@@ -121,8 +121,8 @@ export function ApplyPage() {
               </div>
             ))}
             {parts.length === 0 && faults.length === 0 && <p className="quiet">Nothing to apply yet.</p>}
-            <Fault error={tried.error} what="This cannot be applied." />
-            <Fault error={fault} what={fault instanceof PartlyApplied ? "Only a part was applied." : "Nothing was applied."} />
+            <Fault error={tried.error} what="Dry run failed." />
+            <Fault error={fault} what={fault instanceof PartlyApplied ? "Apply failed for some objects." : "Apply failed; nothing was changed."} />
             {(tried.data?.all ?? []).map((one) => (
               <div key={one.part.key} className="stack tight">
                 <div className="row">
@@ -135,16 +135,16 @@ export function ApplyPage() {
                   <section key={pool.pool} className="stack tight" aria-label={`Table of ${pool.route}`}>
                     <h3>
                       Table of {pool.route}
-                      {changes.length > 1 && ", were this object applied alone"}
+                      {changes.length > 1 && ", if only this object is applied"}
                     </h3>
                     <BeforeAfter pool={pool} />
                   </section>
                 ))}
               </div>
             ))}
-            {changes.length > 0 && <Blast warnings={tried.data?.warnings ?? []} pending={false} quiet="Nothing to the sessions that live." />}
-            <Fault error={tables.error} what="It could not be asked what becomes of the tables." />
-            {tried.isFetching && <span className="quiet pulse">Asking the server…</span>}
+            {changes.length > 0 && <Blast warnings={tried.data?.warnings ?? []} pending={false} quiet="No impact on active sessions." />}
+            <Fault error={tables.error} what="Failed to preview the table changes." />
+            {tried.isFetching && <span className="quiet pulse">Validating…</span>}
           </div>
         </Card>
       </div>
@@ -157,7 +157,7 @@ function Difference({ lines }: { lines: DiffLine[] }) {
   const near = (index: number) => lines.slice(Math.max(0, index - 3), index + 4).some((line) => line.kind !== "same");
   const signs = { same: " ", add: "+", del: "−" };
   return (
-    <div className="diff" role="region" aria-label="Difference" tabIndex={0}>
+    <div className="diff" role="region" aria-label="Diff" tabIndex={0}>
       {lines.map((line, index) =>
         near(index) ? (
           <div key={index} className={line.kind}>

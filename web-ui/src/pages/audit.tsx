@@ -58,26 +58,26 @@ export function AuditPage() {
     <>
       <PageHead
         title="Audit log"
-        lead="Each write, close, drain, sign-in and refusal, from the logs of all nodes. What was only read is not in them."
+        lead="Every write, session close, drain, sign-in and denied request, from all nodes. Reads are not logged."
         command={`kubectl get auditrecords -o wide --field-selector ${quoted(selector)}`}
       >
-        <Segments label="How far back" options={SPANS} value={filter.since as (typeof SPANS)[number]["value"]} onChange={(since) => replaceQuery({ since })} />
+        <Segments label="Time range" options={SPANS} value={filter.since as (typeof SPANS)[number]["value"]} onChange={(since) => replaceQuery({ since })} />
       </PageHead>
       <Filters filter={filter} />
-      <Fault error={found.error} what="The audit log cannot be read at the moment." />
+      <Fault error={found.error} what="Failed to load the audit log." />
       <Warnings texts={[...new Set(pages.flatMap((page) => page.warnings))]} />
       {found.isPending && <Loading what="the audit log" />}
       {found.data && (
-        <Card title={`${counted(records.length, "record")}${found.hasNextPage ? ", and older ones" : ""}`} flush>
+        <Card title={`${counted(records.length, "record")}${found.hasNextPage ? ", more available" : ""}`} flush>
           {records.length === 0 ? (
-            <Empty title="Nobody did anything like that">Look further back, or leave parts of the filter out.</Empty>
+            <Empty title="No matching records">Extend the time range or remove filters.</Empty>
           ) : (
             <Records records={records} />
           )}
           {found.hasNextPage && (
             <div className="more">
               <button type="button" className="button" disabled={found.isFetchingNextPage} onClick={() => void found.fetchNextPage()}>
-                {found.isFetchingNextPage ? "Reading…" : "Older ones"}
+                {found.isFetchingNextPage ? "Loading…" : "Load older records"}
               </button>
             </div>
           )}
@@ -136,9 +136,9 @@ function Records({ records }: { records: AuditRecord[] }) {
           <tr>
             <th>Time</th>
             <th>User</th>
-            <th>What</th>
+            <th>Action</th>
             <th>Outcome</th>
-            <th className="hide-phone">Through</th>
+            <th className="hide-phone">Node</th>
           </tr>
         </thead>
         <tbody>

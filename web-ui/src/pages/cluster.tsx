@@ -72,36 +72,36 @@ export function ClusterPage() {
   const silent = all.filter((node) => !answers(node));
   const ready = all.filter((node) => node.status?.conditions?.[0]?.status === "True");
   const now = history[history.length - 1]?.values;
-  const through = namespace ? `through sessions of ${namespace} that live` : "through sessions that live";
+  const through = namespace ? `active sessions in ${namespace}` : "active sessions";
   // Of a node without a session there is no group.
   const carriedBy = (node: Node) => carried.get(node.metadata?.name ?? "") ?? (groups.data && answers(node) ? NOTHING : undefined);
   const telling = highlights(events.data?.items ?? [], TOLD).map(toTold);
   return (
     <>
       <PageHead title="Cluster" command={`kubectl get nodes.guideway.dev -o wide\n${groupsCommand(["node"], namespace)}`} />
-      <Fault error={nodes.error} what="The nodes could not be listed." />
+      <Fault error={nodes.error} what="Failed to list nodes." />
       {all.length > 0 && silent.length * 2 >= all.length && (
         <div className="said bad" role="alert">
-          <strong>{names(silent)}</strong> {silent.length === 1 ? "does" : "do"} not answer. Traffic through the other nodes goes on as it is configured, but
-          nothing can be changed unless more than half of the nodes are there. If these are lost for good: <code>guideway recover --help</code>
+          <strong>{names(silent)}</strong> {silent.length === 1 ? "is" : "are"} unreachable. The other nodes keep forwarding traffic, but
+          configuration changes need a quorum (more than half of the nodes). If the loss is permanent, see <code>guideway recover --help</code>
         </div>
       )}
       {lost.length > 0 && (
         <div className="said bad" role="alert">
-          <strong>{names(lost)}</strong> {lost.length === 1 ? "is" : "are"} not live. Connections relayed there
-          are lost; clients that come back reach the same endpoints through the other nodes.
+          <strong>{names(lost)}</strong> {lost.length === 1 ? "is" : "are"} down. Connections through a failed node
+          are lost; clients that reconnect reach the same endpoints through the other nodes.
         </div>
       )}
       {nodes.data && (
         <>
           <div className="stats">
-            <Stat label="Nodes" note={lost.length > 0 ? `${lost.length} not live` : silent.length > 0 ? `no answer from ${silent.length}` : "all answer"}>
+            <Stat label="Nodes" note={lost.length > 0 ? `${lost.length} down` : silent.length > 0 ? `${silent.length} unreachable` : "all reachable"}>
               {ready.length} of {all.length}
             </Stat>
-            <Stat label="Leader" note={leader ? `term ${count(leader.status?.term)}, log index ${count(leader.status?.appliedIndex)}` : "nobody orders writes now"}>
+            <Stat label="Leader" note={leader ? `term ${count(leader.status?.term)}, log index ${count(leader.status?.appliedIndex)}` : "no leader: writes are unavailable"}>
               {leader?.metadata?.name ?? "none"}
             </Stat>
-            <Stat label="Sessions" note={silent.length > 0 ? "live, on the nodes that answer" : "live, on all nodes"}>
+            <Stat label="Sessions" note={silent.length > 0 ? "active, on reachable nodes" : "active, on all nodes"}>
               {count(all.filter(answers).reduce((sum, node) => sum + (node.status?.sessions ?? 0), 0))}
             </Stat>
             <Stat label="From clients" note={through}>
@@ -123,10 +123,10 @@ export function ClusterPage() {
                     <th>Node</th>
                     <th>State</th>
                     <th>Role</th>
-                    <th className="num">Behind</th>
+                    <th className="num">Lag</th>
                     <th className="num">Sessions</th>
                     <th className="num">Throughput</th>
-                    <th className="hide-phone">Lately</th>
+                    <th className="hide-phone">Trend</th>
                     <th>Addresses</th>
                     <th>Version</th>
                     <th>
@@ -146,19 +146,19 @@ export function ClusterPage() {
       )}
       <div className="grid-main">
         <div className="stack">
-          <Card title="Throughput of live sessions">
-            <Chart label="Throughput over the last minutes" data={throughput} binary format={rate} series={[{ label: "from clients", colour: 1 }, { label: "from endpoints", colour: 2 }]} />
+          <Card title="Throughput of active sessions">
+            <Chart label="Recent throughput" data={throughput} binary format={rate} series={[{ label: "from clients", colour: 1 }, { label: "from endpoints", colour: 2 }]} />
           </Card>
-          <Card title="Live sessions">
-            <Chart label="Sessions over the last minutes" data={sessions} format={(value) => count(Math.round(value))} height={140} series={[{ label: "sessions", colour: 3 }]} />
+          <Card title="Active sessions">
+            <Chart label="Recent session count" data={sessions} format={(value) => count(Math.round(value))} height={140} series={[{ label: "sessions", colour: 3 }]} />
           </Card>
           <Warnings texts={groups.data?.warnings ?? []} />
-          <Fault error={groups.error} what="Sessions could not be added up." />
+          <Fault error={groups.error} what="Failed to load session totals." />
         </div>
-        <Card title="What has happened" flush actions={<a href="#/events">all events</a>}>
-          <Fault error={events.error} what="Events could not be read." />
+        <Card title="Recent events" flush actions={<a href="#/events">all events</a>}>
+          <Fault error={events.error} what="Failed to load events." />
           {events.data && telling.length === 0 && (
-            <Empty title="Nothing yet">Nodes that come and go, elections, new tables, drains and closed sessions are told here.</Empty>
+            <Empty title="No events">Node changes, elections, table updates, drains and closed sessions appear here.</Empty>
           )}
           <Timeline told={telling} most={TOLD} />
         </Card>
@@ -213,7 +213,7 @@ function NodeRow({ node, all, carried, history, drain }: NodeRowProps) {
       <td>
         <div className="row tight">
           <Badge tone={ready?.status === "True" ? "good" : ready?.status === "Unknown" ? "warn" : "bad"} dot title={`${ready?.message ?? ""}; since ${moment(ready?.lastTransitionTime)}`}>
-            {ready?.status === "True" ? "live" : status?.live ? (ready?.reason ?? "unknown") : "not live"}
+            {ready?.status === "True" ? "live" : status?.live ? (ready?.reason ?? "unknown") : "down"}
           </Badge>
           {drain && (
             <a href="#/drains">
@@ -223,7 +223,7 @@ function NodeRow({ node, all, carried, history, drain }: NodeRowProps) {
         </div>
       </td>
       <td>{!answers(node) ? "–" : status?.role === "leader" ? <Badge tone="accent">leader</Badge> : status?.role}</td>
-      <td className="num" title="Entries of the log that the node that is furthest has applied and this one has not">
+      <td className="num" title="Raft log entries by which this node trails the most up-to-date node">
         {count(behind)}
       </td>
       <td className="num">
@@ -268,11 +268,11 @@ function NodeActions({ name, drain, sessions }: { name: string; drain: Drain | u
           dry={(signal) => ask(collection(resources.drain), { method: "POST", body: nodeDrain(name), query: { dryRun: "All" }, signal })}
           act={() => ask(collection(resources.drain), { method: "POST", body: nodeDrain(name) })}
           done={`${name} is being drained`}
-          quiet={`No session moves or is closed. ${counted(sessions, "session")} there may end by themselves; leadership is handed over, and /readyz says no.`}
+          quiet={`No session moves or is closed. ${counted(sessions, "session")} on this node can finish normally; leadership is transferred, and /readyz fails.`}
           command={`kubectl apply -f - <<'EOF'\napiVersion: guideway.dev/v1alpha1\nkind: Drain\nmetadata: {name: ${yamlString(name)}}\nspec: {target: {node: {name: ${yamlString(name)}}}}\nEOF`}
           onClose={() => setOpened(undefined)}
         >
-          <p>The node takes no new sessions from whoever asks for its readiness. Deleting the Drain undoes it.</p>
+          <p>Routers and load balancers that check the node’s readiness stop sending it new sessions. Delete the Drain to undo this.</p>
         </ActionDialog>
       )}
       {opened?.drain && (
@@ -282,7 +282,7 @@ function NodeActions({ name, drain, sessions }: { name: string; drain: Drain | u
           dryKey={["undrain-node", drainName]}
           dry={(signal) => ask(path(resources.drain, drainName), { method: "DELETE", query: { dryRun: "All" }, signal })}
           act={() => ask(path(resources.drain, drainName), { method: "DELETE" })}
-          done={`${name} takes new sessions again`}
+          done={`${name} accepts new sessions again`}
           command={onObject("delete", "drain", drainName)}
           onClose={() => setOpened(undefined)}
         />

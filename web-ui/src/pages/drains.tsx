@@ -42,13 +42,13 @@ export function DrainsPage() {
   const drains = useObjects<Drain>(resources.drain);
   return (
     <>
-      <PageHead title="Drains" lead="A drain empties an endpoint, a Backend or a node: nothing new goes there, and what is there ends by itself or at the deadline. Deleting a drain undoes it." command="kubectl get drains -o wide" />
-      <Fault error={drains.error} what="Drains cannot be followed at the moment." />
+      <PageHead title="Drains" lead="A drain stops new sessions to an endpoint, a Backend or a node. Existing sessions finish normally or end at the deadline. Delete the Drain to undo it." command="kubectl get drains -o wide" />
+      <Fault error={drains.error} what="Failed to watch Drains." />
       {drains.state === "loading" && <Loading what="drains" />}
       {drains.state === "live" && drains.items.length === 0 && (
         <Card>
-          <Empty title="Nothing is being drained" command={EXAMPLE}>
-            Begin one here from <a href="#/routes">an endpoint</a> or <a href="#/">a node</a>, or apply one:
+          <Empty title="No drains" command={EXAMPLE}>
+            Start one from <a href="#/routes">an endpoint</a> or <a href="#/">a node</a>, or apply one:
           </Empty>
         </Card>
       )}
@@ -94,27 +94,27 @@ function DrainBox({ drain }: { drain: Drain }) {
         <Troubles conditions={(status?.conditions ?? []).filter((one) => one.type === "Accepted") as Condition[]} of={`Drain ${name}`} />
         <div className="row">
           <div className="grow">
-            <Meter value={gone} label={`${count(remaining)} of ${count(began)} sessions are left`} />
+            <Meter value={gone} label={`${count(remaining)} of ${count(began)} sessions remaining`} />
           </div>
-          <strong data-testid="remaining">{remaining === undefined ? "being counted" : `${counted(remaining, "session")} left`}</strong>
+          <strong data-testid="remaining">{remaining === undefined ? "counting…" : `${counted(remaining, "session")} left`}</strong>
           {target.filter && (
             <a className="small" href={formatPlace(["sessions"], { filter: target.filter })}>
-              see them
+              view sessions
             </a>
           )}
         </div>
         <dl className="facts">
-          <dt>Began</dt>
+          <dt>Started</dt>
           <dd>{moment(status?.startedAt ?? drain.metadata?.creationTimestamp)}</dd>
           <dt>Deadline</dt>
           <dd>
-            {status?.deadlineAt ? moment(status.deadlineAt) : "none: it waits for as long as it takes"}
-            {status?.deadlineAt && <span className="quiet"> · then those that are left {drain.spec?.atDeadline === "Close" ? "are closed" : "stay"}</span>}
+            {status?.deadlineAt ? moment(status.deadlineAt) : "none (waits indefinitely)"}
+            {status?.deadlineAt && <span className="quiet"> · remaining sessions then {drain.spec?.atDeadline === "Close" ? "are closed" : "stay open"}</span>}
           </dd>
-          <dt>Pace of closing</dt>
-          <dd>{drain.spec?.pace?.sessionsPerSecond ? `${counted(drain.spec.pace.sessionsPerSecond, "session")} a second` : "–"}</dd>
+          <dt>Close rate</dt>
+          <dd>{drain.spec?.pace?.sessionsPerSecond ? `${counted(drain.spec.pace.sessionsPerSecond, "session")} per second` : "–"}</dd>
           <dt>Estimated end</dt>
-          <dd>{done ? "over" : status?.estimatedEnd ? `${moment(status.estimatedEnd)}, in ${duration((new Date(status.estimatedEnd).getTime() - Date.now()) / 1000)}` : "not known yet"}</dd>
+          <dd>{done ? "complete" : status?.estimatedEnd ? `${moment(status.estimatedEnd)}, in ${duration((new Date(status.estimatedEnd).getTime() - Date.now()) / 1000)}` : "unknown"}</dd>
           {(status?.remaining ?? []).length > 0 && (
             <>
               <dt>By node</dt>
@@ -130,7 +130,7 @@ function DrainBox({ drain }: { drain: Drain }) {
           dryKey={["end-drain", name]}
           dry={(signal) => ask(path(resources.drain, name), { method: "DELETE", query: { dryRun: "All" }, signal })}
           act={() => ask(path(resources.drain, name), { method: "DELETE" })}
-          done={`${target.name} takes new sessions again`}
+          done={`${target.name} accepts new sessions again`}
           command={onObject("delete", "drain", name)}
           onClose={() => setOpen(false)}
         >

@@ -20,17 +20,17 @@ export function EventsPage() {
     <>
       <PageHead
         title="Events"
-        lead="Each node keeps the last 1,024 of what has happened since it started, and of what users did through it. Every write, close, refusal and sign-in is in the audit log."
+        lead="Each node keeps its last 1,024 cluster events and user actions since it started. The audit log has every write, session close, denied request and sign-in."
         command={`kubectl get events ${scope(namespace)}`}
       >
-        <input className="input" type="search" placeholder="Find" aria-label="Find events" value={text} onChange={(event) => setText(event.target.value)} />
+        <input className="input" type="search" placeholder="Search" aria-label="Search events" value={text} onChange={(event) => setText(event.target.value)} />
       </PageHead>
-      <Fault error={events.error} what="Events could not be read." />
+      <Fault error={events.error} what="Failed to load events." />
       <Warnings texts={events.data?.warnings ?? []} />
       {events.isPending && <Loading what="events" />}
       {events.data && (
-        <Card title={`${counted(found.length, "event")}${found.length > MOST ? `, the newest ${MOST} of them here` : ""}`} flush>
-          {found.length === 0 ? <Empty title="Nothing like that has happened">Nodes that come and go, new tables, drains and closed sessions are told here.</Empty> : <Timeline told={found} most={MOST} />}
+        <Card title={`${counted(found.length, "event")}${found.length > MOST ? `, showing the newest ${MOST}` : ""}`} flush>
+          {found.length === 0 ? <Empty title="No matching events">Node changes, table updates, drains and closed sessions appear here.</Empty> : <Timeline told={found} most={MOST} />}
         </Card>
       )}
     </>

@@ -13,7 +13,7 @@ import { type Band, type Block, type Link, completed, folded, layout } from "../
 const MOST = 14;
 /** Groups that the server gives; there may be far more clients. */
 const GROUPS = 1000;
-const FURTHER = "further clients";
+const FURTHER = "other clients";
 /** Listeners and endpoints are few, so what passes there is whole; clients are asked for apart. */
 const ENDPOINTS: Common[] = ["listener", "endpoint"];
 const CLIENTS: Common[] = ["client", "listener"];
@@ -60,23 +60,23 @@ export function FlowPage() {
     <>
       <PageHead
         title="Flow"
-        lead="Clients, the listeners they dial, and the endpoints they reach; widths are what passes now through sessions that live."
+        lead="Traffic from clients through listeners to endpoints. Widths show the current throughput or number of active sessions."
         command={`${groupsCommand(CLIENTS, namespace)}\n${groupsCommand(ENDPOINTS, namespace)}`}
       >
-        <Segments label="Measure" options={MEASURES} value={measure} onChange={(value) => replaceQuery({ by: value })} />
+        <Segments label="Metric" options={MEASURES} value={measure} onChange={(value) => replaceQuery({ by: value })} />
       </PageHead>
-      <Fault error={endpoints.error ?? clients.error} what="Sessions could not be added up." />
+      <Fault error={endpoints.error ?? clients.error} what="Failed to load session totals." />
       <Warnings texts={endpoints.data?.warnings ?? []} />
       {isPending && <Loading what="the flow" />}
       {isDrawn && (
         <section className="card">
           <header>
             <h2 className="grow">Clients → listeners → endpoints</h2>
-            <span className="small quiet">figures of {moment(endpoints.data?.at)}</span>
+            <span className="small quiet">as of {moment(endpoints.data?.at)}</span>
           </header>
           <div className="body" ref={box}>
             {picture.blocks.length === 0 ? (
-              <Empty title="Nothing flows">As soon as a client is connected it is drawn here.</Empty>
+              <Empty title="No traffic">Traffic appears here when a client connects.</Empty>
             ) : (
               <Picture layout={picture} width={Math.max(320, width)} format={format} />
             )}

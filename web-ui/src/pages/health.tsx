@@ -18,7 +18,7 @@ spec:
 
 const SHOWN = [
   { value: "", text: "all" },
-  { value: "down", text: "with trouble" },
+  { value: "down", text: "failing" },
 ] as const;
 
 /** Rows that are drawn; the troubles come first. */
@@ -40,24 +40,24 @@ export function HealthPage() {
     <>
       <PageHead
         title="Health"
-        lead="Every node probes each endpoint that is to be checked. One that most live nodes find down gets no new sessions from anybody; what a node finds alone keeps only its own away."
+        lead="Every node probes each endpoint that has a health check. An endpoint that is down on a majority of live nodes gets no new sessions; otherwise only the nodes whose checks fail avoid it."
         command={`kubectl get endpointhealths ${place}\nkubectl get endpointhealths ${place} --field-selector status.health=Down -o yaml`}
       >
         <Segments label="Show" options={SHOWN} value={shown} onChange={(show) => replaceQuery({ show })} />
       </PageHead>
-      <Fault error={healths.error} what="The health of endpoints cannot be read at the moment." />
+      <Fault error={healths.error} what="Failed to load endpoint health." />
       {healths.isPending && <Loading what="endpoints" />}
       {healths.data && all.length === 0 && (
         <section className="card">
-          <Empty title="No endpoint is checked" command={EXAMPLE}>
-            Where a Backend or a BackendTrafficPolicy has a <code>healthCheck</code>, every node probes its endpoints. This asks for one:
+          <Empty title="No health checks configured" command={EXAMPLE}>
+            Where a Backend or a BackendTrafficPolicy has a <code>healthCheck</code>, every node probes its endpoints. For example:
           </Empty>
         </section>
       )}
       {all.length > 0 && (
         <Card title={`${counted(all.length, "checked endpoint")}, ${down.length === 0 ? "all up" : `${down.length} down`}`} flush>
-          {found.length === 0 ? <Empty title="No trouble">Every node finds every endpoint up.</Empty> : <Endpoints found={found.slice(0, MOST)} />}
-          {found.length > MOST && <p className="more quiet">{counted(found.length - MOST, "more endpoint")} without trouble: choose a namespace at the top.</p>}
+          {found.length === 0 ? <Empty title="No failing endpoints">Every endpoint is up on every node.</Empty> : <Endpoints found={found.slice(0, MOST)} />}
+          {found.length > MOST && <p className="more quiet">{counted(found.length - MOST, "more endpoint")} not shown, all healthy: select a namespace at the top.</p>}
         </Card>
       )}
     </>
@@ -73,8 +73,8 @@ function Endpoints({ found }: { found: EndpointHealth[] }) {
           <tr>
             <th>Endpoint</th>
             <th>Health</th>
-            <th className="hide-phone">Found down by</th>
-            <th>Why</th>
+            <th className="hide-phone">Down on</th>
+            <th>Reason</th>
             <th className="hide-phone">Since</th>
             <th className="hide-phone">Check</th>
             <th>
@@ -122,14 +122,14 @@ function EndpointRow({ health, open, onOpen }: { health: EndpointHealth; open: b
       <td className="nowrap">
         <HealthBadge health={health} />
       </td>
-      <td className="hide-phone">{against.length === 0 ? <span className="quiet">nobody</span> : `${against.map((node) => node.name).join(", ")} (${against.length} of ${votes})`}</td>
+      <td className="hide-phone">{against.length === 0 ? <span className="quiet">none</span> : `${against.map((node) => node.name).join(", ")} (${against.length} of ${votes})`}</td>
       <td>{status?.reason ?? against[0]?.reason ?? <span className="quiet">–</span>}</td>
       <td className="nowrap hide-phone">{moment(status?.since)}</td>
-      <td className="small nowrap hide-phone" title={`to ${check?.target}; down after ${check?.unhealthyThreshold} that fail, up after ${check?.healthyThreshold} that pass`}>
+      <td className="small nowrap hide-phone" title={`Target ${check?.target}; down after ${check?.unhealthyThreshold} failed probes, up after ${check?.healthyThreshold} successful probes`}>
         {check?.type} every {check?.intervalMs} ms
       </td>
       <td className="num">
-        <button type="button" className="button tiny" aria-expanded={open} onClick={onOpen} aria-label={`What each node says of ${spec?.endpoint}`}>
+        <button type="button" className="button tiny" aria-expanded={open} onClick={onOpen} aria-label={`Health of ${spec?.endpoint} by node`}>
           Nodes
         </button>
       </td>
@@ -138,10 +138,10 @@ function EndpointRow({ health, open, onOpen }: { health: EndpointHealth; open: b
 }
 
 const VOTES: Record<string, [Tone, string]> = {
-  Up: ["good", "finds it up"],
-  NoObjection: ["good", "finds it up"],
-  Down: ["bad", "finds it down"],
-  Unknown: ["warn", "does not know yet"],
+  Up: ["good", "up"],
+  NoObjection: ["good", "up"],
+  Down: ["bad", "down"],
+  Unknown: ["warn", "unknown"],
 };
 
 /** Every node is asked for its last probe, so only of what is opened. */
@@ -150,9 +150,9 @@ function Votes({ name, namespace }: { name: string; namespace: string }) {
   const status = data?.health.status;
   return (
     <div className="stack tight">
-      <Fault error={error} what="The nodes could not be asked." />
+      <Fault error={error} what="Failed to query the nodes." />
       <Warnings texts={data?.warnings ?? []} />
-      {isPending && <span className="pulse quiet">Asking the nodes…</span>}
+      {isPending && <span className="pulse quiet">Querying the nodes…</span>}
       {status?.nodes?.map((node) => {
         const [tone, text] = VOTES[node.vote ?? ""] ?? ["plain", node.vote ?? ""];
         const probe = node.lastProbe;
@@ -166,16 +166,16 @@ function Votes({ name, namespace }: { name: string; namespace: string }) {
             {node.reason && <span>{node.reason}</span>}
             <span className="small quiet">
               {probe
-                ? `last probe ${probe.passed ? "passed" : probe.reason === node.reason ? "failed too" : `failed: ${probe.reason ?? ""}`}, took ${((probe.tookUs ?? 0) / 1000).toFixed(1)} ms, ${duration((probe.ageMs ?? 0) / 1000)} ago`
-                : "no probe is over yet"}
+                ? `last probe ${probe.passed ? "passed" : probe.reason === node.reason ? "failed" : `failed: ${probe.reason ?? ""}`}, took ${((probe.tookUs ?? 0) / 1000).toFixed(1)} ms, ${duration((probe.ageMs ?? 0) / 1000)} ago`
+                : "no probe has completed yet"}
             </span>
           </div>
         );
       })}
       {(status?.relapses ?? 0) > 0 && (
         <p className="small">
-          It went down again soon after coming up, {counted(status?.relapses ?? 0, "time")} in a row
-          {status?.returnsAt ? `, so it stays down until ${moment(status.returnsAt)} at least` : ""}.
+          Flapping: it went down again soon after coming up, {counted(status?.relapses ?? 0, "time")} in a row
+          {status?.returnsAt ? `, so it is held down until at least ${moment(status.returnsAt)}` : ""}.
         </p>
       )}
     </div>

@@ -80,16 +80,16 @@ export function RoutesPage() {
           </a>
         )}
       </PageHead>
-      <Fault error={gateways.error} what="Gateways cannot be followed at the moment." />
-      <Fault error={tcp.error} what="Routes cannot be followed at the moment." />
-      <Fault error={pools.error} what="Tables cannot be read at the moment." />
-      <Fault error={groups.error} what="Sessions cannot be added up at the moment." />
+      <Fault error={gateways.error} what="Failed to watch Gateways." />
+      <Fault error={tcp.error} what="Failed to watch routes." />
+      <Fault error={pools.error} what="Failed to load tables." />
+      <Fault error={groups.error} what="Failed to load session totals." />
       <Warnings texts={groups.data?.warnings ?? []} />
       {gateways.state === "loading" && <Loading what="Gateways" />}
       {gateways.state === "live" && tree.gateways.length === 0 && (
         <section className="card">
-          <Empty title="Nothing is served yet" command={FIRST}>
-            A Gateway says on which ports nodes listen, a route which endpoints those lead to. This makes a first one of each:
+          <Empty title="No Gateways" command={FIRST}>
+            A Gateway defines the ports that nodes listen on, and a route sends their traffic to endpoints. This creates one of each:
           </Empty>
         </section>
       )}
@@ -100,11 +100,11 @@ export function RoutesPage() {
       </div>
       {isWhole && (
         <>
-          <Rest title="Routes of Gateways that are not shown" nodes={tree.elsewhere} around={around}>
-            They are served. Their Gateway is in another namespace: choose all to see it.
+          <Rest title="Routes attached to Gateways in other namespaces" nodes={tree.elsewhere} around={around}>
+            These routes are being served. Select all namespaces to see their Gateways.
           </Rest>
-          <Rest title="Routes that lead nowhere" nodes={tree.loose} around={around}>
-            They name no Gateway or ListenerSet that is there, or no listener of it.
+          <Rest title="Unattached routes" nodes={tree.loose} around={around}>
+            Their parentRefs match no existing Gateway, ListenerSet or listener.
           </Rest>
         </>
       )}
@@ -170,14 +170,14 @@ function ListenerBox({ listener, around }: { listener: ListenerNode; around: Sur
         <Conditions conditions={listener.conditions} of={`Listener ${listener.name}`} />
         <span className="small quiet">{counted(listener.attached, "route")}</span>
         <a className="small" href={formatPlace(["sessions"], { filter: `gateway=${listener.owner} listener=${listener.name}` })}>
-          its sessions
+          view sessions
         </a>
       </div>
       <Troubles conditions={listener.conditions} of={`Listener ${listener.name}`} />
       <div className="branch">
         {listener.routes.length === 0 && (
           <p className="quiet small">
-            No route leads from here, so each connection is closed with the reason <code>no_route</code>. Apply a{" "}
+            No route is attached, so each connection is closed with the reason <code>no_route</code>. Apply a{" "}
             {listener.protocol === "UDP" ? "UDPRoute" : listener.protocol === "TLS" ? "TLSRoute" : "TCPRoute"} whose <code>parentRefs</code> name this{" "}
             {listener.set ? "ListenerSet" : "Gateway"}.
           </p>
@@ -227,7 +227,7 @@ function RouteBox({ node, around }: { node: RouteNode; around: Surroundings }) {
         <Endpoints node={node} around={around} own={own} />
       ) : (
         <p className="quiet small" style={{ padding: "0 12px 10px" }}>
-          {around.hasPools ? "It has no table: no listener carries it." : "Its table has not been read yet."}
+          {around.hasPools ? "No table: the route is not attached to a listener." : "The table has not loaded yet."}
         </p>
       )}
       {weights && <WeightsDialog node={node} onClose={() => setWeights(false)} />}
@@ -249,9 +249,9 @@ function Endpoints({ node, around, own }: { node: RouteNode; around: Surrounding
         <thead>
           <tr>
             <th>Endpoint</th>
-            <th>From</th>
-            <th>Standing</th>
-            <th style={{ width: "22%" }}>Share of the table, against its weight</th>
+            <th>Backend</th>
+            <th>State</th>
+            <th style={{ width: "22%" }}>Table share vs. target</th>
             <th className="num">Sessions</th>
             <th className="num">Throughput</th>
             <th>
@@ -286,7 +286,7 @@ function Endpoints({ node, around, own }: { node: RouteNode; around: Surrounding
                 <td>
                   <div className="row">
                     <div className="grow">
-                      <Meter value={one.actual} mark={one.meant} label={`${share(one.actual, 1)} of the table; its weight asks for ${one.meant === undefined ? "an unknown share" : share(one.meant, 1)}`} />
+                      <Meter value={one.actual} mark={one.meant} label={`${share(one.actual, 1)} of the table; target share ${one.meant === undefined ? "unknown" : share(one.meant, 1)}`} />
                     </div>
                     <span className="num small">{share(one.actual, 1)}</span>
                   </div>
@@ -310,7 +310,7 @@ function Endpoints({ node, around, own }: { node: RouteNode; around: Surrounding
                 {one.origin}
               </td>
               <td colSpan={4} className="small">
-                {share(one.rows ?? 0, pool.status?.rows ?? 0)} of new clients are refused: an invalid backendRef keeps its share
+                {share(one.rows ?? 0, pool.status?.rows ?? 0)} of new connections are refused: an invalid backendRef keeps its share
               </td>
             </tr>
           ))}

@@ -35,11 +35,11 @@ export function SessionPage({ namespace, name }: { namespace: string; name: stri
   if (!session) {
     return ended ? (
       <Empty title={`The session ${name} has ended`}>
-        Of sessions that have ended nothing is kept here; the node’s access log has a line for each, with its close reason.{" "}
-        <a href="#/sessions">All live sessions</a>
+        Closed sessions are not kept. The node’s access log has a line for each, with its close reason.{" "}
+        <a href="#/sessions">All active sessions</a>
       </Empty>
     ) : (
-      <Fault error={found.error} what="The session could not be read." />
+      <Fault error={found.error} what="Failed to load the session." />
     );
   }
   const isOld = found.error !== null;
@@ -56,37 +56,37 @@ export function SessionPage({ namespace, name }: { namespace: string; name: stri
         lead={`${spec?.protocol} session ${name} through ${spec?.listener?.gateway}/${spec?.listener?.name}, on ${spec?.node}, accepted ${moment(session.metadata?.creationTimestamp)}`}
         command={command}
       >
-        {ended ? <Badge tone="bad">ended</Badge> : <Badge tone={isOld ? "plain" : "good"} dot={!isOld}>{isOld ? "not known" : status?.state?.toLowerCase()}</Badge>}
+        {ended ? <Badge tone="bad">ended</Badge> : <Badge tone={isOld ? "plain" : "good"} dot={!isOld}>{isOld ? "unknown" : status?.state?.toLowerCase()}</Badge>}
         {mayClose && !ended && (
           <button type="button" className="button danger" onClick={() => setClosing(true)}>
             Close session
           </button>
         )}
       </PageHead>
-      {ended && <div className="said info">This session has ended. What you see is from {moment(found.data?.at)}.</div>}
-      {!ended && <Fault error={found.error} what={`The session cannot be read at the moment. What you see is from ${moment(found.data?.at)}.`} />}
+      {ended && <div className="said info">This session has ended. Showing data from {moment(found.data?.at)}.</div>}
+      {!ended && <Fault error={found.error} what={`Failed to refresh the session. Showing data from ${moment(found.data?.at)}.`} />}
       <div className="stats">
-        <Stat label="From the client" note={`${bytes(status?.bytesFromClient)} in all`}>
+        <Stat label="From the client" note={`${bytes(status?.bytesFromClient)} total`}>
           {rate(rates?.bytesFromClient)}
         </Stat>
-        <Stat label="From the endpoint" note={`${bytes(status?.bytesFromEndpoint)} in all`}>
+        <Stat label="From the endpoint" note={`${bytes(status?.bytesFromEndpoint)} total`}>
           {rate(rates?.bytesFromEndpoint)}
         </Stat>
         <Stat label="Age">{duration(status?.ageSeconds)}</Stat>
         <Stat label="Idle">{duration(status?.idleSeconds)}</Stat>
       </div>
       <div className="grid-main">
-        <Card title="What passes">
-          <Chart label="Rates of this session" data={drawn} binary format={rate} series={[{ label: "from the client", colour: 1 }, { label: "from the endpoint", colour: 2 }]} />
+        <Card title="Throughput">
+          <Chart label="Throughput of this session" data={drawn} binary format={rate} series={[{ label: "from the client", colour: 1 }, { label: "from the endpoint", colour: 2 }]} />
         </Card>
-        <Card title="Who and where">
+        <Card title="Connection">
           <dl className="facts">
             <dt>Client</dt>
             <dd className="mono">{spec?.client}</dd>
             {spec?.peer && (
               <>
-                <dt>Conveyed by</dt>
-                <dd className="mono" title="Who sent the PROXY header that names the client">
+                <dt>Proxied by</dt>
+                <dd className="mono" title="The proxy that sent the PROXY protocol header">
                   {spec.peer}
                 </dd>
               </>
@@ -97,7 +97,7 @@ export function SessionPage({ namespace, name }: { namespace: string; name: stri
                 <dd>{[status.clientCertificate.subject, ...(status.clientCertificate.alternativeNames ?? [])].filter(Boolean).join(", ")}</dd>
               </>
             )}
-            <dt>Dialled</dt>
+            <dt>Destination</dt>
             <dd className="mono">{status?.dialledAddress ?? "–"}</dd>
             <dt>Node</dt>
             <dd>
@@ -105,9 +105,9 @@ export function SessionPage({ namespace, name }: { namespace: string; name: stri
               {status?.sourceAddress && <span className="quiet mono"> from {status.sourceAddress}</span>}
             </dd>
             <dt>Endpoint</dt>
-            <dd className="mono">{spec?.endpoint ?? "being sought"}</dd>
+            <dd className="mono">{spec?.endpoint ?? "not selected yet"}</dd>
             <dt>Route</dt>
-            <dd>{spec?.route ? <a href="#/routes">{spec.route}</a> : "not known yet"}</dd>
+            <dd>{spec?.route ? <a href="#/routes">{spec.route}</a> : "not matched yet"}</dd>
             {spec?.sni && (
               <>
                 <dt>Server name</dt>
@@ -130,7 +130,7 @@ export function SessionPage({ namespace, name }: { namespace: string; name: stri
       {closing && (
         <ActionDialog
           title="Close this session"
-          verb="Close it"
+          verb="Confirm close"
           danger
           dryKey={["close-one", name]}
           dry={(signal) => ask(path(resources.session, name, namespace), { method: "DELETE", query: { dryRun: "All" }, signal })}
@@ -138,8 +138,8 @@ export function SessionPage({ namespace, name }: { namespace: string; name: stri
             await ask(path(resources.session, name, namespace), { method: "DELETE" });
             go(["sessions"]);
           }}
-          done={`The session of ${spec?.client ?? name} is closed`}
-          quiet="One session on one node ends, with the reason killed. No other is touched."
+          done={`Closed the session of ${spec?.client ?? name}`}
+          quiet="Closes this session with the reason killed. No other session is affected."
           command={onObject("delete", "session", name, namespace)}
           onClose={() => setClosing(false)}
         >
@@ -148,7 +148,7 @@ export function SessionPage({ namespace, name }: { namespace: string; name: stri
             <dd className="mono">{spec?.client}</dd>
             <dt>Endpoint</dt>
             <dd className="mono">{spec?.endpoint}</dd>
-            <dt>So far</dt>
+            <dt>Transferred</dt>
             <dd>
               {duration(status?.ageSeconds)}, {bytes((status?.bytesFromClient ?? 0) + (status?.bytesFromEndpoint ?? 0))}
             </dd>
@@ -173,7 +173,7 @@ function WhyHere({ session }: { session: Session }) {
   });
   const choice = status?.choice;
   const facts = [
-    ["Row of the table", choice?.row],
+    ["Table row", choice?.row],
     ["Generation", choice?.generation],
     ["Pin", choice?.pin],
     ["Affinity entry", choice?.affinityEntry],
@@ -182,7 +182,7 @@ function WhyHere({ session }: { session: Session }) {
   const answer = review.data?.status;
   const same = answer?.endpoint === spec?.endpoint;
   return (
-    <Card title="Why here">
+    <Card title="Endpoint selection">
       <div className="stack tight">
         {choice ? (
           <div className="row">
@@ -190,7 +190,7 @@ function WhyHere({ session }: { session: Session }) {
             <span className="grow">{choice.message}</span>
           </div>
         ) : (
-          <span className="quiet">No endpoint has been chosen yet.</span>
+          <span className="quiet">No endpoint has been selected yet.</span>
         )}
         <dl className="facts">
           {facts.map(([label, value]) => (
@@ -203,7 +203,7 @@ function WhyHere({ session }: { session: Session }) {
         {answer && (
           <>
             <h3>
-              If this client dialled now: {answer.endpoint ?? "refused"}{" "}
+              If this client connected now: {answer.endpoint ?? "refused"}{" "}
               <Badge tone={same ? "good" : "info"}>{same ? "the same endpoint" : "another endpoint"}</Badge>
             </h3>
             <ol className="blast" data-testid="steps">
@@ -213,7 +213,7 @@ function WhyHere({ session }: { session: Session }) {
             </ol>
           </>
         )}
-        <Fault error={review.error} what="It could not be asked where this client would go now." />
+        <Fault error={review.error} what="Route review failed." />
       </div>
     </Card>
   );
@@ -228,32 +228,32 @@ function Kernel({ session }: { session: Session }) {
         <dl className="facts">
           <dt>From the client</dt>
           <dd>
-            {count(status?.packetsFromClient)} ({count(status?.rates?.packetsFromClient)} a second)
+            {count(status?.packetsFromClient)} ({count(status?.rates?.packetsFromClient)} per second)
           </dd>
           <dt>From the endpoint</dt>
           <dd>
-            {count(status?.packetsFromEndpoint)} ({count(status?.rates?.packetsFromEndpoint)} a second)
+            {count(status?.packetsFromEndpoint)} ({count(status?.rates?.packetsFromEndpoint)} per second)
           </dd>
         </dl>
       </Card>
     );
   }
   const rows: [string, string, keyof NonNullable<NonNullable<typeof tcp>["client"]>, (value: number | undefined) => string][] = [
-    ["Round trip", "Smoothed round-trip time", "rttUs", milliseconds],
-    ["its deviation", "Mean deviation of the round-trip time", "rttDeviationUs", milliseconds],
-    ["Sent again", "Segments retransmitted since the connection began", "retransmits", count],
-    ["Window", "Congestion window, in segments", "congestionWindow", count],
+    ["RTT", "Smoothed round-trip time", "rttUs", milliseconds],
+    ["RTT deviation", "Mean deviation of the round-trip time", "rttDeviationUs", milliseconds],
+    ["Retransmits", "Segments retransmitted since the connection began", "retransmits", count],
+    ["Congestion window", "Congestion window, in segments", "congestionWindow", count],
     ["Unacknowledged", "Segments in flight", "unacknowledged", count],
   ];
   return (
-    <Card title="What the kernel says (TCP_INFO)" flush>
+    <Card title="TCP statistics (TCP_INFO)" flush>
       {tcp ? (
         <table className="table">
           <thead>
             <tr>
               <th />
-              <th className="num">Client’s side</th>
-              <th className="num">Endpoint’s side</th>
+              <th className="num">Client side</th>
+              <th className="num">Endpoint side</th>
             </tr>
           </thead>
           <tbody>
@@ -267,7 +267,7 @@ function Kernel({ session }: { session: Session }) {
           </tbody>
         </table>
       ) : (
-        <div className="empty">The kernel tells of connections only.</div>
+        <div className="empty">Available for established TCP connections only.</div>
       )}
     </Card>
   );

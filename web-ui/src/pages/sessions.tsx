@@ -19,7 +19,7 @@ import { quoted, scope } from "../state/shell";
 import { Store, useStore } from "../state/store";
 
 const GROUPINGS = [
-  { value: "", text: "each" },
+  { value: "", text: "none" },
   { value: "client", text: "client" },
   { value: "endpoint", text: "endpoint" },
   { value: "route", text: "route" },
@@ -46,10 +46,10 @@ interface Column {
 const COLUMNS: Column[] = [
   { id: "client", title: "Client", width: "minmax(156px, 1.3fr)", sort: "client", cell: (row) => <span className="mono">{row.client}</span> },
   { id: "protocol", title: "Proto", width: "48px", cell: (row) => row.protocol },
-  { id: "route", title: "Route", width: "minmax(98px, 1fr)", cell: (row) => row.route || <span className="quiet">not known yet</span> },
+  { id: "route", title: "Route", width: "minmax(98px, 1fr)", cell: (row) => row.route || <span className="quiet">unknown</span> },
   { id: "endpoint", title: "Endpoint", width: "minmax(158px, 1.3fr)", sort: "endpoint", cell: (row) => <span className="mono">{row.endpoint || "–"}</span> },
   { id: "node", title: "Node", width: "62px", cell: (row) => row.node },
-  { id: "why", title: "Why", width: "60px", cell: (row) => row.why },
+  { id: "why", title: "Reason", width: "60px", cell: (row) => row.why },
   { id: "state", title: "State", width: "104px", cell: (row) => <State row={row} /> },
   { id: "rate", title: "Rate", sorted: "Mean rate", width: "86px", sort: "rate", number: true, cell: (row) => rate(row.rate) },
   { id: "bytes", title: "Bytes", width: "76px", sort: "bytes", number: true, cell: (row) => bytes(row.received + row.sent) },
@@ -86,7 +86,7 @@ export function SessionsPage() {
       </PageHead>
       <div className="row">
         <label className="grow">
-          <span className="hidden-text">Find sessions</span>
+          <span className="hidden-text">Search sessions</span>
           <input
             className={filter.fault ? "input bad" : "input"}
             style={{ width: "100%" }}
@@ -100,7 +100,7 @@ export function SessionsPage() {
         </label>
         <button type="button" className="button" aria-pressed={paused} onClick={() => setPaused(!paused)}>
           <Icon name={paused ? "play" : "pause"} />
-          {paused ? "Go on" : "Pause"}
+          {paused ? "Resume" : "Pause"}
         </button>
         <CloseAll fieldSelector={filter.fieldSelector} fault={filter.fault} text={filterText} />
       </div>
@@ -128,10 +128,10 @@ function Each({ sort, filterText, paused }: { sort: string; filterText: string; 
   useEffect(() => feed?.pause(paused), [feed, paused]);
   const now = useStore(feed?.store ?? NONE);
   if (now.state === "loading") return <Loading what="sessions" />;
-  if (now.at === 0) return <Fault error={now.error} what="Sessions cannot be read at the moment." />;
+  if (now.at === 0) return <Fault error={now.error} what="Failed to load sessions." />;
   return (
     <>
-      <Fault error={now.error} what="Sessions cannot be read at the moment; what is shown may be old." />
+      <Fault error={now.error} what="Failed to refresh sessions; the data shown may be stale." />
       <Warnings texts={now.warnings} />
       <section className="card">
         <header>
@@ -141,7 +141,7 @@ function Each({ sort, filterText, paused }: { sort: string; filterText: string; 
           <FeedState feed={now} paused={paused} />
           <span className="grow" />
           <span className="small quiet hide-phone">
-            since you look: {count(now.opened)} opened, {count(now.ended)} ended · figures of {moment(now.at)}
+            since page load: {count(now.opened)} opened, {count(now.ended)} ended · as of {moment(now.at)}
           </span>
         </header>
         {now.rows.length === 0 ? <NoSessions filtered={filterText !== ""} /> : <Lines feed={now} sort={sort} onSight={(last) => feed?.see(last)} onEnd={() => void feed?.loadMore()} />}
@@ -152,18 +152,18 @@ function Each({ sort, filterText, paused }: { sort: string; filterText: string; 
 
 function FeedState({ feed, paused }: { feed: Feed; paused: boolean }) {
   if (paused) return <Badge tone="warn">paused</Badge>;
-  if (feed.state === "behind") return <Badge tone="bad" dot>behind</Badge>;
+  if (feed.state === "behind") return <Badge tone="bad" dot>stale</Badge>;
   if (feed.state === "polled") {
     return (
-      <Badge tone="info" title="What is selected changes while sessions live, so no watch can follow it">
-        read anew every 3 s
+      <Badge tone="info" title="The filter uses values that change during a session, so the list is polled instead of watched">
+        refreshed every 3 s
       </Badge>
     );
   }
   if (feed.state === "kept") {
     return (
-      <Badge tone="warn" title="What is selected changes while sessions live, so no watch can follow it, and only the first rows are read anew">
-        kept as it was; scroll up to go on
+      <Badge tone="warn" title="The filter uses values that change during a session, so it cannot be watched; only the first rows are polled">
+        paused; scroll up to resume
       </Badge>
     );
   }
@@ -176,11 +176,11 @@ function FeedState({ feed, paused }: { feed: Feed; paused: boolean }) {
 
 function NoSessions({ filtered }: { filtered: boolean }) {
   return filtered ? (
-    <Empty title="No session is like that">Leave parts of the filter out, or look at all namespaces.</Empty>
+    <Empty title="No matching sessions">Remove filters or select all namespaces.</Empty>
   ) : (
-    <Empty title="Nobody is connected" command="kubectl get gateways,tcproutes,udproutes,tlsroutes -A">
-      A session appears here with the first connection through a listener. Is there a Gateway that is programmed, and a route that it accepts?{" "}
-      <a href="#/routes">Gateways & routes</a> says what is missing.
+    <Empty title="No active sessions" command="kubectl get gateways,tcproutes,udproutes,tlsroutes -A">
+      Sessions appear here when clients connect to a listener. That needs a programmed Gateway and an accepted route;{" "}
+      <a href="#/routes">Gateways & routes</a> shows what is missing.
     </Empty>
   );
 }
@@ -273,17 +273,17 @@ function Groups({ by, fieldSelector, paused }: { by: Common; fieldSelector: stri
   const filter = query.get("filter") ?? "";
   const groups = useMemo(() => merged(data?.items ?? [], by), [data, by]);
   if (isPending) return <Loading what="groups" />;
-  if (!data) return <Fault error={error} what="Sessions could not be added up." />;
+  if (!data) return <Fault error={error} what="Failed to load session totals." />;
   return (
     <>
-      <Fault error={error} what="Sessions could not be added up." />
+      <Fault error={error} what="Failed to load session totals." />
       <Warnings texts={data.warnings} />
       <section className="card">
         <header>
           <h2 className="grow">
             {counted(groups.length, "group")} by {by}
           </h2>
-          <span className="small quiet">figures of {moment(data.at)}</span>
+          <span className="small quiet">as of {moment(data.at)}</span>
         </header>
         {groups.length === 0 ? (
           <NoSessions filtered={fieldSelector !== ""} />
@@ -306,7 +306,7 @@ function Groups({ by, fieldSelector, paused }: { by: Common; fieldSelector: stri
                   return (
                     <tr key={value}>
                       <td className={by === "client" || by === "endpoint" ? "mono" : ""}>
-                        {value ? <a href={formatPlace(["sessions"], { filter: `${filter} ${meant}`.trim() })}>{value}</a> : <span className="quiet">not known yet</span>}
+                        {value ? <a href={formatPlace(["sessions"], { filter: `${filter} ${meant}`.trim() })}>{value}</a> : <span className="quiet">unknown</span>}
                       </td>
                       <td className="num">{count(group.status?.sessions)}</td>
                       <td className="num">{rate(group.status?.rates?.bytesFromClient)}</td>
@@ -334,22 +334,22 @@ function CloseAll({ fieldSelector, fault, text }: { fieldSelector: string; fault
   return (
     <>
       <button type="button" className="button" onClick={() => setOpen(true)}>
-        Close these…
+        Close matching…
       </button>
       {open && (
         <ActionDialog
           title="Close sessions"
-          verb="Close them"
+          verb="Close sessions"
           danger
           dryKey={["close", fieldSelector, namespace]}
           dry={(signal) => ask(collection(resources.session, namespace), { method: "DELETE", query: { fieldSelector, dryRun: "All" }, signal })}
           act={() => ask(collection(resources.session, namespace), { method: "DELETE", query: { fieldSelector } })}
-          done="The sessions are closed, with the reason killed"
+          done="Sessions closed with the reason killed"
           command={command}
           onClose={() => setOpen(false)}
         >
           <p>
-            Every session that the filter <code>{text}</code> selects ends at once, with the reason <code>killed</code>. Clients may come back.
+            Every session that matches <code>{text}</code> is closed immediately with the reason <code>killed</code>. Clients can reconnect.
           </p>
         </ActionDialog>
       )}

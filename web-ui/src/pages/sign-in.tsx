@@ -18,7 +18,7 @@ export function SignInPage({ why }: { why?: string | undefined }) {
     } catch (error) {
       const refused = error instanceof ApiError && error.code === 401;
       const message = error instanceof Error ? error.message : String(error);
-      setFault(refused ? "This token opens nothing: it is mistyped, has expired, or was revoked." : message);
+      setFault(refused ? "Authentication failed: the token is invalid, expired or revoked." : message);
       setBusy(false);
     }
   };
@@ -55,12 +55,12 @@ export function SignInPage({ why }: { why?: string | undefined }) {
           </button>
         </form>
         <p className="quiet small">
-          The node keeps a cookie for you that no script can read; signing out ends it on every node. No token yet? On a machine with an
+          Signing in sets an HttpOnly cookie; signing out revokes it on every node. No token yet? On a machine with an
           administrator’s kubeconfig:
         </p>
         <Command text={"guideway token create jane\nkubectl create clusterrolebinding jane \\\n  --clusterrole=view --user=jane"} />
-        <p className="quiet small">The second command says what jane may do: view, operator, edit, admin or cluster-admin.</p>
-        <p className="quiet small">At {location.host}</p>
+        <p className="quiet small">The second command grants jane a role: view, operator, edit, admin or cluster-admin.</p>
+        <p className="quiet small">Server: {location.host}</p>
       </section>
     </main>
   );

@@ -25,14 +25,14 @@ export function TablesPage() {
     <>
       <PageHead
         title="Tables"
-        lead="Each route has one table of tens of thousands of rows. A client’s hash names a row, and the row names the endpoint: the same on every node. An endpoint’s share of the rows is its share of new clients."
+        lead="Each route has a Maglev lookup table, identical on every node. A connection’s hash selects a row, and the row selects the endpoint, so an endpoint’s share of the rows is its share of new connections."
         command={`kubectl get pools ${scope(namespace)} -o wide`}
       />
-      <Fault error={pools.error} what="Tables could not be read." />
+      <Fault error={pools.error} what="Failed to load tables." />
       {pools.isPending && <Loading what="tables" />}
       {pools.data?.items.length === 0 && (
         <section className="card">
-          <Empty title="There are no tables">A route that a listener carries has one; see Gateways & routes for what is missing.</Empty>
+          <Empty title="No tables">Every route attached to a listener has one; see Gateways & routes for what is missing.</Empty>
         </section>
       )}
       {(pools.data?.items ?? []).map((pool) => (
@@ -55,7 +55,7 @@ function PoolBox({ pool, backends, route }: { pool: Pool; backends: Backend[]; r
         <span className="small quiet">{pool.spec?.routeKind}</span>
         <Badge>{count(rows)} rows</Badge>
         <Badge>generation {count(pool.status?.generation)}</Badge>
-        {next !== undefined && <Badge tone="warn">generation {count(next)} is on its way in</Badge>}
+        {next !== undefined && <Badge tone="warn">generation {count(next)} is being prepared</Badge>}
       </header>
       <div className="body stack">
         <Strip
@@ -68,11 +68,11 @@ function PoolBox({ pool, backends, route }: { pool: Pool; backends: Backend[]; r
             <thead>
               <tr>
                 <th>Endpoint</th>
-                <th>From</th>
-                <th>Standing</th>
+                <th>Backend</th>
+                <th>State</th>
                 <th className="num">Rows</th>
                 <th className="num">Share</th>
-                <th className="num">Its weight asks for</th>
+                <th className="num">Target share</th>
                 {next !== undefined && <th className="num">Next</th>}
               </tr>
             </thead>
@@ -132,17 +132,16 @@ function WhatIf({ pool, backends }: { pool: Pool; backends: Backend[] }) {
   return (
     <div className="stack tight">
       <label className="row">
-        <span>What would move, were</span>
+        <span>Preview the removal of</span>
         <select className="input" value={gone} onChange={(event) => setGone(event.target.value)}>
           <option value="">no endpoint</option>
           {own.map((one) => (
             <option key={one.endpoint}>{one.endpoint}</option>
           ))}
         </select>
-        <span>gone?</span>
       </label>
       {change && <BeforeAfter pool={change} />}
-      <Fault error={review.error} what="It could not be asked." />
+      <Fault error={review.error} what="Preview failed." />
     </div>
   );
 }

@@ -17,7 +17,7 @@ export function FloatingAddresses() {
             <tr>
               <th>Address</th>
               <th>Pool</th>
-              <th>User</th>
+              <th>Used by</th>
               <th>Owner</th>
               <th>Last move</th>
               <th>State</th>

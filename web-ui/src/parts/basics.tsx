@@ -116,7 +116,7 @@ export function Fault({ error, what }: { error: unknown; what: string }) {
       )}
       {refused && (
         <div className="quiet small">
-          Whoever administers the cluster can change that with a RoleBinding; a role in one namespace shows that namespace alone, so choose
+          A cluster administrator can grant access with a RoleBinding. If your role is limited to one namespace, select
           it at the top.
         </div>
       )}

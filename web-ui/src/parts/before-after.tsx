@@ -9,15 +9,15 @@ export function BeforeAfter({ pool }: { pool: TableChange }) {
   const endpoints = pool.endpoints ?? [];
   return (
     <div className="stack tight" data-testid="before-after">
-      <Strip label="Now" whole={rows} parts={endpoints.map((one) => ({ name: one.endpoint ?? "", rows: one.rowsBefore ?? 0 }))} />
-      <Strip label="Then" whole={rows} parts={endpoints.map((one) => ({ name: one.endpoint ?? "", rows: one.rowsAfter ?? 0 }))} />
+      <Strip label="Before" whole={rows} parts={endpoints.map((one) => ({ name: one.endpoint ?? "", rows: one.rowsBefore ?? 0 }))} />
+      <Strip label="After" whole={rows} parts={endpoints.map((one) => ({ name: one.endpoint ?? "", rows: one.rowsAfter ?? 0 }))} />
       <div className="table-box">
         <table className="table">
           <thead>
             <tr>
               <th>Endpoint</th>
-              <th className="num">Share now</th>
-              <th className="num">Share then</th>
+              <th className="num">Share before</th>
+              <th className="num">Share after</th>
               <th className="num">Rows</th>
             </tr>
           </thead>
@@ -39,8 +39,8 @@ export function BeforeAfter({ pool }: { pool: TableChange }) {
         </table>
       </div>
       <p className="small quiet">
-        {share(pool.movedRows ?? 0, rows)} of the rows would lead elsewhere: that share of new clients meets another endpoint. Sessions that live
-        stay where they are.
+        {share(pool.movedRows ?? 0, rows)} of new connections would move to another endpoint. Active sessions
+        are not moved.
       </p>
     </div>
   );

@@ -20,7 +20,7 @@ export function Conditions({ conditions, of }: { conditions: Condition[] | undef
     <>
       {all.length > 0 && bad.length === 0 && (
         <Badge tone="good" dot title={all.map((one) => `${one.type}: ${one.reason ?? one.status} since ${moment(one.lastTransitionTime)}`).join("\n")}>
-          {all.map((one) => one.type).includes("Programmed") ? "serving" : "well"}
+          {all.map((one) => one.type).includes("Programmed") ? "serving" : "healthy"}
         </Badge>
       )}
       {bad.map((one) => (

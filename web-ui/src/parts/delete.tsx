@@ -23,12 +23,12 @@ export function Delete({ resource, name = "", namespace, onDeleted }: { resource
       {open && (
         <ActionDialog
           title={`Delete ${resource.kind} ${namespace ? `${namespace}/` : ""}${name}`}
-          verb="Delete it"
+          verb="Delete"
           danger
           dryKey={["delete", at]}
           dry={(signal) => ask(at, { method: "DELETE", query: { dryRun: "All" }, signal })}
           act={act}
-          done={`${resource.kind} ${name} is deleted`}
+          done={`${resource.kind} ${name} deleted`}
           command={onObject("delete", resource.plural, name, namespace)}
           onClose={() => setOpen(false)}
         />

@@ -49,9 +49,9 @@ export function Dialog({ title, wide = false, onClose, footer, children }: { tit
 export function Blast({ warnings, pending, quiet }: { warnings: string[]; pending: boolean; quiet: string }) {
   return (
     <div className="blast" role="status" aria-live="polite" data-testid="blast">
-      <h3>What it would do</h3>
+      <h3>Impact</h3>
       {pending ? (
-        <span className="quiet pulse">Asking every node…</span>
+        <span className="quiet pulse">Querying all nodes…</span>
       ) : warnings.length === 0 ? (
         <span>{quiet}</span>
       ) : (
@@ -84,7 +84,7 @@ export interface Action {
 }
 
 /** Tries the change first, shows what it would do, and does it when that is confirmed. */
-export function ActionDialog({ title, verb, danger = false, children, dryKey, dry, act, done, quiet = "Nothing to the sessions that live.", command, onClose, disabled = false }: Action) {
+export function ActionDialog({ title, verb, danger = false, children, dryKey, dry, act, done, quiet = "No impact on active sessions.", command, onClose, disabled = false }: Action) {
   const [busy, setBusy] = useState(false);
   const [fault, setFault] = useState<unknown>();
   const tried = useQuery({ queryKey: ["dry", ...dryKey], queryFn: ({ signal }) => dry(signal), retry: false, staleTime: 0, gcTime: 0, enabled: !disabled });
@@ -117,11 +117,11 @@ export function ActionDialog({ title, verb, danger = false, children, dryKey, dr
     >
       {children}
       {!disabled && !tried.isError && <Blast warnings={tried.data?.warnings ?? []} pending={tried.isPending} quiet={quiet} />}
-      <Fault error={tried.error} what="The server would refuse this." />
-      <Fault error={fault} what="It was not done." />
+      <Fault error={tried.error} what="Dry run failed." />
+      <Fault error={fault} what="The request failed." />
       {command && (
         <div className="stack tight">
-          <span className="small quiet">The same with kubectl</span>
+          <span className="small quiet">Equivalent kubectl command</span>
           <Command text={command} />
         </div>
       )}

@@ -45,10 +45,10 @@ export function EndpointDrain({ endpoint, drain }: { endpoint: string; drain: Dr
           command={`kubectl apply -f - <<'EOF'\napiVersion: guideway.dev/v1alpha1\nkind: Drain\nmetadata: {name: ${yamlString(name)}}\nspec:\n  target: {endpoint: {ip: ${yamlString(ip)}, port: ${port}}}${extra}\nEOF`}
           onClose={() => setOpened(undefined)}
         >
-          <p>It gets no new session, wherever it is named. Those it has stay until they end.</p>
+          <p>The endpoint gets no new sessions from any route. Existing sessions continue until they end.</p>
           <label className="row">
             <input type="checkbox" checked={close} onChange={(event) => setClose(event.target.checked)} />
-            Close those that are left after 60 s, at the pace of the Drain
+            Close remaining sessions after 60 s, at the Drain’s close rate
           </label>
         </ActionDialog>
       )}
@@ -59,7 +59,7 @@ export function EndpointDrain({ endpoint, drain }: { endpoint: string; drain: Dr
           dryKey={["undrain", name]}
           dry={(signal) => ask(path(resources.drain, name), { method: "DELETE", query: { dryRun: "All" }, signal })}
           act={() => ask(path(resources.drain, name), { method: "DELETE" })}
-          done={`${endpoint} takes new sessions again`}
+          done={`${endpoint} accepts new sessions again`}
           command={onObject("delete", "drain", name)}
           onClose={() => setOpened(undefined)}
         />

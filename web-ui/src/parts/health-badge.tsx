@@ -13,14 +13,14 @@ export function HealthBadge({ health }: { health: EndpointHealth }) {
   const against = objections(health).length;
   if (status?.health !== "Down") {
     return (
-      <Badge tone={against > 0 ? "warn" : "good"} dot title={against > 0 ? "Only those nodes that find it down keep their new sessions away" : undefined}>
-        {against > 0 ? "up, not for all" : "up"}
+      <Badge tone={against > 0 ? "warn" : "good"} dot title={against > 0 ? "Only the nodes whose health checks fail avoid this endpoint" : undefined}>
+        {against > 0 ? "partially up" : "up"}
       </Badge>
     );
   }
   return (
-    <Badge tone="bad" dot title={status.takesSessions ? "New sessions go there all the same: too few endpoints are up" : "New sessions go elsewhere"}>
-      {status.takesSessions ? "down, and in use" : "down"}
+    <Badge tone="bad" dot title={status.takesSessions ? "Still gets new sessions because too few endpoints are up" : "Gets no new sessions"}>
+      {status.takesSessions ? "down, still in use" : "down"}
     </Badge>
   );
 }

@@ -77,7 +77,7 @@ export function WeightsDialog({ node, onClose }: { node: RouteNode; onClose: () 
     setBusy(true);
     try {
       await ask(path(resource, name, namespace), patch);
-      say(`The weights of ${namespace}/${name} are changed`);
+      say(`Weights of ${namespace}/${name} updated`);
       onClose();
     } catch (error) {
       setFault(error);
@@ -96,7 +96,7 @@ export function WeightsDialog({ node, onClose }: { node: RouteNode; onClose: () 
             Cancel
           </button>
           <button type="button" className="button primary" disabled={!changed || busy || pending || tried.isError || total === 0} onClick={() => void go()}>
-            {busy ? "Working…" : "Change the weights"}
+            {busy ? "Saving…" : "Save weights"}
           </button>
         </>
       }
@@ -108,7 +108,7 @@ export function WeightsDialog({ node, onClose }: { node: RouteNode; onClose: () 
               {ref.kind ?? "Service"} {ref.name}
             </strong>
             <span className="num">
-              weight {weights[index]} · {share(weights[index] ?? 0, total)} of new clients
+              weight {weights[index]} · {share(weights[index] ?? 0, total)} of new connections
             </span>
           </span>
           <input
@@ -122,11 +122,11 @@ export function WeightsDialog({ node, onClose }: { node: RouteNode; onClose: () 
         </label>
       ))}
       {total === 0 && <Warnings texts={["With all weights 0 every new session would be refused."]} />}
-      {outdated && <Warnings texts={["Somebody else has changed this route since you opened it. Close this and open it again to go on from what is there now."]} />}
+      {outdated && <Warnings texts={["This route was modified after you opened the dialog. Reopen it to load the current weights."]} />}
       {changed && pool && <BeforeAfter pool={pool} />}
-      {changed && !tried.isError && <Blast warnings={tried.data?.warnings ?? []} pending={pending} quiet="Nothing to the sessions that live." />}
-      {changed && <Fault error={tried.error} what="The server would refuse this." />}
-      <Fault error={fault} what="It was not done." />
+      {changed && !tried.isError && <Blast warnings={tried.data?.warnings ?? []} pending={pending} quiet="No impact on active sessions." />}
+      {changed && <Fault error={tried.error} what="Dry run failed." />}
+      <Fault error={fault} what="Failed to update the weights." />
       {changed && (
         <Command text={onObject("patch", resource.plural, name, namespace, `--type json -p ${quoted(JSON.stringify(steps.slice(1)))}`)} />
       )}

@@ -102,7 +102,7 @@ export function cameFrom(): string | undefined {
 }
 
 export function unauthorized(): void {
-  if (account.get().state === "in") account.set({ state: "out", why: "The sign-in has ended; show the token again." });
+  if (account.get().state === "in") account.set({ state: "out", why: "Your sign-in has expired or was revoked. Enter your token again." });
 }
 
 async function renew(): Promise<void> {

@@ -110,6 +110,6 @@ describe("an object that was opened", () => {
     const { parts } = parse(`${opened.text.replaceAll("80", "82")}\n---\napiVersion: v1\nkind: Namespace\nmetadata: {name: new}\n`, "default");
     const applied = apply(parts, "default", opened);
     await expect(applied).rejects.toThrow(PartlyApplied);
-    await expect(applied).rejects.toThrow("Namespace new applied; Gateway shop/edge was not: no such port");
+    await expect(applied).rejects.toThrow("Namespace new applied; Gateway shop/edge failed: no such port");
   });
 });

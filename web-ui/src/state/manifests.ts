@@ -55,8 +55,8 @@ export function parse(text: string, namespace: string): Parsed {
     }
     const resource = resourceOf(manifest);
     const name = manifest.metadata?.name;
-    if (!resource) faults.push(`${manifest.apiVersion ?? "no apiVersion"}, ${manifest.kind ?? "no kind"}: no kind that is stored here`);
-    else if (!name) faults.push(`${manifest.kind}: metadata.name must be there`);
+    if (!resource) faults.push(`${manifest.apiVersion ?? "no apiVersion"}, ${manifest.kind ?? "no kind"}: unknown or read-only kind`);
+    else if (!name) faults.push(`${manifest.kind}: metadata.name is required`);
     else {
       const place = resource.namespaced ? (manifest.metadata?.namespace ?? namespace) : undefined;
       parts.push({ key: keyOf(resource, name, place), manifest, resource, namespace: place, name });
@@ -93,7 +93,7 @@ async function stored(part: Part, signal?: AbortSignal): Promise<Thing | undefin
 /** Some of the objects are written, and the last is not. */
 export class PartlyApplied extends Error {
   constructor(done: Part[], failed: Part, cause: unknown) {
-    super(`${done.map((part) => part.key).join(", ")} applied; ${failed.key} was not: ${cause instanceof Error ? cause.message : String(cause)}`, { cause });
+    super(`${done.map((part) => part.key).join(", ")} applied; ${failed.key} failed: ${cause instanceof Error ? cause.message : String(cause)}`, { cause });
     this.name = "PartlyApplied";
   }
 }
@@ -127,7 +127,7 @@ async function write(parts: Part[], namespace: string, edited: Opened | undefine
       const answer = await replace(whole, edited, before, { ...options, query });
       objects.set(whole.key, answer.body);
       warnings.push(...answer.warnings);
-      if (trying && others.length > 0) warnings.push(`${whole.key} is replaced after the others; what that would do is said as if they were not applied`);
+      if (trying && others.length > 0) warnings.push(`${whole.key} is replaced after the others; its dry run does not take them into account`);
     } catch (error) {
       throw trying || others.length === 0 ? error : new PartlyApplied(others, whole, error);
     }

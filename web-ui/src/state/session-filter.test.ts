@@ -15,7 +15,7 @@ describe("filters", () => {
 
   it.each([
     ["shop", "route=shop"],
-    ["colour=red", "none of client"],
+    ["colour=red", "use one of client"],
     ["age=5m", "compared with > or <"],
     ["node>1", "takes = or !="],
   ])("says what is wrong with %s", (text, fault) => expect(parseFilter(text).fault).toContain(fault));

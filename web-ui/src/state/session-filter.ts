@@ -37,7 +37,7 @@ export function parseFilter(text: string): SessionFilter {
     const match = /^([a-z]+)(!=|=|>|<)(.+)$/i.exec(word);
     if (!match) {
       const client = asNetwork(word);
-      if (!client) return { fieldSelector: "", watchable, fault: `“${word}” is no address; write a field before it, such as route=${word}` };
+      if (!client) return { fieldSelector: "", watchable, fault: `“${word}” is not an IP address or CIDR; prefix it with a field, such as route=${word}` };
       terms.push(`spec.client=${client}`);
       continue;
     }
@@ -50,7 +50,7 @@ export function parseFilter(text: string): SessionFilter {
       return { fieldSelector: "", watchable, fault: `${name} is compared with > or <, such as ${name}>5${name === "bytes" ? "Mi" : "m"}` };
     }
     const field = measured ? name : FIELDS[name];
-    if (!field) return { fieldSelector: "", watchable, fault: `“${name}” is none of ${FILTER_WORDS.join(", ")}` };
+    if (!field) return { fieldSelector: "", watchable, fault: `“${name}” is not a filter field; use one of ${FILTER_WORDS.join(", ")}` };
     if (!measured && operator.match(/[<>]/)) return { fieldSelector: "", watchable, fault: `${name} takes = or !=` };
     const meant = name === "client" || name === "endpoint" ? (asNetwork(value) ?? value) : value;
     terms.push(`${field}${operator}${meant.replace(/[\\,=]/g, "\\$&")}`);
