@@ -5,6 +5,7 @@
 //! could not be written down. What was refused or changed nothing has a bounded number of lines. The thread ends, everything
 //! written, when the last [`AuditLog`] is dropped. Whoever reads the log opens the files anew.
 
+mod entry;
 mod file;
 mod rate_limit;
 mod reader;
@@ -28,6 +29,7 @@ use crate::http::status::Status;
 use crate::ports::{AuditPage, AuditQuery};
 use crate::request::caller::Caller;
 
+pub(crate) use self::entry::AuditEntry;
 pub(crate) use self::record::{Event, Record};
 
 /// Where the audit log goes.
@@ -49,7 +51,7 @@ pub struct AuditConfig {
 
 /// The audit log cannot be written.
 #[derive(Debug, thiserror::Error)]
-#[error("the audit log {} cannot be opened: {source}", path.display())]
+#[error("cannot open the audit log {}: {source}", path.display())]
 pub struct AuditError {
     /// The file.
     pub path: PathBuf,
@@ -131,8 +133,8 @@ impl AuditLog {
                 let permit = open.place().await.ok_or_else(|| {
                     metrics::refused(metrics::Bound::Audit);
                     Status::unavailable(
-                        "the audit log takes no more lines now, and nothing is done that it does not hold; nothing was \
-                         written, try again, and see that the disk of the audit log keeps up",
+                        "the audit log queue is full, so the request was rejected; nothing was written, try again, \
+                         and check the write latency of the audit log's disk",
                     )
                 })?;
                 Some((permit, Arc::clone(open)))
@@ -234,7 +236,7 @@ impl Drop for Open {
         self.lines = None;
         let writer = self.writer.get_mut().unwrap_or_else(PoisonError::into_inner).take();
         if writer.is_some_and(|writer| writer.join().is_err()) {
-            tracing::error!("the thread of the audit log panicked; lines may be missing at its end");
+            tracing::error!("the audit log thread panicked; the last entries may be missing");
         }
     }
 }

@@ -94,7 +94,7 @@ impl Server {
             &self.session_watches,
             caller,
             Bound::SessionWatches,
-            "open watches of sessions",
+            "open session watches",
         )
     }
 
@@ -117,8 +117,8 @@ impl Server {
             Status::too_many_requests(match exhausted {
                 Exhausted::Node(limit) => format!("this node has {limit} {what}, which is the limit"),
                 Exhausted::Share(held) => format!(
-                    "user {user:?} has {held} {what} on this node, and the rest is kept for other users and administrators; \
-                     end some, or try again later"
+                    "user {user:?} has {held} {what} on this node, and the remaining capacity is reserved for other \
+                     users and administrators; close some, or try again later"
                 ),
             })
         })
@@ -164,7 +164,7 @@ impl Server {
         let reached = receiver.wait_for(|applied| applied.state.revision() >= version);
         match tokio::time::timeout(self.limits.version_wait, reached).await {
             Ok(Ok(applied)) => Ok(Arc::clone(&applied.state)),
-            Ok(Err(_closed)) => Err(Status::unavailable("this node shuts down")),
+            Ok(Err(_closed)) => Err(Status::unavailable("this node is shutting down")),
             Err(_late) => {
                 let applied = self.cluster.watch().borrow().state.revision();
                 Err(Status::version_too_large(version, applied))

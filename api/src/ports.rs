@@ -61,7 +61,8 @@ pub struct Committed {
 pub enum ProposeFailure {
     /// No leader is known and none was elected within the deadline; nothing was written.
     #[error(
-        "this node sees no majority of the cluster ({reachable} of {voters} voters reachable); nothing was written"
+        "no quorum: this node sees no majority of the cluster ({reachable} of {voters} voters reachable); nothing \
+         was written"
     )]
     NoQuorum {
         /// Voters that this node reaches, itself included.
@@ -102,7 +103,7 @@ pub enum ProposeFailure {
         needed_bytes: u64,
     },
     /// The command is larger than one log entry may be.
-    #[error("the object takes {bytes} bytes in the log; the limit is {limit_bytes}")]
+    #[error("the object takes {bytes} bytes in the Raft log; the limit is {limit_bytes}")]
     TooLarge {
         /// Size of the command.
         bytes: u64,
@@ -110,13 +111,13 @@ pub enum ProposeFailure {
         limit_bytes: u64,
     },
     /// Too many writes wait for the log already; nothing was written.
-    #[error("{limit} writes wait for the log already; nothing was written")]
+    #[error("{limit} writes are already queued for the Raft log; nothing was written")]
     Overloaded {
         /// How many may wait.
         limit: u64,
     },
     /// The node shuts down, or its log has stopped after a storage error; nothing was written.
-    #[error("this node takes no writes: {reason}")]
+    #[error("this node is not accepting writes: {reason}")]
     Stopped {
         /// Why, for people.
         reason: String,
@@ -127,7 +128,7 @@ pub enum ProposeFailure {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ReadFailure {
     /// No majority confirms the leader.
-    #[error("this node sees no majority of the cluster ({reachable} of {voters} voters reachable)")]
+    #[error("no quorum: this node sees no majority of the cluster ({reachable} of {voters} voters reachable)")]
     NoQuorum {
         /// Voters that this node reaches, itself included.
         reachable: u64,
@@ -148,7 +149,7 @@ pub enum ReadFailure {
     #[error("the cluster did not confirm the read in time")]
     Timeout,
     /// The node shuts down, or its log has stopped after a storage error.
-    #[error("this node gives no linearizable reads: {reason}")]
+    #[error("this node cannot serve linearizable reads: {reason}")]
     Stopped {
         /// Why, for people.
         reason: String,

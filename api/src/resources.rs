@@ -12,4 +12,5 @@ mod pins;
 mod pools;
 mod reviews;
 mod sessions;
+pub(crate) mod types;
 pub(crate) mod workloads;

@@ -72,7 +72,7 @@ pub(crate) async fn page(State(server): State<Arc<Server>>, request: Request) ->
 pub(crate) async fn file(Path(name): Path<String>, headers: HeaderMap) -> Response<Body> {
     let Some(file) = find(&name) else {
         return Status::no_such_path(format!(
-            "the dashboard has no file {name:?}; it begins at {UI_PATH}, and an open page of another version is to be reloaded"
+            "the dashboard has no file {name:?}; open {UI_PATH}, or reload the page if it is from another version"
         ))
         .into_response();
     };

@@ -4,8 +4,8 @@ use std::net::SocketAddr;
 
 use axum::http::StatusCode;
 use guideway_model::admin_request::Errand;
-use serde_json::{Map, Value};
 
+use super::entry::{AuditEntry, EntryOutcome, EntryType};
 use super::rate_limit::{LINES, LINES_IN_ALL, Whom};
 use crate::catalog::Verb;
 use crate::http::client_address::counted_address;
@@ -37,7 +37,7 @@ pub(crate) enum Event {
 /// One line.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Record {
-    fields: Map<String, Value>,
+    entry: AuditEntry,
     whom: Whom,
     /// It says of no change, so that others like it may stand for it.
     spare: bool,
@@ -47,7 +47,7 @@ impl Record {
     /// What a caller did.
     pub(crate) fn of(event: Event, caller: &Caller) -> Record {
         let mut record = Record {
-            fields: Map::new(),
+            entry: AuditEntry::default(),
             whom: Whom {
                 user: shortened(&caller.user.name),
                 address: caller.source.map(|source| counted_address(source.ip())),
@@ -57,27 +57,24 @@ impl Record {
                 Event::Refused | Event::SignIn | Event::SignOut | Event::SignInFailed => true,
             },
         };
-        record.set(
-            "event",
-            match event {
-                Event::Write => "write",
-                Event::Backup => "backup",
-                Event::Refused => "refused",
-                Event::SignIn => "sign-in",
-                Event::SignOut => "sign-out",
-                Event::SignInFailed => "sign-in-failed",
-            },
-        );
-        record.set("user", caller.user.name.as_str());
-        record.set("groups", caller.user.groups.clone());
+        record.entry.event = Some(match event {
+            Event::Write => EntryType::Write,
+            Event::Backup => EntryType::Backup,
+            Event::Refused => EntryType::Refused,
+            Event::SignIn => EntryType::SignIn,
+            Event::SignOut => EntryType::SignOut,
+            Event::SignInFailed => EntryType::SignInFailed,
+        });
+        record.entry.user = text(caller.user.name.as_str());
+        record.entry.groups = Some(caller.user.groups.clone());
         if let Some(impersonator) = &caller.impersonator {
-            record.set("impersonatedBy", impersonator.as_str());
+            record.entry.impersonated_by = text(impersonator.as_str());
         }
         if let Some(token) = caller.token() {
-            record.set("token", token);
+            record.entry.token = text(token);
         }
         if let Some(source) = caller.source {
-            record.set("source", canonical(source).to_string());
+            record.entry.source = text(canonical(source).to_string());
         }
         record
     }
@@ -85,26 +82,26 @@ impl Record {
     /// What a node was asked to do at its peer port.
     pub(super) fn of_errand(errand: &Errand) -> Record {
         let mut record = Record::default();
-        record.set("event", "membership");
-        record.set("user", format!("system:node:{}", errand.by));
-        record.set("groups", vec!["system:nodes"]);
-        record.set("source", errand.from.to_canonical().to_string());
-        record.set("verb", errand.act.verb());
-        record.set("resource", "nodes.guideway.dev");
+        record.entry.event = Some(EntryType::Membership);
+        record.entry.user = text(format!("system:node:{}", errand.by));
+        record.entry.groups = Some(vec!["system:nodes".to_owned()]);
+        record.entry.source = text(errand.from.to_canonical().to_string());
+        record.entry.verb = text(errand.act.verb());
+        record.entry.resource = text("nodes.guideway.dev");
         if let Some(token) = errand.act.token() {
-            record.set("joinToken", token);
+            record.entry.join_token = text(token);
         }
         if let Some(node) = errand.act.node() {
-            record.set("number", node.0);
+            record.entry.number = Some(node.0);
         }
         if let Some(index) = errand.index {
-            record.set("index", index);
+            record.entry.index = Some(index);
         }
         match &errand.outcome {
-            Ok(()) => record.set("outcome", "done"),
+            Ok(()) => record.entry.outcome = Some(EntryOutcome::Done),
             Err(problem) => {
-                record.set("outcome", "failed");
-                record.set("message", problem.as_str());
+                record.entry.outcome = Some(EntryOutcome::Failed);
+                record.entry.message = text(problem.as_str());
             }
         }
         record
@@ -113,92 +110,86 @@ impl Record {
     /// How many lines about someone were left out.
     pub(super) fn left_out(whom: &Whom, lines: u64) -> Record {
         let mut record = Record::default();
-        record.set("event", "left-out");
-        record.set("user", whom.user.as_str());
+        record.entry.event = Some(EntryType::LeftOut);
+        record.entry.user = text(whom.user.as_str());
         if let Some(address) = whom.address {
-            record.set("source", address.to_string());
+            record.entry.source = text(address.to_string());
         }
-        record.set("leftOut", lines);
-        record.set(
-            "message",
-            format!(
-                "what was refused or failed, and who signed in or out, has at most {LINES} lines in ten minutes for one caller, \
-                 and {LINES_IN_ALL} for all"
-            ),
-        );
+        record.entry.left_out = Some(lines);
+        record.entry.message = text(format!(
+            "rate limit reached: entries for denied or failed requests, sign-ins and sign-outs are limited to \
+                 {LINES} per caller and {LINES_IN_ALL} in total every ten minutes"
+        ));
         record
     }
 
     /// On a resource.
     pub(crate) fn on_target(mut self, verb: Verb, target: &Target) -> Record {
-        self.set("verb", verb.as_str());
-        self.set("resource", target.resource.qualified());
+        self.entry.verb = text(verb.as_str());
+        self.entry.resource = text(target.resource.qualified());
         if target.status {
-            self.set("subresource", "status");
+            self.entry.subresource = text("status");
         }
         if let Some(namespace) = &target.namespace {
-            self.set("namespace", namespace.as_str());
+            self.entry.namespace = text(namespace.as_str());
         }
         if let Some(name) = &target.name {
-            self.set("name", name.as_str());
+            self.entry.name = text(name.as_str());
         }
         self
     }
 
     /// On a path.
     pub(crate) fn on_path(mut self, verb: &str, path: &str) -> Record {
-        self.set("verb", verb);
-        self.set("path", path);
+        self.entry.verb = text(verb);
+        self.entry.path = text(path);
         self
     }
 
     /// On this object, whatever the path named.
     pub(crate) fn named(mut self, name: &str) -> Record {
-        self.set("name", name);
+        self.entry.name = text(name);
         self
     }
 
     /// With the object's `resourceVersion` before and after, where it had one.
     pub(crate) fn versions(mut self, before: Option<u64>, after: Option<u64>) -> Record {
-        for (field, version) in [("before", before), ("after", after)] {
-            if let Some(version) = version {
-                self.set(field, version);
-            }
-        }
+        self.entry.before = before.or(self.entry.before);
+        self.entry.after = after.or(self.entry.after);
         self
     }
 
     /// At this index of the log.
     pub(crate) fn at(mut self, index: u64) -> Record {
-        self.set("index", index);
+        self.entry.index = Some(index);
         self
     }
 
     /// Done.
     pub(crate) fn done(mut self, code: StatusCode) -> Record {
-        self.set("outcome", "done");
-        self.set("code", code.as_u16());
+        self.entry.outcome = Some(EntryOutcome::Done);
+        self.entry.code = Some(code.as_u16());
         self
     }
 
     /// Not done, with the answer that the client got. Of a write without an answer in time nobody knows.
     pub(crate) fn answered(mut self, status: &Status) -> Record {
         let outcome = match status.code() {
-            StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN | StatusCode::TOO_MANY_REQUESTS => "refused",
-            StatusCode::GATEWAY_TIMEOUT => "unknown",
-            _ => "failed",
+            StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN | StatusCode::TOO_MANY_REQUESTS => EntryOutcome::Refused,
+            StatusCode::GATEWAY_TIMEOUT => EntryOutcome::Unknown,
+            _ => EntryOutcome::Failed,
         };
-        self.spare |= outcome != "unknown";
-        self.set("outcome", outcome);
-        self.set("code", status.code().as_u16());
-        self.set("message", status.message());
+        self.spare |= outcome != EntryOutcome::Unknown;
+        self.entry.outcome = Some(outcome);
+        self.entry.code = Some(status.code().as_u16());
+        self.entry.message = text(status.message());
         self
     }
 
     /// The same of a write that had not begun: nothing can have come of it.
     pub(crate) fn not_begun(mut self) -> Record {
         if !self.spare {
-            self.set("outcome", "failed");
+            self.entry.outcome = Some(EntryOutcome::Failed);
             self.spare = true;
         }
         self
@@ -206,27 +197,25 @@ impl Record {
 
     /// Nobody has said what came of it.
     pub(super) fn unanswered(mut self) -> Record {
-        self.set("outcome", "unknown");
-        self.set(
-            "message",
-            "whoever asked went away before the end, or the time was over; it may have been done",
-        );
+        self.entry.outcome = Some(EntryOutcome::Unknown);
+        self.entry.message = text("the client disconnected or the request timed out; the operation may have succeeded");
         self
     }
 
     /// With what the client is not told.
     pub(crate) fn because(mut self, why: String) -> Record {
-        self.set("message", why);
+        self.entry.message = text(why);
         self
     }
 
     /// The line, without its end.
     pub(super) fn line(self, node: &str) -> String {
-        let mut line = Map::new();
-        line.insert("time".to_owned(), Value::from(now().to_string()));
-        line.insert("node".to_owned(), Value::from(node));
-        line.extend(self.fields);
-        Value::Object(line).to_string()
+        let entry = AuditEntry {
+            time: now(),
+            node: node.to_owned(),
+            ..self.entry
+        };
+        serde_json::to_string(&entry).unwrap_or_default()
     }
 
     /// Whom it is about.
@@ -238,14 +227,11 @@ impl Record {
     pub(super) fn is_spare(&self) -> bool {
         self.spare
     }
+}
 
-    fn set(&mut self, field: &str, value: impl Into<Value>) {
-        let value = match value.into() {
-            Value::String(text) if text.len() > TEXT => Value::from(shortened(&text)),
-            value => value,
-        };
-        self.fields.insert(field.to_owned(), value);
-    }
+/// The value of a text field, truncated to [`TEXT`] bytes.
+fn text(value: impl AsRef<str>) -> Option<String> {
+    Some(shortened(value.as_ref()))
 }
 
 fn shortened(text: &str) -> String {

@@ -87,7 +87,7 @@ async fn each_line_of_a_set_that_failed_counts() {
         .lines()
         .map(|line| serde_json::from_str(line).expect("JSON"))
         .collect();
-    let written = spare::LINES as usize;
+    let written = rate_limit::LINES as usize;
     assert_eq!(lines.len(), written + 2);
     assert_eq!(lines[written]["name"], "last");
     assert_eq!(lines[written + 1]["leftOut"], 200 - written);
@@ -129,7 +129,7 @@ fn a_page_looks_at_so_many_bytes_and_says_where_to_go_on() {
     };
     let mut pages = Vec::new();
     loop {
-        let page = reading::newest(&path, 3, &query).expect("read");
+        let page = reader::newest(&path, 3, &query).expect("read");
         pages.push(page.lines.len());
         query.before = page.next;
         if page.next.is_none() {

@@ -86,7 +86,7 @@ impl Writer {
             Err(error) => {
                 metrics::audit_lost(AuditLoss::Write);
                 if !self.failing {
-                    tracing::error!(%error, "the audit log cannot be written; lines are lost until it can");
+                    tracing::error!(%error, "failed to write the audit log; entries are dropped until writing succeeds");
                 }
                 self.failing = true;
             }

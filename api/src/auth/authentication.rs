@@ -53,7 +53,7 @@ pub(crate) fn by_pass(server: &Server, peer: Option<&Peer>, headers: &HeaderMap)
     let state = server.cluster.watch().borrow().state.clone();
     Some(limited(server, peer, || {
         let cookie = Cookie::of_pass(&server.cookie_key, shown).ok_or_else(|| {
-            let why = "no member of this cluster has signed the pass".to_owned();
+            let why = "the hand-off ticket was not signed by a member of this cluster".to_owned();
             Refused::unauthorized(AuthFailureKind::Unknown, why)
         })?;
         let credential = Credential::Cookie { cookie, secure: false };
@@ -92,7 +92,7 @@ fn by_token_or_cookie(
         Some(cookie) => Ok(Credential::Cookie { cookie, secure }),
         None => Err(Refused::unauthorized(
             AuthFailureKind::Unknown,
-            "no member of this cluster has signed the cookie".to_owned(),
+            "the cookie was not signed by a member of this cluster".to_owned(),
         )),
     })
 }
@@ -132,13 +132,14 @@ fn check_origin(credential: &Credential, method: &Method, origin: Origin, header
         return Ok(());
     }
     Err(Refused::cross_site(format!(
-        "a cookie alone changes nothing: send the header {PAGE}, from a page of this node; a program signs in with a token"
+        "a write authenticated by cookie must send the header {PAGE} from a page of this node; programs should use a \
+         token"
     )))
 }
 
 fn nothing() -> Refused {
     Refused::unauthorized(
         AuthFailureKind::Nothing,
-        "no certificate, no token and no cookie".to_owned(),
+        "no client certificate, token or cookie".to_owned(),
     )
 }

@@ -107,7 +107,8 @@ pub(crate) fn check_grant(state: &State, target: &Target, object: &Object) -> Re
         };
         if !authorize(state, user, &Attributes::resource("impersonate", on)).allowed {
             return Err(Status::forbidden(format!(
-                "{} {:?} is forbidden: user {:?} would make a token for {resource} {name:?}, and may not impersonate {resource}",
+                "{} {:?} is forbidden: user {:?} cannot create a token for {resource} {name:?}, and may not \
+                 impersonate {resource}",
                 target.resource.qualified(),
                 object.meta().name,
                 user.name

@@ -100,8 +100,10 @@ pub(crate) async fn give_pass(State(server): State<Arc<Server>>, request: Reques
         Err(refused) => return middleware::turned_away(&server, &head, refused).await,
     };
     let Some(Credential::Cookie { cookie, .. }) = &caller.credential else {
-        return Status::bad_request("a pass is made of a cookie; a certificate or a token opens every node by itself")
-            .into_response();
+        return Status::bad_request(
+            "a hand-off ticket requires a session cookie; a client certificate or token is already valid on every node",
+        )
+        .into_response();
     };
     let (pass, ends) = cookie.pass(&server.cookie_key, now(), &server.limits);
     private(response::json(
@@ -126,8 +128,10 @@ pub(crate) async fn sign_out(State(server): State<Arc<Server>>, request: Request
     let (head, _body) = request.into_parts();
     let peer = head.extensions.get::<Peer>();
     let Some((_, secure)) = cookie::sent(&head.headers, peer.is_some_and(|peer| peer.tls)) else {
-        return Status::bad_request("there is no cookie to sign out; a token is ended by `guideway token revoke`")
-            .into_response();
+        return Status::bad_request(
+            "the request has no session cookie to sign out; to revoke a token, run `guideway token revoke`",
+        )
+        .into_response();
     };
     let caller = match authentication::sign_in(&server, peer, (&head.method, &head.uri, &head.headers)) {
         Ok(caller) => Arc::new(caller),
@@ -147,7 +151,8 @@ pub(crate) async fn sign_out(State(server): State<Arc<Server>>, request: Request
 async fn end(server: &Server, caller: &Arc<Caller>) -> Result<(), Status> {
     let Some(Credential::Cookie { cookie, .. }) = &caller.credential else {
         return Err(Status::bad_request(
-            "a certificate or a token says who this is, and the cookie beside it was not looked at: leave them out",
+            "the request was authenticated by a client certificate or token, so its cookie was ignored; send only \
+             the cookie",
         ));
     };
     let _permit = server.admit_request(caller)?;

@@ -35,7 +35,7 @@ impl Refused {
 
     /// A page of someone else's has a browser ask.
     pub(crate) fn foreign() -> Refused {
-        Refused::cross_site("a page of another origin asks; only pages of this node may".to_owned())
+        Refused::cross_site("cross-origin request rejected; only pages served by this node are allowed".to_owned())
     }
 
     /// A browser's own credentials do not open this.

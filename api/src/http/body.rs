@@ -29,7 +29,7 @@ pub fn read_body(media_type: &str, bytes: &[u8]) -> Result<Value, String> {
         content_type: media_type.to_owned(),
     };
     let read = payload.object(FieldValidation::Strict, &mut Vec::new());
-    read.map_err(|status| format!("{status:?}"))
+    read.map_err(|status| status.message().to_owned())
 }
 
 /// Bytes beyond the limit that are read and dropped before the connection is given up.
@@ -48,7 +48,7 @@ impl Payload {
         let bytes = match bounded(body, limit).await {
             Ok(Some(bytes)) => bytes,
             Ok(None) => return Err(too_large()),
-            Err(error) => return Err(Status::bad_request(format!("the body was cut off: {error}"))),
+            Err(error) => return Err(Status::bad_request(format!("failed to read the request body: {error}"))),
         };
         let content_type = headers
             .get(CONTENT_TYPE)
@@ -116,7 +116,7 @@ impl Payload {
         if value.is_object() {
             Ok(value)
         } else {
-            Err(Status::bad_request("what is applied is not an object"))
+            Err(Status::bad_request("the apply patch is not an object"))
         }
     }
 

@@ -13,8 +13,8 @@ pub(crate) const MAX_DEPTH: usize = 100;
 const MAX_DUPLICATES_NAMED: usize = 20;
 
 /// What to do with a body that has more than one object.
-pub(crate) const SEVERAL_DOCUMENTS: &str = "a request holds one object, and this one has several; send each in its own request, \
-     use `guideway apply -f` or `kubectl apply -f`, or POST them as spec.objects of a ChangeSet";
+pub(crate) const SEVERAL_DOCUMENTS: &str = "the request body must contain one object, but has several; send each in its own request, use `guideway apply \
+     -f` or `kubectl apply -f`, or POST them as spec.objects of a ChangeSet";
 
 /// What was read. The last of several fields of one name wins.
 #[derive(Debug, PartialEq)]
@@ -177,7 +177,7 @@ impl<'de> Visitor<'de> for Node<'_> {
     type Value = Value;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("a value that JSON can hold")
+        f.write_str("a JSON-compatible value")
     }
 
     fn visit_bool<E: Error>(self, value: bool) -> Result<Value, E> {

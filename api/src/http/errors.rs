@@ -32,16 +32,23 @@ pub(crate) fn refused(refusal: Refusal) -> Status {
              `guideway cluster finalize` on one of them"
         )),
         Refusal::Together { refusal, .. } => refused(*refusal),
-        refusal @ (Refusal::StaleIncarnation(_)
-        | Refusal::UnknownNode(_)
-        | Refusal::AlreadyInitialised
-        | Refusal::NodeNameTaken(_)
-        | Refusal::NodeTooOld { .. }
-        | Refusal::NodeNotLive(_)
-        | Refusal::JoinToken { .. }) => {
-            Status::internal(format!("the cluster refused an object's change with {refusal:?}"))
-        }
+        Refusal::StaleIncarnation(_) => unexpected("stale node incarnation"),
+        Refusal::UnknownNode(_) => unexpected("unknown node"),
+        Refusal::AlreadyInitialised => unexpected("the cluster is already initialized"),
+        Refusal::NodeNameTaken(name) => unexpected(&format!("node name {name} is already in use")),
+        Refusal::NodeTooOld { name, version, needed } => unexpected(&format!(
+            "node {name} runs version {version}, which does not support cluster level {needed}"
+        )),
+        Refusal::NodeNotLive(name) => unexpected(&format!("node {name} is not live")),
+        Refusal::JoinToken { id, .. } => unexpected(&format!("join token {id} is not valid")),
     }
+}
+
+/// The response for a refusal that only membership commands should get.
+fn unexpected(reason: &str) -> Status {
+    Status::internal(format!(
+        "the cluster rejected the write for an unexpected reason: {reason}"
+    ))
 }
 
 /// The answer for a write that is not known to be committed.
@@ -60,7 +67,7 @@ pub(crate) fn not_committed(failure: &ProposeFailure) -> Status {
             may_have_happened: false,
         } => Status::timeout(format!("{text}; nothing was written, so it is safe to try again")),
         ProposeFailure::DiskFull { .. } => Status::disk_full(format!(
-            "{text}; free space on that node, writes are then taken again without a restart"
+            "{text}; free disk space on that node, and writes resume without a restart"
         )),
         ProposeFailure::TooLarge { .. } => Status::object_too_large(text),
         ProposeFailure::Overloaded { .. } => Status::too_many_requests(text),
@@ -69,7 +76,7 @@ pub(crate) fn not_committed(failure: &ProposeFailure) -> Status {
 
 /// The answer for a linearizable read that could not be given.
 pub(crate) fn not_read(failure: &ReadFailure) -> Status {
-    let text = format!("{failure}; resourceVersion=0 reads what this node has");
+    let text = format!("{failure}; use resourceVersion=0 to read this node's local state");
     match failure {
         ReadFailure::NoQuorum { .. } | ReadFailure::NoLeader { .. } | ReadFailure::Stopped { .. } => {
             Status::unavailable(text)
@@ -84,7 +91,8 @@ fn conflict(key: &ObjectKey, expected: Option<u64>, actual: u64) -> Status {
             "the object has been modified; please apply your changes to the latest version and try again \
              (resourceVersion was {expected}, it is {actual})"
         ),
-        _ => "Precondition failed: the object is another one of the same name (its uid differs)".to_owned(),
+        _ => "Precondition failed: the UID does not match; the object was deleted and recreated with the same name"
+            .to_owned(),
     };
     Status::conflict(&Resource::stored(key.kind), &key.name, &why)
 }
@@ -94,9 +102,9 @@ pub(crate) fn object_of(outcome: Outcome) -> Result<Object, Status> {
     match outcome {
         Outcome::Object(object) => Ok(*object),
         Outcome::Refused(refusal) => Err(refused(refusal)),
-        other @ (Outcome::Done | Outcome::NodeId(_) | Outcome::Together(_)) => Err(Status::internal(format!(
-            "a write of an object ended with {other:?}; read the object to see what it did"
-        ))),
+        Outcome::Done | Outcome::NodeId(_) | Outcome::Together(_) => Err(Status::internal(
+            "the write did not return an object; read the object to check its state",
+        )),
     }
 }
 

@@ -58,7 +58,8 @@ impl LoginThrottle {
             count if count < self.burst => Ok(()),
             _ => Err(Refused::limited(
                 Status::too_many_requests(format!(
-                    "this sign-in has failed, as have too many from {address}; try one every {} seconds, or show what is right",
+                    "authentication failed, and there have been too many failures from {address}; retry at most once \
+                     every {} seconds, or use valid credentials",
                     self.forget.as_secs().max(1)
                 ))
                 .retry_after(self.forget),

@@ -81,48 +81,45 @@ pub fn describe() {
     describe_counter!(
         REQUESTS,
         Unit::Count,
-        "API requests answered, by verb, resource and HTTP code"
+        "API requests, by verb, resource and HTTP status code"
     );
     describe_histogram!(
         DURATION,
         Unit::Seconds,
-        "Time from a request's head to the head of its answer, watches left out, by verb and resource"
+        "Time from request headers to response headers, excluding watches, by verb and resource"
     );
     describe_counter!(
         WATCHES_REVOKED,
         Unit::Count,
-        "Watches that were ended because their caller lost the right, or their sign-in ended"
+        "Watches closed because the caller lost authorization or its credentials are no longer valid"
     );
     describe_gauge!(WATCHES, Unit::Count, "Open watches, by resource");
     describe_counter!(
         REFUSED,
         Unit::Count,
-        "Requests refused by a limit (requests, watches, session_watches, looks, body, time, managers, change_set, sign-ins, audit), and idle connections closed to make room (connections)"
+        "Requests rejected by a limit (requests, watches, session_watches, looks, body, time, managers, change_set, \
+         sign-ins, audit), and idle connections closed at the connection limit (connections)"
     );
-    describe_gauge!(
-        REHEARSALS,
-        Unit::Count,
-        "Dry runs that wait for the one that is being tried"
-    );
-    describe_counter!(SIGN_INS, Unit::Count, "Sign-ins of dashboards, by which a cookie began");
+    describe_gauge!(REHEARSALS, Unit::Count, "Dry runs queued behind the one in progress");
+    describe_counter!(SIGN_INS, Unit::Count, "Dashboard sign-ins that issued a session cookie");
     describe_counter!(
         SIGN_INS_FAILED,
         Unit::Count,
-        "Requests that nobody could be signed in for, by reason (nothing, malformed, unknown, expired, certificate, \
-         impersonation, cross-site, limited)"
+        "Authentication failures, by reason (nothing, malformed, unknown, expired, certificate, impersonation, \
+         cross-site, limited)"
     );
     describe_counter!(
         HANDSHAKES_FAILED,
         Unit::Count,
-        "TLS handshakes with clients of the API that failed, by reason (timeout, certificate, crowd: too many \
-         of one address had not shaken hands, other)"
+        "Failed TLS handshakes with API clients, by reason (timeout, certificate, crowd: too many pending handshakes \
+         from one address, other)"
     );
-    describe_counter!(AUDIT_LINES, Unit::Count, "Lines written to the audit log");
+    describe_counter!(AUDIT_LINES, Unit::Count, "Entries written to the audit log");
     describe_counter!(
         AUDIT_LOST,
         Unit::Count,
-        "Lines of the audit log that are lost, by reason (queue: a refusal waited too long; write: the file took it not; \
-         limit: refusals, failures and sign-ins beyond what is written of them, which a line counts)"
+        "Audit log entries dropped, by reason (queue: the queue was full; write: writing the file failed; limit: the \
+         rate limit on denials, failures and sign-ins)"
     );
     describe_gauge!(CONNECTIONS, Unit::Count, "Open connections to the API");
 }

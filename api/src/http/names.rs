@@ -31,5 +31,5 @@ pub(crate) const MISSING: &str = "their sessions are missing";
 /// What a list says of nodes that did not answer.
 pub(crate) fn not_answered(state: &State, nodes: &[NodeId], consequence: &str) -> Option<String> {
     let names: Vec<String> = nodes.iter().map(|node| node_name(state, *node)).collect();
-    (!names.is_empty()).then(|| format!("no answer from {}: {consequence}", names.join(", ")))
+    (!names.is_empty()).then(|| format!("no response from {}: {consequence}", names.join(", ")))
 }

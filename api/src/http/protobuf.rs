@@ -176,7 +176,7 @@ fn value(field: &Field, scalar: Scalar<'_>) -> Result<Option<Value>, ProtobufErr
             | Kind::Time
             | Kind::IntOrString,
             Scalar::Varint(_) | Scalar::Fixed,
-        ) => return Err(expects("a run of bytes")),
+        ) => return Err(expects("a byte string")),
         (Kind::Integer | Kind::Boolean, Scalar::Bytes(_) | Scalar::Fixed) => return Err(expects("a number")),
     })
 }

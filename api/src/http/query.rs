@@ -104,7 +104,7 @@ impl Parameters {
     pub(crate) fn of(uri: &Uri) -> Result<Parameters, Status> {
         Query::<Vec<(String, String)>>::try_from_uri(uri)
             .map(|Query(pairs)| Parameters(pairs))
-            .map_err(|error| Status::bad_request(format!("the query cannot be read: {error}")))
+            .map_err(|error| Status::bad_request(format!("invalid query string: {error}")))
     }
 
     /// The first value of a parameter; empty counts as absent.
@@ -171,7 +171,7 @@ impl Parameters {
             (freshness, Some("NotOlderThan")) => freshness,
             (_, Some(other)) => {
                 return Err(Status::bad_request(format!(
-                    "resourceVersionMatch={other}: supported are Exact and NotOlderThan"
+                    "resourceVersionMatch={other}: supported values are Exact and NotOlderThan"
                 )));
             }
         };
@@ -214,7 +214,7 @@ impl Parameters {
         let matching = self.get("resourceVersionMatch");
         if let Some(other) = matching.filter(|value| *value != "NotOlderThan" || initial.is_none()) {
             return Err(Status::bad_request(format!(
-                "resourceVersionMatch={other}: a watch takes only NotOlderThan, together with sendInitialEvents"
+                "resourceVersionMatch={other}: a watch supports only NotOlderThan, together with sendInitialEvents"
             )));
         }
         if initial.is_some() && matching.is_none() {
@@ -245,7 +245,7 @@ impl Parameters {
             Some("Ignore") => FieldValidation::Ignore,
             Some(other) => {
                 return Err(Status::bad_request(format!(
-                    "fieldValidation={other}: supported are Strict, Warn and Ignore"
+                    "fieldValidation={other}: supported values are Strict, Warn and Ignore"
                 )));
             }
         };
@@ -263,7 +263,9 @@ impl Parameters {
         match self.get("dryRun") {
             None => Ok(false),
             Some("All") => Ok(true),
-            Some(other) => Err(Status::bad_request(format!("dryRun={other}: supported is only All"))),
+            Some(other) => Err(Status::bad_request(format!(
+                "dryRun={other}: the only supported value is All"
+            ))),
         }
     }
 
@@ -297,7 +299,7 @@ impl Parameters {
         {
             None | Some("0" | "false" | "False") => Ok(false),
             Some("" | "1" | "true" | "True") => Ok(true),
-            Some(other) => Err(Status::bad_request(format!("{name}={other}: not true or false"))),
+            Some(other) => Err(Status::bad_request(format!("{name}={other}: must be true or false"))),
         }
     }
 
@@ -305,7 +307,7 @@ impl Parameters {
         self.get(name)
             .map(|text| {
                 text.parse()
-                    .map_err(|_| Status::bad_request(format!("{name}={text}: not a whole number from 0 on")))
+                    .map_err(|_| Status::bad_request(format!("{name}={text}: must be a non-negative integer")))
             })
             .transpose()
     }
@@ -376,11 +378,11 @@ mod tests {
             ("resourceVersionMatch=Exact", Err("unless resourceVersion is given")),
             (
                 "resourceVersion=7&resourceVersionMatch=Newest",
-                Err("supported are Exact"),
+                Err("supported values are Exact"),
             ),
             ("resourceVersion=7&continue=x", Err("forbidden with continue")),
-            ("resourceVersion=-1", Err("not a whole number")),
-            ("limit=ten", Err("limit=ten: not a whole number")),
+            ("resourceVersion=-1", Err("must be a non-negative integer")),
+            ("limit=ten", Err("limit=ten: must be a non-negative integer")),
         ];
         for (query, expected) in table {
             match (parameters(query).list(), expected) {

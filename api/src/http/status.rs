@@ -64,7 +64,7 @@ impl Status {
         Status::new(
             StatusCode::UNAUTHORIZED,
             "Unauthorized",
-            "Unauthorized: sign in with a client certificate of this cluster or with a token that is valid",
+            "Unauthorized: authenticate with a client certificate issued by this cluster or with a valid token",
         )
     }
 
@@ -94,7 +94,7 @@ impl Status {
         let mut status = Status::new(
             StatusCode::METHOD_NOT_ALLOWED,
             "MethodNotAllowed",
-            format!("{method} is not allowed on {path}; it takes {allowed}"),
+            format!("{method} is not allowed on {path}; allowed methods: {allowed}"),
         );
         status.0.allow = Some(allowed);
         status
@@ -106,7 +106,7 @@ impl Status {
             StatusCode::METHOD_NOT_ALLOWED,
             "MethodNotAllowed",
             format!(
-                "{} cannot be watched: they are computed when they are asked for; list them again instead",
+                "{} cannot be watched: they are computed on request; list them again instead",
                 resource.qualified()
             ),
         )
@@ -118,7 +118,7 @@ impl Status {
         Status::new(
             StatusCode::NOT_ACCEPTABLE,
             "NotAcceptable",
-            format!("none of the media types in \"Accept: {accept}\" is served; ask for application/json"),
+            format!("none of the media types in \"Accept: {accept}\" is supported; request application/json"),
         )
     }
 
@@ -201,7 +201,7 @@ impl Status {
     /// 415, naming what is accepted.
     pub(crate) fn unsupported_media_type(found: &str, accepted: &[&str], hint: &str) -> Status {
         let mut message = format!(
-            "the body has content type {found:?}; accepted are {}",
+            "the body has content type {found:?}; accepted types are {}",
             accepted.join(", ")
         );
         if !hint.is_empty() {
@@ -215,7 +215,7 @@ impl Status {
     pub(crate) fn invalid(resource: &Resource, name: &str, causes: Vec<Cause>) -> Status {
         let faults: Vec<String> = causes.iter().map(located).collect();
         let faults = match faults.as_slice() {
-            [] => "the object breaks a rule that was not named".to_owned(),
+            [] => "validation failed without a reported cause".to_owned(),
             [one] => one.clone(),
             many => format!("[{}]", many.join(", ")),
         };

@@ -1,25 +1,20 @@
-//! Schemas of the resources that are computed, which no stored type describes.
+//! OpenAPI schemas of the computed kinds, derived from their wire types.
 
-mod access;
-mod audit_record;
-mod change_set;
-mod endpoint_health;
-mod event;
-mod group;
-mod node;
-mod pin;
-mod pool;
-mod review;
-mod session;
-
+use schemars::JsonSchema;
 use serde_json::{Map, Value, json};
 
-use crate::catalog::{Computed, Resource};
+use crate::audit::AuditEntry;
+use crate::catalog::{AccessReview, Computed, Resource};
+use crate::resources::types::{
+    self, access, change_set, custom_resource, endpoint_health, event, node, pin, pool, review, session, session_group,
+};
 
 /// Begins the name of every component here.
 const PREFIX: &str = "dev.guideway.v1alpha1.";
 
 const OWN_GROUP: &str = "guideway.dev";
+
+const PRESERVE_UNKNOWN: &str = "x-kubernetes-preserve-unknown-fields";
 
 /// Name of the component that describes a resource's objects.
 pub(super) fn component_name(resource: &Resource) -> String {
@@ -34,34 +29,8 @@ pub(super) fn component_name(resource: &Resource) -> String {
 
 /// The components of a resource.
 pub(super) fn schemas(resource: &Resource, source: Computed) -> Map<String, Value> {
-    let (description, parts) = match source {
-        Computed::Event => event::parts_of(),
-        Computed::Node => node::parts_of(),
-        Computed::AuditRecord => audit_record::parts_of(),
-        Computed::Session => session::parts_of(),
-        Computed::Pin => pin::parts_of(),
-        Computed::SessionGroup => group::parts_of(),
-        Computed::Pool => pool::parts_of(),
-        Computed::EndpointHealth => endpoint_health::parts_of(),
-        Computed::RouteReview => review::parts_of(),
-        Computed::PoolReview => pool::review_parts(),
-        Computed::ChangeSet => change_set::parts_of(),
-        Computed::CustomResourceDefinition => (
-            "A read-only description of a stored kind.",
-            parts([
-                (
-                    "spec",
-                    json!({ "description": "Names, scope, versions and schemas.", "type": "object" }),
-                ),
-                (
-                    "status",
-                    json!({ "description": "Accepted names and stored versions.", "type": "object" }),
-                ),
-            ]),
-        ),
-        Computed::Access(review) => access::parts_of(review),
-    };
-    let description_of_metadata = "Name and identity.";
+    let body = body(source);
+    let description_of_metadata = "Standard object metadata.";
     let metadata = match resource.group {
         OWN_GROUP => json!({
             "description": description_of_metadata,
@@ -70,17 +39,17 @@ pub(super) fn schemas(resource: &Resource, source: Computed) -> Map<String, Valu
         // Its document has no stored kind, whose metadata could be referred to.
         _ => json!({ "description": description_of_metadata, "type": "object" }),
     };
-    let mut properties = Map::from_iter([
-        (
-            "apiVersion".to_owned(),
-            text("Group and version of the object's schema."),
-        ),
-        ("kind".to_owned(), text("Kind of the object.")),
-        ("metadata".to_owned(), metadata),
-    ]);
-    properties.extend(parts);
+    let mut properties = Map::new();
+    for (name, description) in [
+        ("apiVersion", "Group and version of the object's schema."),
+        ("kind", "Kind of the object."),
+    ] {
+        properties.insert(name.to_owned(), json!({ "description": description, "type": "string" }));
+    }
+    properties.insert("metadata".to_owned(), metadata);
+    properties.extend(body["properties"].as_object().cloned().unwrap_or_default());
     let root = json!({
-        "description": description,
+        "description": body["description"],
         "type": "object",
         "properties": properties,
         "x-kubernetes-group-version-kind": [{
@@ -92,40 +61,102 @@ pub(super) fn schemas(resource: &Resource, source: Computed) -> Map<String, Valu
     Map::from_iter([(component_name(resource), root)])
 }
 
-/// What a schema of this module is: a description of the object, and its parts below `metadata`.
-type Parts = (&'static str, Map<String, Value>);
-
-fn parts<const COUNT: usize>(fields: [(&str, Value); COUNT]) -> Map<String, Value> {
-    fields
-        .into_iter()
-        .map(|(name, schema)| (name.to_owned(), schema))
-        .collect()
+/// Schema of a kind without `apiVersion`, `kind` and `metadata`.
+fn body(source: Computed) -> Value {
+    match source {
+        Computed::Event => derived::<event::EventBody>(),
+        Computed::Node => derived::<node::NodeBody>(),
+        Computed::AuditRecord => derived::<AuditEntry>(),
+        Computed::Session => derived::<session::SessionBody>(),
+        Computed::Pin => derived::<pin::PinBody>(),
+        Computed::SessionGroup => derived::<session_group::GroupBody>(),
+        Computed::Pool => derived::<pool::PoolBody>(),
+        Computed::EndpointHealth => derived::<endpoint_health::HealthBody>(),
+        Computed::CustomResourceDefinition => derived::<custom_resource::DefinitionBody>(),
+        Computed::RouteReview => create_only::<review::RouteReviewSpec, review::RouteReviewStatus>(
+            "Reports which endpoint a client would reach, and why. Create-only; not stored.",
+        ),
+        Computed::PoolReview => create_only::<pool::PoolReviewSpec, pool::PoolReviewStatus>(
+            "Reports how applying an object would change the tables of a namespace. Create-only; not stored.",
+        ),
+        Computed::ChangeSet => create_only::<change_set::ChangeSetSpec, change_set::ChangeSetStatus>(
+            "Applies several objects atomically. Create-only; not stored.",
+        ),
+        Computed::Access(AccessReview::SelfSubjectAccess) => {
+            create_only::<access::SelfAccessSpec, access::AccessStatus>(
+                "Checks whether the caller may perform an action.",
+            )
+        }
+        Computed::Access(AccessReview::SubjectAccess) => {
+            create_only::<access::SubjectAccessSpec, access::AccessStatus>(
+                "Checks whether a user or group may perform an action.",
+            )
+        }
+        Computed::Access(AccessReview::LocalSubjectAccess) => {
+            create_only::<access::SubjectAccessSpec, access::AccessStatus>(
+                "Checks whether a user or group may perform an action in one namespace.",
+            )
+        }
+        Computed::Access(AccessReview::SelfSubjectRules) => create_only::<access::RulesSpec, access::RulesStatus>(
+            "Lists the actions that the caller may perform in a namespace.",
+        ),
+        Computed::Access(AccessReview::SelfSubject) => json!({
+            "description": "Reports the caller's user name and groups.",
+            "properties": { "status": derived::<access::SelfSubjectStatus>() },
+        }),
+    }
 }
 
-fn object<const COUNT: usize>(description: &str, fields: [(&str, Value); COUNT]) -> Value {
-    json!({ "description": description, "type": "object", "properties": parts(fields) })
+/// Schema of a kind whose request has a `spec` and whose response has a `status`.
+fn create_only<Spec: JsonSchema, Status: JsonSchema>(description: &str) -> Value {
+    let (spec, status) = (derived::<Spec>(), derived::<Status>());
+    json!({ "description": description, "properties": { "spec": spec, "status": status } })
 }
 
-fn list(description: &str, items: Value) -> Value {
-    json!({ "description": description, "type": "array", "items": items })
+fn derived<T: JsonSchema>() -> Value {
+    structural(&types::schema::<T>())
 }
 
-fn text(description: &str) -> Value {
-    json!({ "description": description, "type": "string" })
+/// Converts a generated JSON Schema to the published form: every field is optional and never `null`, integers are
+/// `int64`, enums are lists of strings, and there are no bounds or defaults.
+fn structural(generated: &Value) -> Value {
+    // An `Option` is either `anyOf: [T, null]` or has `null` among its types and enum values.
+    let schema = generated["anyOf"].get(0).unwrap_or(generated);
+    let values = enum_values(schema);
+    let kind = schema["type"].get(0).unwrap_or(&schema["type"]);
+    let mut published = Map::new();
+    if let Some(description) = generated["description"].as_str().or(schema["description"].as_str()) {
+        let words: Vec<&str> = description.split_whitespace().collect();
+        published.insert("description".to_owned(), words.join(" ").into());
+    }
+    if values.is_empty() {
+        published.insert("type".to_owned(), kind.clone());
+    } else {
+        published.insert("type".to_owned(), "string".into());
+        published.insert("enum".to_owned(), Value::Array(values));
+    }
+    if kind.as_str() == Some("integer") {
+        published.insert("format".to_owned(), "int64".into());
+    } else if schema["format"] == "date-time" {
+        published.insert("format".to_owned(), "date-time".into());
+    }
+    if let Some(fields) = schema["properties"].as_object() {
+        let fields = fields.iter().map(|(name, field)| (name.clone(), structural(field)));
+        published.insert("properties".to_owned(), Value::Object(fields.collect()));
+    }
+    if let Some(items) = schema.get("items") {
+        published.insert("items".to_owned(), structural(items));
+    }
+    if let Some(preserve) = schema.get(PRESERVE_UNKNOWN) {
+        published.insert(PRESERVE_UNKNOWN.to_owned(), preserve.clone());
+    }
+    Value::Object(published)
 }
 
-fn one_of(description: &str, values: &[&str]) -> Value {
-    json!({ "description": description, "type": "string", "enum": values })
-}
-
-fn time(description: &str) -> Value {
-    json!({ "description": description, "type": "string", "format": "date-time" })
-}
-
-fn boolean(description: &str) -> Value {
-    json!({ "description": description, "type": "boolean" })
-}
-
-fn integer(description: &str) -> Value {
-    json!({ "description": description, "type": "integer", "format": "int64" })
+/// The values of a string enum. Documented variants are generated as a `oneOf` of constants.
+fn enum_values(schema: &Value) -> Vec<Value> {
+    let listed = schema["enum"].as_array().into_iter().flatten();
+    let own = listed.chain(schema.get("const")).filter(|value| value.is_string());
+    let variants = schema["oneOf"].as_array().into_iter().flatten();
+    own.cloned().chain(variants.flat_map(enum_values)).collect()
 }

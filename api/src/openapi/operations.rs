@@ -70,7 +70,7 @@ impl Operations<'_> {
     fn refused_patch(&self) -> Value {
         let mut item = self.path_item(&[Verb::Patch], self.resource.namespaced, true);
         item["patch"]["responses"] = json!({
-            "405": { "description": "Objects of this kind are only created; nothing is kept that could be changed." },
+            "405": { "description": "This kind is create-only; objects are not stored and cannot be patched." },
         });
         item
     }
@@ -158,32 +158,28 @@ const BOOLEAN: &str = "boolean";
 
 /// What selects and sorts sessions besides their fields.
 const SESSION: &[Parameter] = &[
-    ("clientCIDR", STRING, "Only sessions of clients in this network."),
-    (
-        "minAge",
-        STRING,
-        "Only sessions accepted longer ago than this, such as 5m.",
-    ),
-    ("maxAge", STRING, "Only sessions accepted less long ago than this."),
-    ("minIdle", STRING, "Only sessions silent for longer than this."),
-    ("maxIdle", STRING, "Only sessions silent for less than this."),
+    ("clientCIDR", STRING, "Only sessions whose client is in this CIDR."),
+    ("minAge", STRING, "Only sessions older than this duration, such as 5m."),
+    ("maxAge", STRING, "Only sessions younger than this duration."),
+    ("minIdle", STRING, "Only sessions idle for longer than this duration."),
+    ("maxIdle", STRING, "Only sessions idle for less than this duration."),
     (
         "minBytes",
         STRING,
-        "Only sessions with more bytes than this both ways, such as 4Mi.",
+        "Only sessions that transferred more bytes than this in both directions together, such as 4Mi.",
     ),
 ];
 
 const SESSION_ORDER: &[Parameter] = &[(
     "sortBy",
     STRING,
-    "name, age, idle, bytes, rate, client or endpoint; with - before it the greatest come first.",
+    "Sort key: name, age, idle, bytes, rate, client or endpoint. Prefix it with - for descending order.",
 )];
 
 const SESSION_GROUPS: &[Parameter] = &[(
     "groupBy",
     STRING,
-    "Some of client, endpoint, listener, node, protocol and route, parted by commas; route,endpoint if absent.",
+    "Comma-separated list of client, endpoint, listener, node, protocol and route. Defaults to route,endpoint.",
 )];
 
 fn described((name, kind, text): &Parameter) -> Value {
@@ -195,20 +191,26 @@ fn parameters(verb: Verb) -> Vec<Value> {
         (
             "dryRun",
             STRING,
-            "All: try the write on the present state and keep nothing.",
+            "All: evaluate the write against the current state without persisting it.",
         ),
         (
             "fieldManager",
             STRING,
-            "Who writes, for metadata.managedFields; an apply needs it. The program in User-Agent if absent.",
+            "Name of the field manager in metadata.managedFields. Required for server-side apply; otherwise defaults \
+             to the program in User-Agent.",
         ),
         (
             "fieldValidation",
             STRING,
-            "What happens to unknown and duplicate fields: Strict refuses, Warn (default) warns, Ignore drops them.",
+            "Handling of unknown and duplicate fields: Strict rejects the request, Warn (default) returns warnings, \
+             Ignore drops them.",
         ),
     ];
-    const FORCE: &[Parameter] = &[("force", BOOLEAN, "An apply takes fields from other managers.")];
+    const FORCE: &[Parameter] = &[(
+        "force",
+        BOOLEAN,
+        "Force a server-side apply to take ownership of conflicting fields.",
+    )];
     const SELECT: &[Parameter] = &[
         ("labelSelector", STRING, "Only objects with these labels."),
         (
@@ -218,32 +220,44 @@ fn parameters(verb: Verb) -> Vec<Value> {
         ),
     ];
     const LIST: &[Parameter] = &[
-        ("limit", INTEGER, "Most objects in one answer."),
-        ("continue", STRING, "Token of the answer before."),
+        ("limit", INTEGER, "Maximum number of objects in the response."),
+        ("continue", STRING, "The continue token from the previous response."),
         (
             "resourceVersion",
             STRING,
-            "Unset: linearizable; 0: what this node has; else at least this version.",
+            "Unset: linearizable read. 0: this node's local state. Otherwise: at least this version.",
         ),
         ("resourceVersionMatch", STRING, "NotOlderThan or Exact."),
-        ("watch", BOOLEAN, "Follow changes instead of listing."),
+        ("watch", BOOLEAN, "Watch for changes instead of listing."),
         ("allowWatchBookmarks", BOOLEAN, "Send bookmarks on a watch."),
-        ("sendInitialEvents", BOOLEAN, "Begin a watch with every object."),
-        ("timeoutSeconds", INTEGER, "Longest life of a watch."),
+        (
+            "sendInitialEvents",
+            BOOLEAN,
+            "Start the watch with an ADDED event for every existing object.",
+        ),
+        ("timeoutSeconds", INTEGER, "Timeout of the watch, in seconds."),
     ];
     const READ: &[Parameter] = &[(
         "resourceVersion",
         STRING,
-        "Unset: linearizable; 0: what this node has; else at least this version.",
+        "Unset: linearizable read. 0: this node's local state. Otherwise: at least this version.",
     )];
     const DELETE: &[Parameter] = &[
         (
             "dryRun",
             STRING,
-            "All: try the delete on the present state and keep nothing.",
+            "All: evaluate the delete against the current state without persisting it.",
         ),
-        ("propagationPolicy", STRING, "Accepted; nothing here has dependents."),
-        ("gracePeriodSeconds", INTEGER, "Accepted; deletes are immediate."),
+        (
+            "propagationPolicy",
+            STRING,
+            "Accepted and ignored; no object has dependents.",
+        ),
+        (
+            "gracePeriodSeconds",
+            INTEGER,
+            "Accepted and ignored; deletes are immediate.",
+        ),
     ];
     let tables: &[&[Parameter]] = match verb {
         Verb::Get => &[READ],

@@ -133,3 +133,31 @@ fn referenced_name(property: &Value) -> &str {
     let reference = property.get("$ref").unwrap_or_else(|| &property["allOf"][0]["$ref"]);
     reference.as_str().expect("reference").rsplit('/').next().expect("name")
 }
+
+#[test]
+fn derived_schemas_are_inlined_and_have_only_optional_fields() {
+    let document = parsed("apis/guideway.dev/v1alpha1");
+    let fields = |kind: &str| &document["components"]["schemas"][format!("dev.guideway.v1alpha1.{kind}")]["properties"];
+    for kind in ["Session", "Node", "Pool", "RouteReview", "ChangeSet", "AuditRecord"] {
+        assert!(fields(kind).is_object(), "{kind}");
+        let mut body = fields(kind).clone();
+        body["metadata"].take();
+        let text = body.to_string();
+        for keyword in [
+            "$ref", "anyOf", "oneOf", "required", "nullable", "null", "default", "minimum",
+        ] {
+            assert!(!text.contains(&format!("\"{keyword}\"")), "{kind}: {keyword}");
+        }
+    }
+    let node = &fields("Node")["status"]["properties"];
+    assert_eq!(node["term"]["type"], "integer");
+    assert_eq!(node["clusterLevel"]["format"], "int64");
+    assert_eq!(
+        node["drain"]["properties"]["phase"]["enum"],
+        json!(["Draining", "Closing", "Drained", "Kept"])
+    );
+    let review = &fields("RouteReview")["spec"]["properties"];
+    assert_eq!(review["protocol"]["enum"], json!(["TCP", "TLS", "UDP"]));
+    assert_eq!(review["withObject"]["x-kubernetes-preserve-unknown-fields"], true);
+    assert_eq!(fields("AuditRecord")["time"]["format"], "date-time");
+}

@@ -54,8 +54,8 @@ pub(crate) struct Managers(pub(super) BTreeMap<Manager, Owned>);
 pub(crate) enum TooLarge {
     /// Managers that apply.
     #[error(
-        "{APPLIERS} managers apply to this object already, which is the limit; have one that is no longer used apply \
-         nothing but the object's name, or use its name"
+        "this object already has {APPLIERS} apply managers, which is the limit; remove an unused one by applying \
+         only the object's name as that manager, or reuse its name"
     )]
     Appliers,
     /// Bytes.

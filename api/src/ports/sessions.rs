@@ -54,7 +54,7 @@ pub struct FoundEvents {
 
 /// The node that carries a session did not answer in time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("node {node} did not answer in time")]
+#[error("node {node} did not respond in time")]
 pub struct NodeSilent {
     /// Which.
     pub node: NodeId,

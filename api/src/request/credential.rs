@@ -58,7 +58,7 @@ impl Credential {
             Credential::Cookie { cookie, .. } => match record(state, &cookie.token) {
                 None => Err(unknown(
                     &cookie.token,
-                    "it has been revoked; a cookie ends with its token",
+                    "it has been revoked, which also invalidates its cookies",
                 )),
                 // A node may be behind the one that gave the cookie out.
                 Some(token) if token.metadata.resource_version > cookie.version => Err(Refused::unauthorized(
@@ -121,11 +121,11 @@ pub(crate) fn bearer(state: &State, headers: &HeaderMap) -> Option<Result<Creden
     let Some(token) = token else {
         return Some(Err(Refused::unauthorized(
             AuthFailureKind::Malformed,
-            "the Authorization header holds no API token".to_owned(),
+            "the Authorization header contains no API token".to_owned(),
         )));
     };
     let Some(found) = record(state, token.id()) else {
-        return Some(Err(unknown(token.id(), "there is none of this id")));
+        return Some(Err(unknown(token.id(), "unknown token ID")));
     };
     let stored: Result<Digest, _> = found.spec.secret_hash.parse();
     if !stored.is_ok_and(|stored| stored.matches(&token.digest())) {

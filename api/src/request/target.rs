@@ -258,7 +258,10 @@ mod tests {
             let status = verb(path, method, watch).expect_err(path);
             assert_eq!(status["code"], 405, "{path}");
             let message = status["message"].as_str().expect("text");
-            assert!(message.ends_with(&format!("it takes {allowed}")), "{path}: {message}");
+            assert!(
+                message.ends_with(&format!("allowed methods: {allowed}")),
+                "{path}: {message}"
+            );
         }
     }
 }

@@ -37,7 +37,7 @@ impl View {
             Some("Object") => Include::Object,
             Some(other) => {
                 return Err(Status::bad_request(format!(
-                    "includeObject={other}: supported are None, Metadata and Object"
+                    "includeObject={other}: supported values are None, Metadata and Object"
                 )));
             }
         };

@@ -6,7 +6,7 @@ use axum::http::{Response, StatusCode};
 use guideway_model::State;
 use guideway_model::outcome::{Cause, CauseReason};
 use guideway_model::rbac::{Attributes, ResourceAttributes, User, authorize, held};
-use serde_json::{Value, json};
+use serde_json::json;
 
 use crate::catalog::AccessReview;
 use crate::context::Server;
@@ -15,6 +15,11 @@ use crate::http::query::WriteParameters;
 use crate::http::response;
 use crate::http::status::Status;
 use crate::request::target::Target;
+use crate::resources::types::access::{
+    AccessStatus, NonResourceAction, NonResourceRule, ResourceAction, ResourceRule, RulesSpec, RulesStatus,
+    SelfAccessSpec, SelfSubjectStatus, SubjectAccessSpec, UserInfo,
+};
+use crate::resources::types::{from_json, to_json};
 use crate::rest::decode;
 
 /// Answers `POST`: the review with its status.
@@ -34,24 +39,32 @@ pub(crate) fn create(
     let state = server.cluster.watch().borrow().state.clone();
     let invalid = |cause: Cause| Status::invalid(&target.resource, "", vec![cause]);
     let user = &target.caller.user;
+    let spec = &body["spec"];
     let status = match review {
-        AccessReview::SelfSubject => json!({ "userInfo": { "username": user.name, "groups": user.groups } }),
-        AccessReview::SelfSubjectRules => rules(&state, user, &body).map_err(invalid)?,
-        AccessReview::SelfSubjectAccess => decision(&state, user, &body).map_err(invalid)?,
-        AccessReview::SubjectAccess => {
-            let asked = subject(&body).map_err(invalid)?;
-            decision(&state, &asked, &body).map_err(invalid)?
+        AccessReview::SelfSubject => to_json(SelfSubjectStatus {
+            user_info: UserInfo {
+                username: user.name.clone(),
+                groups: user.groups.clone(),
+            },
+        }),
+        AccessReview::SelfSubjectRules => to_json(rules(&state, user, &from_json(spec)).map_err(invalid)?),
+        AccessReview::SelfSubjectAccess => {
+            let spec: SelfAccessSpec = from_json(spec);
+            let status = decision(&state, user, spec.resource_attributes, spec.non_resource_attributes);
+            to_json(status.map_err(invalid)?)
         }
-        AccessReview::LocalSubjectAccess => {
-            let asked = subject(&body).map_err(invalid)?;
-            let namespace = &body["spec"]["resourceAttributes"]["namespace"];
-            if namespace.as_str() != target.namespace.as_deref() {
+        AccessReview::SubjectAccess | AccessReview::LocalSubjectAccess => {
+            let namespace = &spec["resourceAttributes"]["namespace"];
+            let spec: SubjectAccessSpec = from_json(spec);
+            let asked = subject(&spec).map_err(invalid)?;
+            if matches!(review, AccessReview::LocalSubjectAccess) && namespace.as_str() != target.namespace.as_deref() {
                 return Err(invalid(fault(
                     "spec.resourceAttributes.namespace",
                     format!("{namespace}: must be the namespace of the review"),
                 )));
             }
-            decision(&state, &asked, &body).map_err(invalid)?
+            let status = decision(&state, &asked, spec.resource_attributes, spec.non_resource_attributes);
+            to_json(status.map_err(invalid)?)
         }
     };
     body["status"] = status;
@@ -61,46 +74,36 @@ pub(crate) fn create(
 }
 
 /// Whom a review asks about.
-fn subject(body: &Value) -> Result<User, Cause> {
-    let spec = &body["spec"];
-    let groups = spec["groups"].as_array().map(Vec::as_slice).unwrap_or_default();
-    let groups: Vec<String> = groups.iter().filter_map(Value::as_str).map(str::to_owned).collect();
-    let name = spec["user"].as_str().unwrap_or_default();
-    if name.is_empty() && groups.is_empty() {
-        return Err(fault("spec.user", "must be set, or spec.groups must".to_owned()));
+fn subject(spec: &SubjectAccessSpec) -> Result<User, Cause> {
+    if spec.user.is_empty() && spec.groups.is_empty() {
+        return Err(fault("spec.user", "must be set if spec.groups is empty".to_owned()));
     }
     // Whoever is asked about as not signed in is in no group of those who have.
     Ok(User {
-        name: name.to_owned(),
-        groups,
+        name: spec.user.clone(),
+        groups: spec.groups.clone(),
     })
 }
 
-fn decision(state: &State, user: &User, body: &Value) -> Result<Value, Cause> {
-    let spec = &body["spec"];
-    let text = |part: &'static str, field: &str| spec[part][field].as_str().unwrap_or_default();
-    let attributes = match (
-        spec["resourceAttributes"].is_object(),
-        spec["nonResourceAttributes"].is_object(),
-    ) {
-        (true, false) => {
-            let of = |field| text("resourceAttributes", field);
-            Attributes::resource(
-                of("verb"),
-                ResourceAttributes {
-                    group: of("group"),
-                    resource: of("resource"),
-                    subresource: of("subresource"),
-                    namespace: of("namespace"),
-                    name: of("name"),
-                },
-            )
-        }
-        (false, true) => Attributes::path(
-            text("nonResourceAttributes", "verb"),
-            text("nonResourceAttributes", "path"),
+fn decision(
+    state: &State,
+    user: &User,
+    resource: Option<ResourceAction>,
+    non_resource: Option<NonResourceAction>,
+) -> Result<AccessStatus, Cause> {
+    let attributes = match (&resource, &non_resource) {
+        (Some(action), None) => Attributes::resource(
+            &action.verb,
+            ResourceAttributes {
+                group: &action.group,
+                resource: &action.resource,
+                subresource: &action.subresource,
+                namespace: &action.namespace,
+                name: &action.name,
+            },
         ),
-        (true, true) | (false, false) => {
+        (None, Some(action)) => Attributes::path(&action.verb, &action.path),
+        (Some(_), Some(_)) | (None, None) => {
             return Err(fault(
                 "spec",
                 "must have exactly one of resourceAttributes and nonResourceAttributes".to_owned(),
@@ -108,34 +111,39 @@ fn decision(state: &State, user: &User, body: &Value) -> Result<Value, Cause> {
         }
     };
     let decision = authorize(state, user, &attributes);
-    let mut status = json!({ "allowed": decision.allowed });
-    if !decision.reason.is_empty() {
-        status["reason"] = Value::from(decision.reason);
-    }
-    Ok(status)
+    Ok(AccessStatus {
+        allowed: decision.allowed,
+        reason: Some(decision.reason).filter(|reason| !reason.is_empty()),
+    })
 }
 
-fn rules(state: &State, user: &User, body: &Value) -> Result<Value, Cause> {
-    let namespace = body["spec"]["namespace"].as_str().unwrap_or_default();
-    if namespace.is_empty() {
+fn rules(state: &State, user: &User, spec: &RulesSpec) -> Result<RulesStatus, Cause> {
+    if spec.namespace.is_empty() {
         return Err(fault("spec.namespace", "must be set".to_owned()));
     }
-    let (mut resources, mut paths) = (Vec::new(), Vec::new());
-    for grant in held(state, user, namespace) {
+    let (mut resource_rules, mut non_resource_rules) = (Vec::new(), Vec::new());
+    for grant in held(state, user, &spec.namespace) {
         for rule in grant.rules.iter() {
             if rule.non_resource_urls.is_empty() {
-                resources.push(json!({
-                    "verbs": rule.verbs,
-                    "apiGroups": rule.api_groups,
-                    "resources": rule.resources,
-                    "resourceNames": rule.resource_names,
-                }));
+                resource_rules.push(ResourceRule {
+                    verbs: rule.verbs.clone(),
+                    api_groups: rule.api_groups.clone(),
+                    resources: rule.resources.clone(),
+                    resource_names: rule.resource_names.clone(),
+                });
             } else {
-                paths.push(json!({ "verbs": rule.verbs, "nonResourceURLs": rule.non_resource_urls }));
+                non_resource_rules.push(NonResourceRule {
+                    verbs: rule.verbs.clone(),
+                    non_resource_urls: rule.non_resource_urls.clone(),
+                });
             }
         }
     }
-    Ok(json!({ "resourceRules": resources, "nonResourceRules": paths, "incomplete": false }))
+    Ok(RulesStatus {
+        resource_rules,
+        non_resource_rules,
+        incomplete: false,
+    })
 }
 
 fn fault(field: &str, message: String) -> Cause {

@@ -12,9 +12,8 @@ use axum::body::Body;
 use axum::http::Response;
 use guideway_model::meta::Timestamp;
 use guideway_model::{NodeId, State};
-use serde_json::{Value, json};
+use serde_json::Value;
 
-use crate::catalog::api_version;
 use crate::catalog::selector::FieldTerm;
 use crate::context::Server;
 use crate::http::clock::now;
@@ -25,6 +24,7 @@ use crate::http::status::Status;
 use crate::ports::{AuditLine, AuditQuery, AuditTest};
 use crate::request::selection::Selection;
 use crate::request::target::Target;
+use crate::resources::types::{self, Metadata};
 use crate::rest::list::list_metadata;
 
 use self::merge::{Cursor, merge};
@@ -91,12 +91,12 @@ pub(crate) async fn list(server: &Server, target: &Target, parameters: &Paramete
     let mut response = response::json(axum::http::StatusCode::OK, &list);
     let lost = state.nodes().filter(|(_, record)| !record.live).map(|(node, _)| node);
     let silent: Vec<NodeId> = found.silent.into_iter().chain(lost).collect();
-    let mut warnings = Vec::from_iter(not_answered(&state, &silent, "what is in their audit logs is missing"));
+    let mut warnings = Vec::from_iter(not_answered(&state, &silent, "their audit records are missing"));
     if !off.is_empty() {
-        warnings.push(format!("no audit log is kept by {}: see audit.to", off.join(", ")));
+        warnings.push(format!("the audit log is disabled on {}: see audit.to", off.join(", ")));
     }
     if chosen.is_empty() && token.is_none() {
-        warnings.push("records of the last 24 hours; --field-selector since=168h shows those of a week".to_owned());
+        warnings.push("showing records of the last 24 hours; use --field-selector since=168h for a week".to_owned());
     }
     response::warn(&mut response, &warnings);
     Ok(response)
@@ -146,7 +146,7 @@ fn since_when(term: &FieldTerm) -> Result<Timestamp, Status> {
     moment.filter(|_| term.equal).ok_or_else(|| {
         let value: String = term.value.chars().take(100).collect();
         Status::bad_request(format!(
-            "fieldSelector: since: {value:?}: must be = and a span of time such as 15m or 24h, or a time such as \
+            "fieldSelector: since: {value:?}: must use = with a duration such as 15m or 24h, or a timestamp such as \
              2026-01-31T12:00:00Z"
         ))
     })
@@ -154,17 +154,12 @@ fn since_when(term: &FieldTerm) -> Result<Timestamp, Status> {
 
 fn encode(state: &State, target: &Target, node: NodeId, line: &AuditLine) -> Value {
     let place = format!("{:x}-{:x}", line.place.file, line.place.offset);
-    let mut object = json!({
-        "apiVersion": api_version(target.resource.group, target.version),
-        "kind": target.resource.name,
-        "metadata": {
-            "name": format!("{}-{place}", node_name(state, node)),
-            "uid": format!("audit-{node}-{place}"),
-            "creationTimestamp": line.time(),
-        },
-    });
-    if let Value::Object(object) = &mut object {
-        object.extend(line.fields.clone());
-    }
-    object
+    let metadata = Metadata {
+        name: format!("{}-{place}", node_name(state, node)),
+        uid: format!("audit-{node}-{place}"),
+        creation_timestamp: Some(line.time().to_owned()),
+        ..Metadata::default()
+    };
+    // The line was written from an `AuditEntry`. It is passed on unparsed, because a newer node may have added fields.
+    types::object(target, metadata, &line.fields)
 }

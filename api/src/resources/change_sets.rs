@@ -9,7 +9,7 @@ use guideway_model::command::Part;
 use guideway_model::object::ObjectKey;
 use guideway_model::outcome::{Cause, CauseReason};
 use guideway_model::{Command, Kind, Object, Outcome, Refusal, State};
-use serde_json::{Value, json};
+use serde_json::Value;
 
 use crate::auth::authorization;
 use crate::catalog::{Resource, Source, Verb};
@@ -21,6 +21,8 @@ use crate::http::status::Status;
 use crate::http::{metrics, response};
 use crate::request::target::Target;
 use crate::resources::reviews::{Received, complete, received};
+use crate::resources::types::change_set::{AppliedObject, ApplyResult, ChangeSetSpec, ChangeSetStatus};
+use crate::resources::types::{RawObject, field_names, from_json, to_json};
 use crate::rest::apply::Request;
 use crate::rest::decode;
 use crate::rest::dry_run::DryRun;
@@ -29,8 +31,6 @@ use crate::rest::write::{Planned, stored};
 
 /// Objects in one set; a longer one is refused with 422. Each is worked on by every node while other writes wait.
 const OBJECTS: usize = 1000;
-/// The result for an object that was as it should be.
-const UNCHANGED: &str = "Unchanged";
 
 /// One object that is to be applied.
 struct Item {
@@ -45,7 +45,7 @@ struct Item {
 struct Write {
     command: Command,
     /// What the answer calls it.
-    result: &'static str,
+    result: ApplyResult,
     /// What the client is told of it.
     warnings: Vec<String>,
 }
@@ -67,7 +67,7 @@ pub(crate) async fn create(
         mut body,
         name,
         warnings,
-    } = received(target, parameters, payload, &["objects"])?;
+    } = received(target, parameters, payload, &field_names::<ChangeSetSpec>())?;
     let invalid = |cause| Status::invalid(&target.resource, &name, vec![cause]);
     let manifests = manifests(&mut body).map_err(invalid)?;
     let items = manifests.into_iter().enumerate();
@@ -86,7 +86,7 @@ pub(crate) async fn create(
         );
     }
     let (results, applied_warnings) = apply(server, &items, &requests, parameters.dry_run).await?;
-    complete(&mut body, json!({ "objects": results }));
+    complete(&mut body, to_json(ChangeSetStatus { objects: results }));
     let mut response = response::json(StatusCode::CREATED, &target.view.one(target, body));
     response::warn(&mut response, &[warnings, applied_warnings].concat());
     Ok(response)
@@ -100,18 +100,19 @@ fn manifests(body: &mut Value) -> Result<Vec<Value>, Cause> {
         message,
     };
     let spec = body.as_object_mut().and_then(|body| body.shift_remove("spec"));
-    let objects = spec.and_then(|mut spec| spec.get_mut("objects").map(Value::take));
-    match objects.unwrap_or_default() {
+    let spec: ChangeSetSpec = from_json(&spec.unwrap_or_default());
+    match spec.objects {
         Value::Array(manifests) if manifests.len() > OBJECTS => {
             metrics::refused(metrics::Bound::ChangeSet);
             let found = manifests.len();
-            let message = format!("there are {found}, and at most {OBJECTS} are applied together; send several sets");
+            let message =
+                format!("has {found} objects, and the limit is {OBJECTS}; split them into several change sets");
             Err(fault(CauseReason::FieldValueTooMany, message))
         }
         Value::Array(manifests) if !manifests.is_empty() => Ok(manifests),
         Value::Array(_) | Value::Null => Err(fault(
             CauseReason::FieldValueRequired,
-            "must have the manifests that are to be applied".to_owned(),
+            "must contain at least one manifest".to_owned(),
         )),
         _ => Err(fault(
             CauseReason::FieldValueTypeInvalid,
@@ -129,7 +130,7 @@ fn check_once(items: &[Item]) -> Result<(), Cause> {
             field: item.place.clone(),
             reason: CauseReason::FieldValueDuplicate,
             message: format!(
-                "{} {:?} is in the set twice",
+                "{} {:?} appears twice in the change set",
                 item.target.resource.qualified(),
                 item.target.name()
             ),
@@ -149,7 +150,7 @@ impl Item {
                 field: format!("{place}.kind"),
                 reason: CauseReason::FieldValueNotSupported,
                 message: format!(
-                    "{:?} of {:?} is no kind that is stored here; remove it, or use `guideway apply --skip-unknown`",
+                    "kind {:?} of {:?} is not supported; remove it, or use `guideway apply --skip-unknown`",
                     text("kind"),
                     text("apiVersion")
                 ),
@@ -160,7 +161,7 @@ impl Item {
             return Err(Cause {
                 field: format!("{place}.metadata.name"),
                 reason: CauseReason::FieldValueRequired,
-                message: "must be there: what is applied has a name".to_owned(),
+                message: "is required for server-side apply".to_owned(),
             });
         }
         let namespace = match decode::metadata_text(&manifest, "namespace") {
@@ -206,7 +207,7 @@ impl Item {
             };
             return Ok(Write {
                 command,
-                result: UNCHANGED,
+                result: ApplyResult::Unchanged,
                 warnings: told(&request.warnings),
             });
         };
@@ -215,8 +216,8 @@ impl Item {
         }
         Ok(Write {
             result: match &planned.command {
-                Command::Create { .. } => "Created",
-                _ => "Configured",
+                Command::Create { .. } => ApplyResult::Created,
+                _ => ApplyResult::Configured,
             },
             warnings: told(&planned.warnings),
             command: server.sealed(planned.command, state)?,
@@ -244,7 +245,7 @@ async fn apply(
     items: &[Item],
     requests: &[Request<'_>],
     dry_run: bool,
-) -> Result<(Vec<Value>, Vec<String>), Status> {
+) -> Result<(Vec<AppliedObject>, Vec<String>), Status> {
     for turn in 0..TRIES {
         // What is written is compared with what is there, so the first look may be at what this node has. It is not enough to
         // refuse something, or to leave everything as it is.
@@ -262,16 +263,16 @@ async fn apply(
         });
         let mut writes = match writes.collect::<Result<Vec<Write>, Status>>() {
             Err(status) if !is_first => return Err(status),
-            Ok(writes) if !is_first || writes.iter().any(|write| write.result != UNCHANGED) => writes,
+            Ok(writes) if !is_first || writes.iter().any(|write| write.result != ApplyResult::Unchanged) => writes,
             Ok(_) | Err(_) => continue,
         };
-        let results: Vec<&str> = writes.iter().map(|write| write.result).collect();
+        let results: Vec<ApplyResult> = writes.iter().map(|write| write.result).collect();
         let mut warnings: Vec<String> = writes
             .iter_mut()
             .flat_map(|write| std::mem::take(&mut write.warnings))
             .collect();
         warnings.extend(warnings_of_state(&state, items, &writes));
-        let written = if results.iter().all(|result| *result == UNCHANGED) {
+        let written = if results.iter().all(|result| *result == ApplyResult::Unchanged) {
             unchanged(&state, items)?
         } else {
             let commands = writes.into_iter().map(|write| write.command).collect();
@@ -281,15 +282,19 @@ async fn apply(
             }
         };
         warnings.extend(written.warnings);
-        let answer = |((item, result), object): ((&Item, &str), &Object)| {
+        let answer = |((item, result), object): ((&Item, ApplyResult), &Object)| {
             let object = server.opened(object)?.encode(item.target.version);
-            Ok(json!({ "result": result, "object": object }))
+            Ok(AppliedObject {
+                result,
+                object: RawObject(object),
+            })
         };
         let each = items.iter().zip(results).zip(&written.objects);
         return Ok((each.map(answer).collect::<Result<_, Status>>()?, warnings));
     }
     Err(Status::too_many_requests(format!(
-        "some of these objects were changed by others {TRIES} times while they were applied; nothing was written, try again"
+        "some of these objects were modified concurrently {TRIES} times during the apply; nothing was written, try \
+         again"
     )))
 }
 

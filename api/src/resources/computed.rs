@@ -63,7 +63,7 @@ async fn find(server: &Server, target: &Target, source: Computed, parameters: &P
         Computed::SessionGroup => sessions::groups::find(server, target, parameters).await,
         Computed::EndpointHealth => endpoint_health::find(server, target, parameters).await,
         _ => Err(Status::internal(format!(
-            "{} were looked at, and nothing says how",
+            "listing is not implemented for {}",
             target.resource.qualified()
         ))),
     }
@@ -120,7 +120,7 @@ pub(crate) async fn handle(
             access_reviews::create(server, target, review, &parameters.write(&head.headers)?, &payload)
         }
         _ => Err(Status::internal(format!(
-            "{} was let through on {}, which does not take it",
+            "{} is not implemented for {}",
             verb.as_str(),
             target.resource.qualified()
         ))),

@@ -14,6 +14,11 @@ use crate::http::status::Status;
 use crate::request::selection::Selection;
 use crate::request::target::Target;
 use crate::resources::computed::Listing;
+use crate::resources::types::custom_resource::{
+    DefinitionBody, DefinitionCondition, DefinitionNames, DefinitionSchema, DefinitionSpec, DefinitionStatus,
+    DefinitionVersion,
+};
+use crate::resources::types::{self, Metadata, RawObject};
 
 /// The release of the Gateway API that is served.
 const BUNDLE_VERSION: &str = "v1.6.1";
@@ -46,43 +51,55 @@ fn name(kind: Kind) -> String {
 
 fn encode(kind: Kind) -> Value {
     let info = kind.info();
-    let names = json!({
-        "kind": info.name,
-        "listKind": format!("{}List", info.name),
-        "plural": info.plural,
-        "singular": info.singular,
-        "shortNames": info.short_names,
-    });
-    let versions = std::iter::once(&info.version)
-        .chain(info.accepted_versions)
-        .map(|version| {
-            json!({
-                "name": version,
-                "served": true,
-                "storage": *version == info.version,
-                "subresources": if info.has_status { json!({ "status": {} }) } else { json!({}) },
-                "schema": { "openAPIV3Schema": schema::structural(kind) },
-            })
-        });
-    let mut metadata = json!({ "name": name(kind), "uid": format!("crd-{}", name(kind)) });
-    if info.group == GATEWAY_GROUP {
-        metadata["annotations"] = json!({
-            "gateway.networking.k8s.io/bundle-version": BUNDLE_VERSION,
-            "gateway.networking.k8s.io/channel": "standard",
-        });
-    }
-    let conditions =
-        ["NamesAccepted", "Established"].map(|name| json!({ "type": name, "status": "True", "reason": "BuiltIn" }));
-    json!({
-        "apiVersion": "apiextensions.k8s.io/v1",
-        "kind": "CustomResourceDefinition",
-        "metadata": metadata,
-        "spec": {
-            "group": info.group,
-            "names": names,
-            "scope": if info.namespaced { "Namespaced" } else { "Cluster" },
-            "versions": versions.collect::<Vec<Value>>(),
+    let names = DefinitionNames {
+        kind: info.name,
+        list_kind: format!("{}List", info.name),
+        plural: info.plural,
+        singular: info.singular,
+        short_names: info.short_names.to_vec(),
+    };
+    let versions = std::iter::once(&info.version).chain(info.accepted_versions);
+    let versions = versions.copied().map(|version| DefinitionVersion {
+        name: version,
+        served: true,
+        storage: version == info.version,
+        subresources: RawObject(if info.has_status {
+            json!({ "status": {} })
+        } else {
+            json!({})
+        }),
+        schema: DefinitionSchema {
+            open_api: RawObject(schema::structural(kind)),
         },
-        "status": { "acceptedNames": names, "conditions": conditions, "storedVersions": [info.version] },
-    })
+    });
+    let mut metadata = Metadata {
+        name: name(kind),
+        uid: format!("crd-{}", name(kind)),
+        ..Metadata::default()
+    };
+    if info.group == GATEWAY_GROUP {
+        metadata.annotations.extend([
+            ("gateway.networking.k8s.io/bundle-version", BUNDLE_VERSION),
+            ("gateway.networking.k8s.io/channel", "standard"),
+        ]);
+    }
+    let conditions = ["NamesAccepted", "Established"].map(|kind| DefinitionCondition {
+        kind,
+        status: "True",
+        reason: "BuiltIn",
+    });
+    let body = DefinitionBody {
+        spec: DefinitionSpec {
+            group: info.group,
+            names: names.clone(),
+            scope: if info.namespaced { "Namespaced" } else { "Cluster" },
+            versions: versions.collect(),
+        },
+        status: DefinitionStatus {
+            accepted_names: names,
+            conditions: conditions.into(),
+            stored_versions: vec![info.version],
+        },
+    };
+    types::object_of_kind("apiextensions.k8s.io/v1", "CustomResourceDefinition", metadata, body)
 }

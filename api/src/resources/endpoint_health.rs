@@ -10,9 +10,8 @@ use guideway_model::health::{Probe, Verdict, Watched};
 use guideway_model::meta::{Timestamp, Uid, UnixMillis};
 use guideway_model::node::NodeRecord;
 use guideway_model::object::ObjectKey;
-use serde_json::{Map, Value, json};
+use serde_json::Value;
 
-use crate::catalog::api_version;
 use crate::context::Server;
 use crate::http::blocking::blocking;
 use crate::http::names::{node_name, not_answered};
@@ -23,6 +22,10 @@ use crate::ports::FoundProbes;
 use crate::request::selection::Selection;
 use crate::request::target::Target;
 use crate::resources::computed::Listing;
+use crate::resources::types::endpoint_health::{
+    Health, HealthBody, HealthCheck, HealthSpec, HealthStatus, HealthVote, NodeEjection, NodeHealth, ProbeResult,
+};
+use crate::resources::types::{self, Metadata};
 
 /// Fields that they can be selected by.
 const FIELDS: &[&str] = &[
@@ -49,39 +52,34 @@ pub(crate) async fn get(server: &Server, target: &Target, parameters: &Parameter
     let found = rows(&state, target.namespace.as_deref()).find(|row| row.name == target.name());
     let row = found.ok_or_else(|| Status::not_found(&target.resource, target.name()))?;
     let probes = server.cluster.met(row.watched.clone()).await;
-    let mut object = row.encode(&state, target);
+    let mut status = row.status(&state);
     let route = state.get(row.route).map(|route| route.meta().uid.clone());
-    add_met(&mut object, &state, &probes, route.as_ref());
+    add_met(&mut status, &state, &probes, route.as_ref());
+    let object = row.encode(target, status);
     let mut response = response::json(StatusCode::OK, &target.view.one(target, object));
-    let silent = not_answered(&state, &probes.silent, "what they have met is missing");
+    let silent = not_answered(&state, &probes.silent, "their probe results and ejections are missing");
     response::warn(&mut response, silent.as_slice());
     Ok(response)
 }
 
 /// Adds to what each node says what its last probe came to, and whether it lets sessions of the route pass the endpoint by.
 /// Only one object at a time has it: every node is asked.
-fn add_met(object: &mut Value, state: &State, probes: &FoundProbes, route: Option<&Uid>) {
-    let nodes = object.pointer_mut("/status/nodes").and_then(Value::as_array_mut);
-    for said in nodes.into_iter().flatten() {
-        let mut own = probes
-            .met
-            .iter()
-            .filter(|(id, _)| node_name(state, *id) == said["name"]);
-        let Some((_, met)) = own.next() else { continue };
+fn add_met(status: &mut HealthStatus, state: &State, probes: &FoundProbes, route: Option<&Uid>) {
+    for node in &mut status.nodes {
+        let own = probes.met.iter().find(|(id, _)| node_name(state, *id) == node.name);
+        let Some((_, met)) = own else { continue };
         let mut ejections = met.ejections.iter();
-        if let Some(ejection) = ejections.find(|ejection| Some(&ejection.pool.route) == route) {
-            said["ejected"] = json!({"reason": ejection.cause.word(), "leftMs": ejection.left_ms});
-        }
-        if let Some(last) = &met.probe {
-            said["lastProbe"] = json!({
-                "passed": last.passed,
-                "tookUs": last.took_us,
-                "ageMs": last.age_ms,
-            });
-            if !last.reason.is_empty() {
-                said["lastProbe"]["reason"] = Value::from(last.reason.as_str());
-            }
-        }
+        let ejection = ejections.find(|ejection| Some(&ejection.pool.route) == route);
+        node.ejected = ejection.map(|ejection| NodeEjection {
+            reason: ejection.cause.into(),
+            left_ms: ejection.left_ms,
+        });
+        node.last_probe = met.probe.as_ref().map(|last| ProbeResult {
+            passed: last.passed,
+            took_us: last.took_us,
+            age_ms: last.age_ms,
+            reason: non_empty(&last.reason),
+        });
     }
 }
 
@@ -107,7 +105,7 @@ pub(crate) async fn find(server: &Server, target: &Target, parameters: &Paramete
             .filter(|_| more)
             .map(|row| format!("{FORMAT}{}", row.place()));
         Ok(Listing {
-            items: rows.iter().map(|row| row.encode(&state, &target)).collect(),
+            items: rows.iter().map(|row| row.encode(&target, row.status(&state))).collect(),
             warnings: Vec::new(),
             next: token,
         })
@@ -118,7 +116,8 @@ pub(crate) async fn find(server: &Server, target: &Target, parameters: &Paramete
 /// The last one of the page before is not there any more.
 fn gone() -> Status {
     Status::expired(
-        "The provided continue parameter names an endpoint that is not checked any more; start a new list without it",
+        "The provided continue parameter refers to an endpoint that is no longer health-checked; start a new list \
+         without it",
         None,
     )
 }
@@ -127,7 +126,8 @@ fn decode_token(text: &str) -> Result<String, Status> {
     let place = text.strip_prefix(FORMAT).map(str::to_owned);
     place.ok_or_else(|| {
         Status::bad_request(
-            "continue key is not valid: it was not given out by a list of endpoint healths; start again without it",
+            "continue key is not valid: it was not issued by a list of EndpointHealth objects; restart the list \
+             without it",
         )
     })
 }
@@ -186,78 +186,64 @@ impl Row<'_> {
         format!("{}/{}", self.route.namespace, self.route.name)
     }
 
-    fn encode(&self, state: &State, target: &Target) -> Value {
+    fn encode(&self, target: &Target, status: HealthStatus) -> Value {
         let check = &self.watched.check;
-        let check = if check.probe == Probe::Sessions {
-            json!({"type": check.probe.word()})
-        } else {
-            json!({
-                "type": check.probe.word(),
-                "target": self.watched.target().to_string(),
-                "intervalMs": check.interval_ms,
-                "timeoutMs": check.timeout_ms,
-                "unhealthyThreshold": check.unhealthy_threshold,
-                "healthyThreshold": check.healthy_threshold,
-            })
+        let active = check.probe != Probe::Sessions;
+        let spec = HealthSpec {
+            route: self.route_name(),
+            route_kind: self.route.kind.info().name,
+            endpoint: self.watched.endpoint,
+            check: HealthCheck {
+                kind: check.probe.word(),
+                target: active.then(|| self.watched.target()),
+                interval_ms: active.then_some(check.interval_ms),
+                timeout_ms: active.then_some(check.timeout_ms),
+                unhealthy_threshold: active.then_some(check.unhealthy_threshold),
+                healthy_threshold: active.then_some(check.healthy_threshold),
+            },
         };
-        json!({
-            "apiVersion": api_version(target.resource.group, target.version),
-            "kind": target.resource.name,
-            "metadata": {
-                "name": self.name,
-                "namespace": self.route.namespace,
-                "uid": format!("endpoint-health-{}-{}", self.route.namespace, self.name),
-            },
-            "spec": {
-                "route": self.route_name(),
-                "routeKind": self.route.kind.info().name,
-                "endpoint": self.watched.endpoint.to_string(),
-                "check": check,
-            },
-            "status": self.status(state),
-        })
+        let uid = format!("endpoint-health-{}-{}", self.route.namespace, self.name);
+        let metadata = Metadata::namespaced(&self.route.namespace, self.name.clone(), uid);
+        types::object(target, metadata, HealthBody { spec, status })
     }
 
-    fn status(&self, state: &State) -> Value {
+    fn status(&self, state: &State) -> HealthStatus {
         let unknown = Verdict::default();
         let verdict = state.verdict(&self.watched).unwrap_or(&unknown);
-        let mut status = Map::new();
-        status.insert("health".to_owned(), Value::from(word(verdict.down)));
-        status.insert(
-            "takesSessions".to_owned(),
-            Value::from(state.takes_sessions(self.route, self.watched.endpoint)),
-        );
-        if !verdict.reason.is_empty() {
-            status.insert("reason".to_owned(), Value::from(verdict.reason.as_str()));
-        }
-        for (field, time) in [("since", Some(verdict.since)), ("returnsAt", verdict.rises)] {
-            if let Some(time) = time.filter(|time| *time > UnixMillis(0)) {
-                status.insert(field.to_owned(), Value::from(Timestamp::from(time).to_string()));
-            }
-        }
-        status.insert("relapses".to_owned(), Value::from(verdict.relapses));
+        let timestamp = |time: UnixMillis| (time > UnixMillis(0)).then(|| Timestamp::from(time));
         let live = state.nodes().filter(|(_, record)| record.live);
         let nodes = live.map(|(id, record)| said(record, verdict, verdict.votes.get(&id)));
-        status.insert("nodes".to_owned(), nodes.collect());
-        Value::Object(status)
+        HealthStatus {
+            health: if verdict.down { Health::Down } else { Health::Up },
+            takes_sessions: state.takes_sessions(self.route, self.watched.endpoint),
+            reason: non_empty(&verdict.reason),
+            since: timestamp(verdict.since),
+            returns_at: verdict.rises.and_then(timestamp),
+            relapses: verdict.relapses,
+            nodes: nodes.collect(),
+        }
     }
 }
 
 /// What a live node says. One that agrees says nothing to the cluster.
-fn said(record: &NodeRecord, verdict: &Verdict, vote: Option<&guideway_model::health::Vote>) -> Value {
-    let mut said = json!({ "name": record.facts.name });
-    match vote {
-        Some(vote) => {
-            said["vote"] = Value::from(word(!vote.opinion.up));
-            said["since"] = Value::from(Timestamp::from(vote.since).to_string());
-            if !vote.opinion.reason.is_empty() {
-                said["reason"] = Value::from(vote.opinion.reason.as_str());
-            }
-        }
-        None if verdict.down => said["vote"] = Value::from("Unknown"),
-        None => said["vote"] = Value::from("NoObjection"),
+fn said(record: &NodeRecord, verdict: &Verdict, vote: Option<&guideway_model::health::Vote>) -> NodeHealth {
+    NodeHealth {
+        name: record.facts.name.clone(),
+        vote: match vote {
+            Some(vote) if vote.opinion.up => HealthVote::Up,
+            Some(_) => HealthVote::Down,
+            None if verdict.down => HealthVote::Unknown,
+            None => HealthVote::NoObjection,
+        },
+        since: vote.map(|vote| Timestamp::from(vote.since)),
+        reason: vote.and_then(|vote| non_empty(&vote.opinion.reason)),
+        ejected: None,
+        last_probe: None,
     }
-    said
+}
+
+fn non_empty(text: &str) -> Option<String> {
+    (!text.is_empty()).then(|| text.to_owned())
 }
 
 fn word(down: bool) -> &'static str {

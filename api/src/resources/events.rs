@@ -12,7 +12,7 @@ use guideway_model::meta::{Timestamp, UnixMillis};
 use guideway_model::state::{DEFAULT_NAMESPACE, Event, Happening, Sighting};
 use guideway_model::user_event::{About, Act, Deed, Deeds};
 use guideway_model::{NodeId, Object, State};
-use serde_json::{Value, json};
+use serde_json::Value;
 
 use crate::context::Server;
 use crate::http::names::not_answered;
@@ -22,7 +22,8 @@ use crate::http::status::Status;
 use crate::request::selection::Selection;
 use crate::request::target::Target;
 use crate::resources::computed::Listing;
-use crate::resources::nodes;
+use crate::resources::types::event::{EventBody, EventSource, EventType, InvolvedObject};
+use crate::resources::types::{self, Metadata};
 use crate::rest::user_events::about;
 
 /// Fields that events can be selected by: those that kubectl asks for.
@@ -75,7 +76,11 @@ async fn objects(server: &Server, state: &State, target: &Target) -> (Vec<Value>
         all.retain(|(_, object)| object["metadata"]["namespace"] == wanted.as_str());
     }
     all.sort_by_key(|(time, _)| *time);
-    let silent = not_answered(state, &found.silent, "what was done through them is missing");
+    let silent = not_answered(
+        state,
+        &found.silent,
+        "events for user actions on those nodes are missing",
+    );
     (all.into_iter().map(|(_, object)| object).collect(), silent)
 }
 
@@ -107,37 +112,37 @@ fn happened(event: &Event) -> Option<Value> {
         Happening::Health { .. } | Happening::Activated { .. } | Happening::Renamed(_) => return None,
         Happening::PassedOver { node, name, generation } => {
             let message = format!(
-                "generation {generation} of the tables became active without this node, which made no progress: sessions through \
-                 it that the change moves, and that it has not pinned, may change their endpoint if it is lost; \
-                 guideway_node_sessions_unpinned_total counts them there"
+                "table generation {generation} was activated without waiting for this node, which made no progress: \
+                 its unpinned sessions that the change moves may switch endpoints if the node fails; see \
+                 guideway_node_sessions_unpinned_total on that node"
             );
             let id = format!("passed-over-{generation}");
             let uid = format!("event-passed-over-{node}-{generation}");
-            let told = ("Warning", "PassedOver", message.as_str());
+            let told = (EventType::Warning, "PassedOver", message.as_str());
             encode((&id, &uid), &about_node(*node, name), told, (1, [event.time; 2]))
         }
         Happening::NodeLive { node, name, started } => {
             let message = match started {
                 true => "the node has started and is live",
-                false => "the node is heard again",
+                false => "the node is reachable again",
             };
             let id = format!("live-{time}");
             let uid = format!("event-live-{node}-{time}");
-            let told = ("Normal", "NodeLive", message);
+            let told = (EventType::Normal, "NodeLive", message);
             encode((&id, &uid), &about_node(*node, name), told, (1, [event.time; 2]))
         }
         Happening::NodeLost { node, name } => {
-            let message = "the leader does not hear from this node; connections that it relayed are lost with it, and what \
-                           its clients try next reaches the same endpoints through others";
+            let message = "the leader receives no heartbeats from this node; its connections are lost, and clients that \
+                 reconnect reach the same endpoints through other nodes";
             let id = format!("lost-{time}");
             let uid = format!("event-lost-{node}-{time}");
-            let told = ("Warning", "NodeLost", message);
+            let told = (EventType::Warning, "NodeLost", message);
             encode((&id, &uid), &about_node(*node, name), told, (1, [event.time; 2]))
         }
         Happening::Elected { node, name, term } => {
-            let message = format!("the node was elected in term {term} and orders writes");
+            let message = format!("the node was elected leader in term {term}");
             let (id, uid) = (format!("elected-{term}"), format!("event-elected-{node}-{term}"));
-            let told = ("Normal", "LeaderElected", message.as_str());
+            let told = (EventType::Normal, "LeaderElected", message.as_str());
             encode((&id, &uid), &about_node(*node, name), told, (1, [event.time; 2]))
         }
         Happening::AddressMoved(address) => addresses::moved(event.time, address)?,
@@ -163,9 +168,13 @@ fn sighted(time: UnixMillis, sighting: &Sighting, begins: bool) -> Value {
     let place = format!("node {name:?}, listener {listener:?}");
     let (kind, phase, message) = if begins {
         let message = format!("{place}: {}: {}", explain(&sighting.finding), advice(cause));
-        ("Warning", "found", message)
+        (EventType::Warning, "found", message)
     } else {
-        ("Normal", "over", format!("{place}: {} is over", cause.reason()))
+        (
+            EventType::Normal,
+            "over",
+            format!("{place}: {} is resolved", cause.reason()),
+        )
     };
     let reason = if begins {
         cause.reason().to_owned()
@@ -181,11 +190,10 @@ fn sighted(time: UnixMillis, sighting: &Sighting, begins: bool) -> Value {
 /// Who may see one route need not be one who may see the others.
 fn activated(time: UnixMillis, generation: u64, route: &Object) -> Value {
     let about = about(route);
-    let message =
-        format!("generation {generation} of the tables, which changes those of this route, is active on all nodes");
+    let message = format!("table generation {generation}, which changes this route, is active on all nodes");
     let id = format!("active-{}-{generation}", about.kind.to_lowercase());
     let uid = format!("event-active-{generation}-{}", about.uid.0);
-    let told = ("Normal", "TablesActive", message.as_str());
+    let told = (EventType::Normal, "TablesActive", message.as_str());
     encode((&id, &uid), &about, told, (1, [time; 2]))
 }
 
@@ -202,15 +210,35 @@ fn about_node(node: NodeId, name: &str) -> About {
 fn done(deed: &Deed) -> Value {
     let by = &deed.by;
     let (kind, reason, message) = match &deed.act {
-        Act::ClosedSessions(1) => ("Normal", "SessionsClosed", format!("{by} closed 1 session")),
-        Act::ClosedSessions(count) => ("Normal", "SessionsClosed", format!("{by} closed {count} sessions")),
-        Act::BeganDrain(drain) => ("Normal", "DrainBegan", format!("{by} began the drain {drain:?}")),
-        Act::ChangedDrain(drain) => ("Normal", "DrainChanged", format!("{by} changed the drain {drain:?}")),
-        Act::EndedDrain(drain) => ("Normal", "DrainEnded", format!("{by} ended the drain {drain:?}")),
-        Act::Created => ("Normal", "Created", format!("{by} created it")),
-        Act::Changed => ("Normal", "Changed", format!("{by} changed it")),
-        Act::Deleted => ("Normal", "Deleted", format!("{by} deleted it")),
-        Act::Refused(verb) => ("Warning", "Refused", format!("{by} may not {verb} it, and was refused")),
+        Act::ClosedSessions(1) => (EventType::Normal, "SessionsClosed", format!("{by} closed 1 session")),
+        Act::ClosedSessions(count) => (
+            EventType::Normal,
+            "SessionsClosed",
+            format!("{by} closed {count} sessions"),
+        ),
+        Act::BeganDrain(drain) => (
+            EventType::Normal,
+            "DrainBegan",
+            format!("{by} started the drain {drain:?}"),
+        ),
+        Act::ChangedDrain(drain) => (
+            EventType::Normal,
+            "DrainChanged",
+            format!("{by} changed the drain {drain:?}"),
+        ),
+        Act::EndedDrain(drain) => (
+            EventType::Normal,
+            "DrainEnded",
+            format!("{by} ended the drain {drain:?}"),
+        ),
+        Act::Created => (EventType::Normal, "Created", format!("{by} created it")),
+        Act::Changed => (EventType::Normal, "Changed", format!("{by} changed it")),
+        Act::Deleted => (EventType::Normal, "Deleted", format!("{by} deleted it")),
+        Act::Refused(verb) => (
+            EventType::Warning,
+            "Refused",
+            format!("{by} was denied permission to {verb} it"),
+        ),
     };
     encode(
         (&deed.id, &format!("event-{}", deed.id)),
@@ -223,7 +251,7 @@ fn done(deed: &Deed) -> Value {
 fn encode(
     (id, uid): (&str, &str),
     about: &About,
-    (kind, reason, message): (&str, &str, &str),
+    (severity, reason, message): (EventType, &str, &str),
     (count, [first, last]): (u64, [UnixMillis; 2]),
 ) -> Value {
     // Events about what has no namespace are in the default one, as in Kubernetes.
@@ -231,34 +259,28 @@ fn encode(
         "" => DEFAULT_NAMESPACE,
         namespace => namespace,
     };
-    let [first, last] = [first, last].map(|time| Timestamp::from(time).to_string());
-    let mut involved = json!({
-        "apiVersion": about.api_version,
-        "kind": about.kind,
-        "name": about.name,
-        "uid": about.uid.0,
-    });
-    if !about.namespace.is_empty() {
-        involved["namespace"] = Value::from(about.namespace.as_str());
-    }
-    json!({
-        "apiVersion": "v1",
-        "kind": "Event",
-        "metadata": {
-            "name": format!("{}.{id}", about.name),
-            "namespace": namespace,
-            "uid": uid,
-            "creationTimestamp": first,
+    let [first, last] = [first, last].map(Timestamp::from);
+    let metadata = Metadata {
+        creation_timestamp: Some(first.to_string()),
+        ..Metadata::namespaced(namespace, format!("{}.{id}", about.name), uid.to_owned())
+    };
+    let body = EventBody {
+        involved_object: InvolvedObject {
+            api_version: about.api_version.clone(),
+            kind: about.kind.clone(),
+            name: about.name.clone(),
+            uid: about.uid.0.clone(),
+            namespace: Some(about.namespace.clone()).filter(|namespace| !namespace.is_empty()),
         },
-        "involvedObject": involved,
-        "type": kind,
-        "reason": reason,
-        "message": message,
-        "source": { "component": "guideway" },
-        "reportingComponent": "guideway.dev/guideway",
-        "reportingInstance": "",
-        "count": count,
-        "firstTimestamp": first,
-        "lastTimestamp": last,
-    })
+        severity,
+        reason: reason.to_owned(),
+        message: message.to_owned(),
+        source: EventSource { component: "guideway" },
+        reporting_component: "guideway.dev/guideway",
+        reporting_instance: "",
+        count,
+        first_timestamp: first,
+        last_timestamp: last,
+    };
+    types::object_of_kind("v1", "Event", metadata, body)
 }

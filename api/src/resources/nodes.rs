@@ -8,7 +8,7 @@ use axum::http::{Response, StatusCode};
 use guideway_model::State;
 use guideway_model::meta::{ObjectMeta, Timestamp};
 use guideway_model::node::{BindAddress, BindResult, NodeView};
-use serde_json::{Map, Value, json};
+use serde_json::Value;
 
 use crate::context::Server;
 use crate::http::names::uid;
@@ -17,6 +17,8 @@ use crate::http::response;
 use crate::http::status::Status;
 use crate::request::target::Target;
 use crate::resources::computed::Listing;
+use crate::resources::types;
+use crate::resources::types::node::{NodeAddress, NodeBody, NodeCondition, NodeDrain, NodeDriver, NodeStatus};
 
 /// Answers `GET` on one node.
 pub(crate) async fn get(server: &Server, target: &Target) -> Result<Response<Body>, Status> {
@@ -56,59 +58,48 @@ fn metadata(node: &NodeView) -> ObjectMeta {
 }
 
 fn encode(node: &NodeView, state: &State, target: &Target) -> Value {
-    json!({
-        "apiVersion": format!("{}/{}", target.resource.group, target.version),
-        "kind": target.resource.name,
-        "metadata": serde_json::to_value(metadata(node)).unwrap_or_default(),
-        "status": status(node, state),
-    })
+    let status = status(node, state);
+    types::object(target, metadata(node), NodeBody { status })
 }
 
-fn status(node: &NodeView, state: &State) -> Value {
+fn status(node: &NodeView, state: &State) -> NodeStatus {
     let facts = &node.record.facts;
-    let mut status = Map::new();
-    let mut set = |field: &str, value: Value| {
-        status.insert(field.to_owned(), value);
-    };
-    set("id", Value::from(node.id.0));
-    set("role", serde_json::to_value(node.role).unwrap_or_default());
-    set("live", Value::from(node.record.live));
-    set("version", Value::from(facts.version.as_str()));
-    set("supportedLevel", Value::from(facts.level));
-    set("clusterLevel", Value::from(state.level()));
-    set("peerAddress", Value::from(facts.peer_address.as_str()));
-    set("apiURL", Value::from(facts.api_url.as_str()));
-    set("metricsURL", Value::from(facts.metrics_url.as_str()));
-    if let Some(address) = facts.data_address {
-        set("dataAddress", Value::from(address.to_string()));
+    let figures = node.figures.as_ref();
+    let driver = figures.and_then(|figures| figures.driver.as_ref());
+    let drain = state.draining_nodes().find(|(id, _)| *id == node.id);
+    NodeStatus {
+        id: node.id.0,
+        role: node.role.into(),
+        live: node.record.live,
+        version: facts.version.clone(),
+        supported_level: facts.level,
+        cluster_level: state.level(),
+        peer_address: facts.peer_address.clone(),
+        api_url: facts.api_url.clone(),
+        metrics_url: facts.metrics_url.clone(),
+        data_address: facts.data_address,
+        addresses: addresses(node),
+        term: figures.map(|figures| figures.term),
+        applied_index: figures.map(|figures| figures.applied_index),
+        sessions: figures.map(|figures| figures.sessions),
+        plan_generation: figures.map(|figures| figures.plan_generation),
+        active_generation: figures.map(|figures| figures.active_generation),
+        prepared_generation: figures.and_then(|figures| figures.prepared_generation),
+        source_addresses: figures.map(|figures| figures.source_addresses.clone()),
+        driver: driver.map(|driver| NodeDriver {
+            name: driver.name.clone(),
+            reason: driver.reason.clone(),
+        }),
+        drain: drain.map(|(_, drain)| NodeDrain {
+            name: drain.metadata.name.clone(),
+            phase: drain.status.phase,
+        }),
+        conditions: vec![ready(node)],
     }
-    set("addresses", addresses(node));
-    if let Some(figures) = &node.figures {
-        set("term", Value::from(figures.term));
-        set("appliedIndex", Value::from(figures.applied_index));
-        set("sessions", Value::from(figures.sessions));
-        set("planGeneration", Value::from(figures.plan_generation));
-        set("activeGeneration", Value::from(figures.active_generation));
-        if let Some(prepared) = figures.prepared_generation {
-            set("preparedGeneration", Value::from(prepared));
-        }
-        set("sourceAddresses", json!(figures.source_addresses));
-        if let Some(driver) = &figures.driver {
-            set("driver", json!({ "name": driver.name, "reason": driver.reason }));
-        }
-    }
-    if let Some((_, drain)) = state.draining_nodes().find(|(id, _)| *id == node.id) {
-        set(
-            "drain",
-            json!({ "name": drain.metadata.name, "phase": drain.status.phase }),
-        );
-    }
-    set("conditions", json!([ready(node)]));
-    Value::Object(status)
 }
 
 /// Where clients find the node: its own address, and those of Gateways on which it listens.
-fn addresses(node: &NodeView) -> Value {
+fn addresses(node: &NodeView) -> Vec<NodeAddress> {
     let listens = node
         .record
         .binds
@@ -121,27 +112,25 @@ fn addresses(node: &NodeView) -> Value {
     let shared: BTreeSet<IpAddr> = listens.filter(|address| Some(*address) != own).collect();
     let all = own.map(|address| ("Data", address)).into_iter();
     let all = all.chain(shared.into_iter().map(|address| ("VIP", address)));
-    all.map(|(kind, address)| json!({ "type": kind, "address": address.to_string() }))
-        .collect()
+    all.map(|(kind, address)| NodeAddress { kind, address }).collect()
 }
 
-fn ready(node: &NodeView) -> Value {
-    let since = Timestamp::from(node.record.since).to_string();
+fn ready(node: &NodeView) -> NodeCondition {
     let (status, reason, message) = match (node.record.live, &node.record.incarnation, &node.figures) {
-        (false, None, _) => ("False", "NeverStarted", "the node has joined and was never started"),
-        (false, Some(_), _) => ("False", "NotLive", "the leader does not hear from this node"),
+        (false, None, _) => ("False", "NeverStarted", "the node has joined but has never started"),
+        (false, Some(_), _) => ("False", "NotLive", "the leader receives no heartbeats from this node"),
         (true, _, None) => (
             "Unknown",
             "NoAnswer",
-            "the node is live, but did not give its figures in time",
+            "the node is live, but did not report its statistics in time",
         ),
-        (true, _, Some(_)) => ("True", "Live", "the node is live and answers"),
+        (true, _, Some(_)) => ("True", "Live", "the node is live and responding"),
     };
-    json!({
-        "type": "Ready",
-        "status": status,
-        "reason": reason,
-        "message": message,
-        "lastTransitionTime": since,
-    })
+    NodeCondition {
+        kind: "Ready",
+        status,
+        reason,
+        message,
+        last_transition_time: Timestamp::from(node.record.since),
+    }
 }

@@ -10,9 +10,8 @@ use guideway_model::State;
 use guideway_model::flow::FlowParts;
 use guideway_model::object::ObjectKey;
 use guideway_model::pin::{Hold, PinKey, PoolNumber};
-use serde_json::{Value, json};
+use serde_json::Value;
 
-use crate::catalog::api_version;
 use crate::context::Server;
 use crate::http::blocking::blocking;
 use crate::http::names::{node_name, protocol_name};
@@ -21,6 +20,8 @@ use crate::http::response;
 use crate::http::status::Status;
 use crate::request::selection::Selection;
 use crate::request::target::Target;
+use crate::resources::types::pin::{PinBody, PinHolder, PinSpec};
+use crate::resources::types::{self, Metadata};
 use crate::rest::list::list_metadata;
 
 use self::name::PinName;
@@ -108,7 +109,9 @@ fn encode_token(last: &PinName) -> String {
 fn decode_token(text: &str) -> Result<PinKey, Status> {
     let name = text.strip_prefix(FORMAT).and_then(PinName::parse);
     name.map(|name| name.key).ok_or_else(|| {
-        Status::bad_request("continue key is not valid: it was not given out by a list of pins; start again without it")
+        Status::bad_request(
+            "continue key is not valid: it was not issued by a list of pins; restart the list without it",
+        )
     })
 }
 
@@ -168,38 +171,31 @@ impl Pin {
         let name = self.name.to_string();
         let parts = &self.name.parts;
         let protocol = protocol_name(parts.protocol);
-        let message = match parts.client_port {
+        let sessions = match parts.client_port {
             Some(_) => format!(
-                "the {protocol} flow from {} to port {} goes",
+                "the {protocol} flow from {} to port {} is",
                 client(parts),
                 parts.listener_port
             ),
             None => format!(
-                "new {protocol} sessions to port {} from the clients whose address is {} under the prefix of the \
-                 route's client-IP affinity go",
+                "new {protocol} sessions to port {} from the client-IP affinity prefix {} are",
                 parts.listener_port, parts.client
             ),
         };
-        json!({
-            "apiVersion": api_version(target.resource.group, target.version),
-            "kind": target.resource.name,
-            "metadata": {
-                "name": name,
-                "namespace": self.route.namespace,
-                "uid": format!("pin-{name}"),
-            },
-            "spec": {
-                "route": self.route_name(),
-                "routeKind": self.route.kind.info().name,
-                "rule": self.rule,
-                "protocol": protocol,
-                "port": parts.listener_port,
-                "client": client(parts),
-                "endpoint": self.endpoint.to_string(),
-                "message": format!("{message} to {}, whatever the table says", self.endpoint),
-                "holders": self.holds.iter().map(|hold| holder(state, hold)).collect::<Vec<_>>(),
-            },
-        })
+        let spec = PinSpec {
+            route: self.route_name(),
+            route_kind: self.route.kind.info().name,
+            rule: self.rule,
+            protocol: parts.protocol.into(),
+            port: parts.listener_port,
+            client: client(parts),
+            endpoint: self.endpoint,
+            message: format!("{sessions} pinned to {}, overriding the Maglev table", self.endpoint),
+            holders: self.holds.iter().map(|hold| holder(state, hold)).collect(),
+        };
+        let uid = format!("pin-{name}");
+        let metadata = Metadata::namespaced(&self.route.namespace, name, uid);
+        types::object(target, metadata, PinBody { spec })
     }
 }
 
@@ -212,13 +208,13 @@ fn client(parts: &FlowParts) -> String {
 }
 
 /// Who needs a pin, and whether that start of the node is still there.
-fn holder(state: &State, hold: &Hold) -> Value {
+fn holder(state: &State, hold: &Hold) -> PinHolder {
     let record = state.node(hold.holder.node);
     let current = record.is_some_and(|record| record.live && record.incarnation == Some(hold.holder.incarnation));
-    json!({
-        "node": node_name(state, hold.holder.node),
-        "incarnation": format!("{:x}", hold.holder.incarnation.0),
-        "endpoint": hold.endpoint.to_string(),
-        "live": current,
-    })
+    PinHolder {
+        node: node_name(state, hold.holder.node),
+        incarnation: format!("{:x}", hold.holder.incarnation.0),
+        endpoint: hold.endpoint,
+        live: current,
+    }
 }

@@ -11,9 +11,8 @@ use axum::http::{Response, StatusCode};
 use guideway_model::object::ObjectKey;
 use guideway_model::plan::{self, ListenerName, ListenerService, Plan, Pool, Route};
 use guideway_model::{Kind, Object, State};
-use serde_json::{Value, json};
+use serde_json::Value;
 
-use crate::catalog::api_version;
 use crate::context::Server;
 use crate::http::blocking::blocking;
 use crate::http::query::Parameters;
@@ -22,6 +21,8 @@ use crate::http::status::Status;
 use crate::request::selection::Selection;
 use crate::request::target::Target;
 use crate::resources::computed::Listing;
+use crate::resources::types::pool::{PoolBody, PoolSpec};
+use crate::resources::types::{self, ListenerRef, Metadata};
 
 pub(crate) use self::shares::{Share, shares};
 
@@ -163,31 +164,16 @@ impl Found {
     }
 
     fn encode(&self, target: &Target, plan: &Plan) -> Value {
-        let listeners: Vec<Value> = self
-            .listeners
-            .iter()
-            .map(|name| json!({"namespace": name.namespace, "gateway": name.gateway, "name": name.listener}))
-            .collect();
-        let mut status = shares(&self.pool).encode();
-        status["generation"] = Value::from(plan.generation);
-        if let Some(prepared) = &self.pool.prepared {
-            status["preparedGeneration"] = Value::from(prepared.generation);
-        }
-        json!({
-            "apiVersion": api_version(target.resource.group, target.version),
-            "kind": target.resource.name,
-            "metadata": {
-                "name": self.name(),
-                "namespace": self.namespace,
-                "uid": format!("pool-{}-{}", self.pool.id.route.0, self.pool.id.rule),
-            },
-            "spec": {
-                "route": self.route_name(),
-                "routeKind": self.kind.info().name,
-                "rule": self.pool.id.rule,
-                "listeners": listeners,
-            },
-            "status": status,
-        })
+        let spec = PoolSpec {
+            route: self.route_name(),
+            route_kind: self.kind.info().name,
+            rule: self.pool.id.rule,
+            listeners: self.listeners.iter().map(ListenerRef::from).collect(),
+        };
+        let prepared = self.pool.prepared.as_ref().map(|prepared| prepared.generation);
+        let status = shares(&self.pool).into_status(plan.generation, prepared);
+        let uid = format!("pool-{}-{}", self.pool.id.route.0, self.pool.id.rule);
+        let metadata = Metadata::namespaced(&self.namespace, self.name(), uid);
+        types::object(target, metadata, PoolBody { spec, status })
     }
 }

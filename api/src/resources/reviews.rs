@@ -13,7 +13,7 @@ use guideway_model::outcome::{Cause, CauseReason, Refusal};
 use guideway_model::plan::{self, ListenerName, ListenerService, Plan};
 use guideway_model::review::{Review, ReviewListener, ReviewRequest, review_for};
 use guideway_model::{Object, State};
-use serde_json::{Value, json};
+use serde_json::Value;
 
 use crate::auth::authorization;
 use crate::catalog::{Resource, Source};
@@ -26,6 +26,8 @@ use crate::http::query::{Freshness, WriteParameters};
 use crate::http::response;
 use crate::http::status::Status;
 use crate::request::target::Target;
+use crate::resources::types::review::{RouteReviewSpec, RouteReviewStatus};
+use crate::resources::types::{ChoiceReason, ListenerRef, field_names, to_json};
 use crate::rest::decode;
 use crate::rest::managed_fields::take_sent;
 
@@ -45,7 +47,7 @@ pub(crate) async fn create(
         mut body,
         name,
         warnings,
-    } = received(target, parameters, payload, spec::FIELDS)?;
+    } = received(target, parameters, payload, &field_names::<RouteReviewSpec>())?;
     let invalid = |causes| Status::invalid(&target.resource, &name, causes);
     let spec = Spec::read(&body).map_err(invalid)?;
     let namespace = target.namespace.clone().unwrap_or_default();
@@ -72,7 +74,7 @@ pub(crate) async fn create(
         Ok(status(&state, &review_for(&state, &plan, &request, &sees)))
     });
     let status = found.await?.map_err(|cause| invalid(vec![cause]))?;
-    complete(&mut body, status);
+    complete(&mut body, to_json(status));
     let mut response = response::json(StatusCode::CREATED, &target.view.one(target, body));
     response::warn(&mut response, &warnings);
     Ok(response)
@@ -91,7 +93,7 @@ pub(crate) fn received(
     target: &Target,
     parameters: &WriteParameters,
     payload: &Payload,
-    fields: &[&str],
+    fields: &[String],
 ) -> Result<Received, Status> {
     let mut warnings = Vec::new();
     let (body, _) = decode::received(target, parameters, payload, &mut warnings)?;
@@ -141,7 +143,7 @@ fn at_port(
         return Err(Cause {
             field: "spec.port".to_owned(),
             reason: CauseReason::FieldValueInvalid,
-            message: format!("Invalid value: {port}: {namespace}/{gateway} is not served on this port and protocol"),
+            message: format!("Invalid value: {port}: {namespace}/{gateway} has no listener on this port and protocol"),
         });
     };
     Ok(match all.count() {
@@ -173,7 +175,7 @@ fn decode(manifest: &Value, namespace: &str) -> Result<Object, Vec<Cause>> {
         return Err(vec![Cause {
             field: format!("{OBJECT}.kind"),
             reason: CauseReason::FieldValueNotSupported,
-            message: "must be the apiVersion and kind of objects that are stored here".to_owned(),
+            message: "must be the apiVersion and kind of a stored resource".to_owned(),
         }]);
     };
     let mut manifest = manifest.clone();
@@ -198,7 +200,7 @@ fn decode(manifest: &Value, namespace: &str) -> Result<Object, Vec<Cause>> {
         return Err(vec![Cause {
             field: format!("{OBJECT}.metadata.name"),
             reason: CauseReason::FieldValueRequired,
-            message: "must be there: nothing is generated for a review".to_owned(),
+            message: "is required: a review does not support generateName".to_owned(),
         }]);
     }
     Ok(decoded.object)
@@ -212,29 +214,17 @@ fn not_applied(refusal: Refusal) -> Cause {
     }
 }
 
-fn status(state: &State, found: &Review) -> Value {
-    let mut status = json!({ "generation": found.generation, "steps": found.steps });
-    if let Some(name) = &found.listener {
-        status["listener"] = json!({
-            "namespace": name.namespace,
-            "gateway": name.gateway,
-            "name": name.listener,
-        });
+fn status(state: &State, found: &Review) -> RouteReviewStatus {
+    RouteReviewStatus {
+        generation: found.generation,
+        steps: found.steps.clone(),
+        listener: found.listener.as_ref().map(ListenerRef::from),
+        route: found.route.clone(),
+        endpoint: found.endpoint,
+        reason: found.why.map(ChoiceReason::from),
+        row: found.row,
+        resource_version: state.revision().to_string(),
     }
-    if let Some(route) = &found.route {
-        status["route"] = Value::from(route.as_str());
-    }
-    if let Some(endpoint) = found.endpoint {
-        status["endpoint"] = Value::from(endpoint.to_string());
-    }
-    if let Some(why) = found.why {
-        status["reason"] = json!(why);
-    }
-    if let Some(row) = found.row {
-        status["row"] = Value::from(row);
-    }
-    status["resourceVersion"] = Value::from(state.revision().to_string());
-    status
 }
 
 /// What was sent, with the answer in it.

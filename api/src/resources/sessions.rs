@@ -149,7 +149,7 @@ pub(crate) async fn delete_collection(
     }
     if more {
         warnings.push(format!(
-            "there are more than {CLOSED_AT_ONCE} such sessions; delete again for those that are left"
+            "more than {CLOSED_AT_ONCE} sessions match; repeat the delete to close the rest"
         ));
     }
     let silent_nodes: Vec<NodeId> = silent_nodes.into_iter().collect();
@@ -193,7 +193,7 @@ async fn find(
 
 fn silent(state: &State, node: NodeId) -> Status {
     Status::unavailable(format!(
-        "node {}, which carries the session, did not answer in time; it is safe to try again",
+        "node {}, which handles the session, did not respond in time; it is safe to try again",
         node_name(state, node)
     ))
 }

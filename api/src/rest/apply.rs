@@ -68,7 +68,7 @@ pub(crate) async fn apply(
         }
     }
     Err(Status::too_many_requests(format!(
-        "{} {:?} was changed by others {TRIES} times while this was applied; nothing was written, try again",
+        "{} {:?} was modified concurrently {TRIES} times during this apply; nothing was written, try again",
         target.resource.qualified(),
         key.name
     )))
@@ -92,7 +92,7 @@ impl<'a> Request<'a> {
         let sent = take_sent(&mut body);
         if sent.is_some_and(|sent| sent.as_array().is_some_and(|entries| !entries.is_empty())) {
             return Err(Status::bad_request(
-                "metadata.managedFields must be nil in what is applied",
+                "metadata.managedFields must be nil in an apply patch",
             ));
         }
         let preconditions = decode::preconditions(&body)?;
@@ -104,7 +104,7 @@ impl<'a> Request<'a> {
         }
         let config = Config::read(body, layout(kind), part).map_err(|fault| {
             Status::bad_request(format!(
-                "what is applied to {} {:?} cannot be merged: {fault}",
+                "the apply patch for {} {:?} cannot be merged: {fault}",
                 target.resource.qualified(),
                 target.name()
             ))
@@ -146,7 +146,7 @@ impl<'a> Request<'a> {
             return Err(Status::conflict(
                 &self.target.resource,
                 self.target.name(),
-                "Precondition failed: the uid of an object was given that is not there",
+                "Precondition failed: a UID was specified, but the object does not exist",
             ));
         }
         let mut warnings = self.warnings.clone();

@@ -172,7 +172,7 @@ pub(crate) fn check_preconditions(target: &Target, seen: &Preconditions, meta: &
         return Err(Status::conflict(
             &target.resource,
             target.name(),
-            "Precondition failed: the uid in the request is that of another object",
+            "Precondition failed: the UID in the request does not match the object's UID",
         ));
     }
     Ok(())
@@ -181,7 +181,7 @@ pub(crate) fn check_preconditions(target: &Target, seen: &Preconditions, meta: &
 /// A version as clients write it.
 pub(crate) fn parse_version(field: &str, text: &str) -> Result<u64, Status> {
     text.parse()
-        .map_err(|_| Status::bad_request(format!("{field}: {text:?} is not a version that this server gave out")))
+        .map_err(|_| Status::bad_request(format!("{field}: {text:?} is not a valid resourceVersion")))
 }
 
 /// A text field of `metadata`; empty if absent.

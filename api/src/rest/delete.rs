@@ -50,13 +50,15 @@ impl DeleteOptions {
             .filter(|kind| !["", "DeleteOptions"].contains(kind))
         {
             return Err(Status::bad_request(format!(
-                "the body of a delete is a DeleteOptions, not a {kind}"
+                "the body of a delete must be a DeleteOptions, not a {kind}"
             )));
         }
         check_policy(body["propagationPolicy"].as_str())?;
         for entry in body["dryRun"].as_array().into_iter().flatten() {
             if entry != "All" {
-                return Err(Status::bad_request(format!("dryRun: {entry}: supported is only All")));
+                return Err(Status::bad_request(format!(
+                    "dryRun: {entry}: the only supported value is All"
+                )));
             }
             options.dry_run = true;
         }
@@ -82,7 +84,7 @@ fn check_policy(policy: Option<&str>) -> Result<(), Status> {
     match policy {
         None | Some("" | "Orphan" | "Background" | "Foreground") => Ok(()),
         Some(other) => Err(Status::bad_request(format!(
-            "propagationPolicy: {other:?}: supported are Orphan, Background and Foreground"
+            "propagationPolicy: {other:?}: supported values are Orphan, Background and Foreground"
         ))),
     }
 }

@@ -98,7 +98,7 @@ impl DryRun {
             warnings.extend(of_sessions(&state, &server.cluster.impact(Arc::new(change)).await));
         } else {
             warnings.push(format!(
-                "{} objects would change, which is too many to say what becomes of live sessions",
+                "{} objects would change, which is too many to estimate the impact on active sessions",
                 commands.len()
             ));
         }
@@ -135,7 +135,7 @@ fn of_sessions(state: &State, impact: &SessionImpact) -> Vec<String> {
     if !impact.silent.is_empty() {
         let names: Vec<String> = impact.silent.iter().map(|node| node_name(state, *node)).collect();
         warnings.push(format!(
-            "no answer from {}: what becomes of the live sessions there is not known",
+            "no response from {}: the impact on their active sessions is unknown",
             names.join(", ")
         ));
     }
@@ -144,7 +144,7 @@ fn of_sessions(state: &State, impact: &SessionImpact) -> Vec<String> {
 
 fn in_words(counts: EffectCounts) -> String {
     let mut words = format!(
-        "of the live sessions {} would move to another endpoint, {} be pinned, {} be closed",
+        "{} active sessions would move to another endpoint, {} be pinned, {} be closed",
         counts.moved, counts.pinned, counts.closed
     );
     if counts.reset > 0 {
@@ -162,18 +162,18 @@ fn in_words(counts: EffectCounts) -> String {
 /// What becomes of the tables, route by route.
 fn of_tables(impact: &Impact) -> Vec<String> {
     let gone = impact.routes_gone.iter();
-    let gone = gone.map(|route| format!("{route}: would carry nothing any more"));
+    let gone = gone.map(|route| format!("{route}: would no longer receive traffic"));
     let listeners = impact.listeners_gone.iter();
     let listeners = listeners.map(|name| {
         let (namespace, gateway) = (&name.namespace, &name.gateway);
         format!(
-            "listener {} of {namespace}/{gateway}: would not be served any more",
+            "listener {} of {namespace}/{gateway}: would no longer be served",
             name.listener
         )
     });
     let changed = impact.pools.iter().map(|pool| {
         let mut text = format!(
-            "{}: {} of the rows of its table would go to another endpoint",
+            "{}: {} of new connections would move to another endpoint",
             pool.route,
             share(pool.moved_rows, pool.rows)
         );

@@ -167,7 +167,7 @@ fn stream_page(server: &Server, target: &Target, page: Page, permit: Permit) -> 
         Ok::<Bytes, Status>(Bytes::from(bytes))
     });
     let first = chunks.next().transpose()?;
-    let rest = chunks.map(|chunk| chunk.map_err(|_told| std::io::Error::other("a Secret does not open")));
+    let rest = chunks.map(|chunk| chunk.map_err(|_told| std::io::Error::other("failed to decrypt a Secret")));
     let body = stream::iter(first.map(Ok).into_iter().chain(rest));
     Ok(response::stream(Body::from_stream(body)))
 }

@@ -85,7 +85,7 @@ pub(crate) async fn patch(
         }
     }
     Err(Status::too_many_requests(format!(
-        "{} {:?} was changed by others {TRIES} times while this patch was applied; nothing was written, try again",
+        "{} {:?} was modified concurrently {TRIES} times during this patch; nothing was written, try again",
         target.resource.qualified(),
         key.name
     )))
@@ -117,7 +117,7 @@ impl Patch {
                 .map_err(|error| Status::bad_request(error.to_string()));
         }
         if !document.is_object() {
-            return Err(Status::bad_request("a merge patch is an object"));
+            return Err(Status::bad_request("a merge patch must be an object"));
         }
         Ok(if media_type == MERGE_PATCH {
             Patch::Merge(document)

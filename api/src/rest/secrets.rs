@@ -54,7 +54,7 @@ impl Server {
                 part: Part::Main,
                 uid: None,
                 ..
-            } => return Err(Status::internal("a Secret was to be written without saying which")),
+            } => return Err(Status::internal("cannot encrypt a Secret that has no UID")),
             other => other,
         })
     }
@@ -87,8 +87,8 @@ pub(crate) fn opened<'a>(sealer: &dyn Sealer, object: &'a Object) -> Result<Cow<
 }
 
 fn unopened(error: &SealingError) -> Status {
-    tracing::error!(%error, "a Secret can be neither shown nor written");
+    tracing::error!(%error, "failed to encrypt or decrypt a Secret");
     Status::internal(format!(
-        "{error}; compare identity/sealing.key in the data folder of this node with that of another member"
+        "{error}; compare identity/sealing.key in the data directory of this node with that of another member"
     ))
 }

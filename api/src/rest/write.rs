@@ -112,7 +112,7 @@ pub(crate) async fn update(
         }
     }
     Err(Status::too_many_requests(format!(
-        "{} {:?} was changed by others {TRIES} times while this update was worked out; nothing was written, try again",
+        "{} {:?} was modified concurrently {TRIES} times during this update; nothing was written, try again",
         target.resource.qualified(),
         key.name
     )))

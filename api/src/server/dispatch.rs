@@ -98,7 +98,7 @@ fn plan(group: &str, version: &str, rest: &str, request: &Request) -> Result<Pla
     let caller = request.extensions().get::<Arc<Caller>>();
     target.caller = caller
         .cloned()
-        .ok_or_else(|| Status::internal("a request came past the doorman"))?;
+        .ok_or_else(|| Status::internal("the request bypassed the authentication middleware"))?;
     Ok(Plan {
         target,
         verb,
@@ -145,7 +145,7 @@ async fn handle(server: &Arc<Server>, plan: Plan, request: Request) -> Result<Re
             let options = DeleteOptions::read(&parameters, &payload)?;
             delete::delete_collection(server, &target, kind, &parameters, options).await
         }
-        Verb::Watch => Err(Status::internal("a watch was handled as another request")),
+        Verb::Watch => Err(Status::internal("a watch was dispatched to the wrong handler")),
     }
 }
 
@@ -156,7 +156,5 @@ fn out_of_time(has_begun: bool, seconds: u64) -> Status {
     } else {
         "it is safe to try again"
     };
-    Status::timeout(format!(
-        "the request was not finished within {seconds} seconds; {outcome}"
-    ))
+    Status::timeout(format!("the request timed out after {seconds} seconds; {outcome}"))
 }

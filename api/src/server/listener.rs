@@ -118,7 +118,7 @@ pub async fn serve(
                 });
             }
             Err(error) => {
-                warn!(%error, "accepting an API connection failed");
+                warn!(%error, "failed to accept an API connection");
                 tokio::time::sleep(ACCEPT_BACKOFF).await;
             }
         }
@@ -130,7 +130,7 @@ pub async fn serve(
     if tokio::time::timeout(limits.shutdown_grace, finished).await.is_err() {
         debug!(
             open = connections.len(),
-            "closing API connections that are still at work"
+            "closing API connections with requests still in progress"
         );
         connections.shutdown().await;
     }
@@ -181,7 +181,7 @@ async fn until_revoked(
     };
     tokio::select! {
         () = requests => {}
-        () = retirements.revoked(chain, || entry.has_used_cookie()) => debug!("an API connection was closed: its CA is retired"),
+        () = retirements.revoked(chain, || entry.has_used_cookie()) => debug!("closed an API connection: the CA of its client certificate is retired"),
     }
 }
 

@@ -77,10 +77,10 @@ impl ResolvesServerCert for Shown {
 #[derive(Debug, thiserror::Error)]
 pub enum ServerTlsError {
     /// The PEM is damaged, or holds none.
-    #[error("the cluster's authority is no certificate in PEM that can be read: {0}")]
+    #[error("the cluster CA is not a valid PEM certificate: {0}")]
     Authority(String),
     /// Clients cannot be verified by it.
-    #[error("clients cannot be verified by the cluster's authority: {0}")]
+    #[error("cannot verify client certificates with the cluster CA: {0}")]
     Clients(String),
 }
 

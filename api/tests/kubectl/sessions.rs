@@ -75,7 +75,7 @@ async fn kubectl_prints_which_nodes_did_not_answer() {
     assert!(listed.status.success());
     let complaint = String::from_utf8_lossy(&listed.stderr);
     assert!(
-        complaint.contains("Warning: no answer from two: their sessions are missing"),
+        complaint.contains("Warning: no response from two: their sessions are missing"),
         "{complaint}"
     );
 }
@@ -114,7 +114,7 @@ async fn an_apply_that_is_only_tried_says_what_it_would_do() {
     assert!(tried.status.success());
     let warnings = String::from_utf8_lossy(&tried.stderr);
     assert!(
-        warnings.contains("Warning: default/postgres: 100.0 % of the rows"),
+        warnings.contains("Warning: default/postgres: 100.0 % of new connections"),
         "{warnings}"
     );
     let same = kubectl.ok(&["apply", "--dry-run=server", "-f", path(&manifests)]).await;

@@ -133,7 +133,7 @@ async fn nodes_that_say_nothing_and_those_without_a_log_are_named() {
     let warnings = root.get(RECORDS).await.warnings();
     for (warning, part) in warnings
         .iter()
-        .zip(["no answer from two, four", "kept by three", "since=168h"])
+        .zip(["no response from two, four", "disabled on three", "since=168h"])
     {
         assert!(warning.contains(part), "{warnings:?}");
     }

@@ -156,7 +156,7 @@ async fn a_dry_run_answers_for_all_and_keeps_nothing() {
     assert_eq!(results(&tried.expect(201)), ["Created", "Configured"]);
     let warnings = tried.warnings().join("\n");
     assert!(
-        warnings.contains("default/db: 100.0 % of the rows of its table would go"),
+        warnings.contains("default/db: 100.0 % of new connections would move"),
         "{warnings}"
     );
     assert_eq!(server.cluster.state().revision(), before);

@@ -46,11 +46,14 @@ async fn options_that_mean_nothing_are_refused() {
     for (options, part) in [
         (
             json!({ "propagationPolicy": "Sideways" }),
-            "supported are Orphan, Background and Foreground",
+            "supported values are Orphan, Background and Foreground",
         ),
-        (json!({ "dryRun": ["Some"] }), "supported is only All"),
+        (json!({ "dryRun": ["Some"] }), "the only supported value is All"),
         (json!({ "kind": "Service" }), "a DeleteOptions, not a Service"),
-        (json!({ "preconditions": { "resourceVersion": "x" } }), "not a version"),
+        (
+            json!({ "preconditions": { "resourceVersion": "x" } }),
+            "not a valid resourceVersion",
+        ),
     ] {
         let status = delete_with(&client, &path, &options).await.expect(400);
         assert!(status["message"].as_str().expect("text").contains(part), "{status}");

@@ -91,11 +91,11 @@ async fn what_would_become_of_the_traffic_is_a_warning() {
     let warnings = tried.warnings();
     assert_eq!(
         warnings[0],
-        "299 - \"on node one: of the live sessions 3 would move to another endpoint, 12 be pinned, 1 be closed\""
+        "299 - \"on node one: 3 active sessions would move to another endpoint, 12 be pinned, 1 be closed\""
     );
     assert!(warnings[1].starts_with("299 - \"default/db: 3"), "{warnings:?}");
     assert!(
-        warnings[1].contains("% of the rows of its table would go to another endpoint"),
+        warnings[1].contains("% of new connections would move to another endpoint"),
         "{warnings:?}"
     );
     assert!(warnings[1].ends_with("; 10.0.0.3:1 would leave\""), "{warnings:?}");
@@ -110,12 +110,12 @@ async fn what_would_become_of_the_traffic_is_a_warning() {
     deleted.expect(200);
     let text = deleted.warnings().join("\n");
     assert!(
-        text.contains("no answer from two: what becomes of the live sessions there is not known"),
+        text.contains("no response from two: the impact on their active sessions is unknown"),
         "{text}"
     );
-    assert!(text.contains("default/db: would carry nothing any more"), "{text}");
+    assert!(text.contains("default/db: would no longer receive traffic"), "{text}");
     let one = client.delete(&format!("{ROUTES}/db?dryRun=All")).await;
-    assert!(one.warnings().join("\n").contains("would carry nothing any more"));
+    assert!(one.warnings().join("\n").contains("would no longer receive traffic"));
 }
 
 /// A Drain of a node changes no table, and closes what is left there.
@@ -138,7 +138,7 @@ async fn what_a_drain_would_close_at_its_deadline_is_a_warning() {
     };
     let path = "/apis/guideway.dev/v1alpha1/drains?dryRun=All";
     let tried = client.post(path, &drain("Close")).await;
-    let expected = "299 - \"on node two: of the live sessions 0 would move to another endpoint, 0 be pinned, 0 be closed, 7 be \
+    let expected = "299 - \"on node two: 0 active sessions would move to another endpoint, 0 be pinned, 0 be closed, 7 be \
                     closed at the deadline\"";
     assert_eq!(tried.warnings(), [expected]);
     tried.expect(201);

@@ -67,7 +67,7 @@ async fn a_node_that_was_passed_over_has_an_event() {
         (&"PassedOver".into(), &"Warning".into())
     );
     let message = event["message"].as_str().expect("text");
-    assert!(message.starts_with("generation 1 of the tables"), "{message}");
+    assert!(message.starts_with("table generation 1"), "{message}");
     // What `kubectl describe` asks for.
     let node = client.get("/apis/guideway.dev/v1alpha1/nodes/two").await.expect(200);
     let uid = node["metadata"]["uid"].as_str().expect("a uid");
@@ -117,7 +117,7 @@ async fn nodes_that_come_lead_and_go_and_new_tables_have_events() {
     let event = &list["items"][0];
     assert_eq!(event["involvedObject"]["uid"], route["metadata"]["uid"]);
     let message = event["message"].as_str().expect("text");
-    assert!(message.starts_with("generation 1 of the tables"), "{message}");
+    assert!(message.starts_with("table generation 1"), "{message}");
     // Who reads one namespace does not learn of routes in another.
     assert!(!message.contains('/'), "{message}");
 }
@@ -226,7 +226,7 @@ async fn who_wrote_an_object_and_who_may_not_are_its_events() {
     let expected = [
         event("Created", "root created it", 1),
         event("Changed", "jane (by root) changed it", 2),
-        event("Refused", "joe (by root) may not patch it, and was refused", 2),
+        event("Refused", "joe (by root) was denied permission to patch it", 2),
         event("Deleted", "root deleted it", 1),
     ];
     assert_eq!(told(&client, "involvedObject.kind%3DBackend").await, expected);
@@ -266,7 +266,7 @@ async fn who_drains_is_an_event_of_the_drain_and_of_what_it_empties() {
         client.patch("merge", &path, &patch).await.expect(200);
     }
     client.delete(&path).await.expect(200);
-    let began = |name: &str| event("DrainBegan", &format!("jane (by root) began the drain {name:?}"), 1);
+    let began = |name: &str| event("DrainBegan", &format!("jane (by root) started the drain {name:?}"), 1);
     assert_eq!(about(&client, "Drain", "node").await, [began("node")]);
     assert!(about(&client, "Node", "two").await.contains(&began("node")));
     let whole = [
@@ -287,6 +287,6 @@ async fn a_node_that_does_not_say_what_was_done_through_it_is_named() {
     answer.expect(200);
     assert_eq!(
         answer.warnings(),
-        ["299 - \"no answer from one: what was done through them is missing\""]
+        ["299 - \"no response from one: events for user actions on those nodes are missing\""]
     );
 }

@@ -55,13 +55,13 @@ async fn writes_that_fail() {
             },
             413,
             "RequestEntityTooLarge",
-            "2000000 bytes in the log; the limit is 1000000",
+            "2000000 bytes in the Raft log; the limit is 1000000",
         ),
         (
             ProposeFailure::Overloaded { limit: 64 },
             429,
             "TooManyRequests",
-            "64 writes wait for the log already",
+            "64 writes are already queued for the Raft log",
         ),
         (
             ProposeFailure::Stopped {
@@ -69,7 +69,7 @@ async fn writes_that_fail() {
             },
             503,
             "ServiceUnavailable",
-            "this node takes no writes: it shuts down",
+            "this node is not accepting writes: it shuts down",
         ),
     ];
     for (failure, code, reason, part) in table {
@@ -116,7 +116,7 @@ async fn reads_that_fail_offer_the_local_state() {
             assert_eq!(status["reason"], reason);
             let message = status["message"].as_str().expect("text");
             assert!(
-                message.contains("resourceVersion=0 reads what this node has"),
+                message.contains("resourceVersion=0 to read this node's local state"),
                 "{message}"
             );
             client.get(&format!("{path}?resourceVersion=0")).await.expect(200);

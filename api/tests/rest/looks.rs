@@ -91,7 +91,7 @@ async fn each_look_ends_in_a_bookmark_that_says_what_is_missing() {
     let mut watch = client.watch(&format!("{OWN}/sessiongroups?{query}")).await;
     seek(&mut watch, |event| event["type"] == "ADDED").await;
     let annotations = |bookmark: &Value| bookmark["object"]["metadata"]["annotations"].clone();
-    let missing = "no answer from two: their sessions are missing";
+    let missing = "no response from two: their sessions are missing";
     let first = watch.event().await.expect("a bookmark");
     assert_eq!(
         annotations(&first),

@@ -88,7 +88,7 @@ async fn a_pin_says_what_goes_where_and_for_whom() {
             "port": 53,
             "client": "192.0.2.7:1",
             "endpoint": "10.0.0.2:53",
-            "message": "the UDP flow from 192.0.2.7:1 to port 53 goes to 10.0.0.2:53, whatever the table says",
+            "message": "the UDP flow from 192.0.2.7:1 to port 53 is pinned to 10.0.0.2:53, overriding the Maglev table",
             "holders": [{ "node": "one", "incarnation": "abc", "endpoint": "10.0.0.2:53", "live": true }],
         })
     );

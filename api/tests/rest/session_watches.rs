@@ -158,7 +158,7 @@ async fn a_watch_that_has_lost_something_ends_with_410() {
     let mut late = client.watch(&format!("{ALL}?watch=true&resourceVersion={from}")).await;
     let event = late.event().await.expect("an error");
     assert!(
-        expired(&event).contains("node one has told more than it keeps"),
+        expired(&event).contains("node one overflowed its session event buffer"),
         "{event}"
     );
     assert_eq!(late.event().await, None, "nothing comes after it");
@@ -168,7 +168,7 @@ async fn a_watch_that_has_lost_something_ends_with_410() {
     watch.expect("ADDED", &on_two).await;
     live.silent.lock().expect("lock").push(NodeId(2));
     let event = watch.event().await.expect("an error");
-    assert!(expired(&event).contains("node two gives no answer"), "{event}");
+    assert!(expired(&event).contains("node two is not responding"), "{event}");
 }
 
 #[tokio::test]
@@ -200,8 +200,5 @@ async fn no_more_watches_than_the_limit() {
     }
     let refused = client.get(&path).await.expect(429);
     let message = refused["message"].as_str().expect("text");
-    assert!(
-        message.contains("this node has 2 open watches of sessions"),
-        "{message}"
-    );
+    assert!(message.contains("this node has 2 open session watches"), "{message}");
 }

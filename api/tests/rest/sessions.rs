@@ -156,7 +156,7 @@ async fn a_session_is_found_only_by_its_very_name_and_in_its_namespace() {
     let silent = client.get(&format!("{DEFAULT}/{fourth}")).await.expect(503);
     let message = silent["message"].as_str().expect("text");
     assert!(
-        message.contains("node two, which carries the session, did not answer"),
+        message.contains("node two, which handles the session, did not respond"),
         "{message}"
     );
 }
@@ -168,7 +168,7 @@ async fn lists_name_the_nodes_that_did_not_answer() {
     assert_eq!(names(&answer.expect(200)), [first.clone(), third, second]);
     assert_eq!(
         answer.warnings(),
-        ["299 - \"no answer from two: their sessions are missing\""]
+        ["299 - \"no response from two: their sessions are missing\""]
     );
     assert_eq!(names(&client.get(DEFAULT).await.expect(200)), [first]);
 }
@@ -254,7 +254,7 @@ async fn what_cannot_be_read_is_refused_with_what_could_be() {
         ("limit=-1", "limit=-1"),
         ("continue=x", "continue key is not valid"),
         ("continue=session..0.zz.", "continue key is not valid"),
-        ("continue=session.bytes.0.00.", "another sortBy"),
+        ("continue=session.bytes.0.00.", "a different sortBy"),
         (
             "continue=session..99999999999999999999999.7b7d.",
             "continue key is not valid",
@@ -344,7 +344,7 @@ async fn a_delete_of_a_collection_closes_what_is_selected() {
         tried.warnings(),
         [
             "299 - \"2 sessions on 1 node would be closed\"",
-            "299 - \"no answer from two: their sessions are missing\""
+            "299 - \"no response from two: their sessions are missing\""
         ]
     );
     assert_eq!(server.cluster.live.names().len(), 4);

@@ -24,7 +24,7 @@ pub(super) fn wanted(state: &State, user: &User, headers: &HeaderMap) -> Result<
         let others = headers.keys().any(|name| name.as_str().starts_with("impersonate-"));
         return if others {
             Err(Refused::forbidden(Status::bad_request(
-                "Impersonate-User must be there when another Impersonate header is",
+                "Impersonate-User is required when another Impersonate header is set",
             )))
         } else {
             Ok(None)

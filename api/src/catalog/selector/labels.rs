@@ -57,7 +57,7 @@ pub(crate) enum LabelSelectorError {
         value: String,
     },
     /// `>` and `<` compare whole numbers.
-    #[error("{value:?} is not a whole number, which > and < need")]
+    #[error("{value:?} is not an integer, which > and < require")]
     Number {
         /// The value.
         value: String,
@@ -179,7 +179,7 @@ impl<'a> Tokens<'a> {
                     value: value.to_owned(),
                 })
             }
-            _ => Err(self.unexpected("a whole number")),
+            _ => Err(self.unexpected("an integer")),
         }
     }
 
@@ -348,7 +348,7 @@ mod tests {
             ("-app", "is not a label key"),
             ("A.b/app=x", "is not a label key"),
             ("app=-x", "is not a label value"),
-            ("app>x", "not a whole number"),
+            ("app>x", "not an integer"),
             ("app=a=b", "expected a comma"),
         ] {
             let error = LabelSelector::parse(text).expect_err(text).to_string();

@@ -69,7 +69,7 @@ fn what_is_refused() {
             b"k8s\0\x0a\x0b\x12\x09Namespace\x12\x04\x0a\x02\x08\x01",
             ProtobufError::Type {
                 field: "name",
-                expected: "a run of bytes",
+                expected: "a byte string",
             },
         ),
     ];

@@ -18,13 +18,13 @@ pub(super) enum Scalar<'a> {
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum WireError {
     /// The message ends inside a field.
-    #[error("it ends inside a field")]
+    #[error("truncated field")]
     Truncated,
     /// A number has more than 64 bits.
-    #[error("a number has more than 64 bits")]
+    #[error("varint longer than 64 bits")]
     NumberTooLong,
     /// A field of a type that protobuf does not have, or has given up.
-    #[error("wire type {0} is not known")]
+    #[error("unknown wire type {0}")]
     WireType(u64),
 }
 

@@ -8,7 +8,7 @@ use super::kinds::{AGE, NAME, column, wide};
 
 pub(super) static POOL: &[Column] = &[
     NAME,
-    column("Addresses", "Its addresses, ranges and CIDRs.", |object| {
+    column("Addresses", "Addresses, ranges and CIDRs of the pool.", |object| {
         few(items(object, "/spec/addresses").map(plain))
     }),
     column("Announce", "How traffic reaches the nodes.", |object| {
@@ -23,7 +23,9 @@ pub(super) static POOL: &[Column] = &[
 
 pub(super) static FLOATING_ADDRESS: &[Column] = &[
     NAME,
-    column("Pool", "Its IPAddressPool.", |object| text(object, "/status/pool")),
+    column("Pool", "IPAddressPool that the address is allocated from.", |object| {
+        text(object, "/status/pool")
+    }),
     column("User", "The objects that use it.", |object| {
         few(
             items(object, "/status/users").map(|user| match user["namespace"].as_str() {
@@ -34,7 +36,7 @@ pub(super) static FLOATING_ADDRESS: &[Column] = &[
     }),
     column(
         "Owner",
-        "The node that answers for it; with BGP, every node that announces it.",
+        "The node that owns the address; with BGP, every node that announces it.",
         |object| few(items(object, "/status/nodes").map(plain)),
     ),
     column(
@@ -52,14 +54,14 @@ pub(super) static FLOATING_ADDRESS: &[Column] = &[
     column("Last Move", "Time since the owner last changed.", |object| {
         since(object, "/status/lastMove/time", "<none>")
     }),
-    column("Reason", "Why it changed.", |object| {
+    column("Reason", "Reason for the last owner change.", |object| {
         text(object, "/status/lastMove/reason")
     }),
     AGE,
     wide("Successors", "The nodes that can take over, in order.", |object| {
         few(items(object, "/status/successors").map(plain))
     }),
-    wide("Announced", "Whether clients reach the cluster at it.", |object| {
+    wide("Announced", "Whether the address is reachable by clients.", |object| {
         condition(object, "/status/conditions", "Announced")
     }),
 ];

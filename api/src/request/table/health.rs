@@ -61,14 +61,18 @@ pub(super) const HEALTH: Column = column("Health", "Healthy, or the reason why t
     Value::from(problem(object).unwrap_or("Healthy"))
 });
 
-pub(super) const UP: Column = column("Up", "Endpoints that take new sessions, of all.", |object| {
-    let counts = object.get(ENDPOINTS);
-    Value::from(
-        counts
-            .map(|counts| format!("{}/{}", counts[0], counts[1]))
-            .unwrap_or_default(),
-    )
-});
+pub(super) const UP: Column = column(
+    "Up",
+    "Endpoints that accept new sessions, out of all endpoints.",
+    |object| {
+        let counts = object.get(ENDPOINTS);
+        Value::from(
+            counts
+                .map(|counts| format!("{}/{}", counts[0], counts[1]))
+                .unwrap_or_default(),
+        )
+    },
+);
 
 fn problem(object: &Value) -> Option<&str> {
     let of_parents = items(object, "/status/parents").flat_map(|parent| items(parent, "/conditions"));

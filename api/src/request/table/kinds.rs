@@ -76,43 +76,47 @@ pub(super) const AGE: Column = column("Age", "Time since the object was created.
 const ACCEPTED: Column = column("Accepted", "Whether it is valid and in use.", |object| {
     condition(object, "/status/conditions", "Accepted")
 });
-const PROGRAMMED: Column = column("Programmed", "Whether every live node listens.", |object| {
-    condition(object, "/status/conditions", "Programmed")
-});
-const PARENTS: Column = column("Parents", "What the route wants to attach to.", |object| {
+const PROGRAMMED: Column = column(
+    "Programmed",
+    "Whether the listeners are bound on every live node.",
+    |object| condition(object, "/status/conditions", "Programmed"),
+);
+const PARENTS: Column = column("Parents", "Parents that the route references.", |object| {
     few(items(object, "/spec/parentRefs").map(|parent| reference(parent, "Gateway")))
 });
 const ROUTE_ACCEPTED: Column = column("Accepted", "Whether every parent accepts the route.", |object| {
     agreed(object, "/status/parents", "Accepted")
 });
-const RESOLVED: Column = wide("Resolved", "Whether every backend is found and allowed.", |object| {
-    agreed(object, "/status/parents", "ResolvedRefs")
-});
-const BACKENDS: Column = wide("Backends", "Where the route's traffic goes.", |object| {
+const RESOLVED: Column = wide(
+    "Resolved",
+    "Whether every backendRef is resolved and permitted.",
+    |object| agreed(object, "/status/parents", "ResolvedRefs"),
+);
+const BACKENDS: Column = wide("Backends", "Backends of the route.", |object| {
     let rules = items(object, "/spec/rules");
     few(rules.flat_map(|rule| items(rule, "/backendRefs").map(|backend| reference(backend, "Service"))))
 });
-const HOSTNAMES: Column = column("Hostnames", "Names that clients ask for.", |object| {
+const HOSTNAMES: Column = column("Hostnames", "SNI hostnames that the route matches.", |object| {
     few(items(object, "/spec/hostnames").map(plain))
 });
 const LISTENERS: Column = wide("Listeners", "Names, ports and protocols.", |object| {
     let listeners = items(object, "/spec/listeners");
     few(listeners.map(|listener| format!("{}:{}", plain(&listener["name"]), port(listener))))
 });
-const ATTACHED: Column = wide("Routes", "Routes that are attached, listener by listener.", |object| {
+const ATTACHED: Column = wide("Routes", "Attached routes per listener.", |object| {
     let listeners = items(object, "/status/listeners");
     few(listeners.map(|listener| format!("{}:{}", plain(&listener["name"]), plain(&listener["attachedRoutes"]))))
 });
-const DATA: Column = number("Data", "How many entries it has.", |object| {
+const DATA: Column = number("Data", "Number of entries.", |object| {
     let entries = |field: &str| object[field].as_object().map_or(0, serde_json::Map::len);
     Value::from(entries("data") + entries("binaryData"))
 });
-const TARGETS: Column = column("Targets", "What the policy is for.", |object| {
+const TARGETS: Column = column("Targets", "Targets of the policy.", |object| {
     few(items(object, "/spec/targetRefs").map(|target| reference(target, "")))
 });
 const POLICY_ACCEPTED: Column = column(
     "Accepted",
-    "Whether the policy is in force on every target.",
+    "Whether the policy is accepted for every target.",
     |object| agreed(object, "/status/ancestors", "Accepted"),
 );
 
@@ -120,7 +124,7 @@ static PLAIN: &[Column] = &[NAME, AGE];
 
 static NAMESPACE: &[Column] = &[
     NAME,
-    column("Status", "Whether objects can be created in it.", |object| {
+    column("Status", "Phase of the namespace.", |object| {
         text(object, "/status/phase")
     }),
     AGE,
@@ -133,7 +137,7 @@ static SERVICE: &[Column] = &[
     }),
     column(
         "Cluster-IP",
-        "Kept from the manifest; no address is given out.",
+        "Copied from the manifest; no cluster IP is allocated.",
         |object| {
             let address = text(object, "/spec/clusterIP");
             if address == "" { Value::from("<none>") } else { address }
@@ -154,19 +158,23 @@ static SERVICE: &[Column] = &[
         }
         all(addresses.into_iter())
     }),
-    column("Port(s)", "Ports that routes name.", |object| {
+    column("Port(s)", "Ports that routes can reference.", |object| {
         all(items(object, "/spec/ports").map(port))
     }),
     AGE,
-    wide("Selector", "Kept; EndpointSlices say where connections go.", |object| {
-        let selector = object["spec"]["selector"].as_object().into_iter().flatten();
-        all(selector.map(|(key, value)| format!("{key}={}", plain(value))))
-    }),
+    wide(
+        "Selector",
+        "Stored but not used; EndpointSlices define the endpoints.",
+        |object| {
+            let selector = object["spec"]["selector"].as_object().into_iter().flatten();
+            all(selector.map(|(key, value)| format!("{key}={}", plain(value))))
+        },
+    ),
 ];
 
 static SECRET: &[Column] = &[
     NAME,
-    column("Type", "What is in it.", |object| text(object, "/type")),
+    column("Type", "Type of the Secret.", |object| text(object, "/type")),
     DATA,
     AGE,
 ];
@@ -175,7 +183,7 @@ static CONFIG_MAP: &[Column] = &[NAME, DATA, AGE];
 
 static ENDPOINT_SLICE: &[Column] = &[
     NAME,
-    column("AddressType", "What the addresses are.", |object| {
+    column("AddressType", "Address type of the endpoints.", |object| {
         text(object, "/addressType")
     }),
     column("Ports", "Ports of each endpoint.", |object| {
@@ -190,7 +198,7 @@ static ENDPOINT_SLICE: &[Column] = &[
 
 static ENDPOINTS: &[Column] = &[
     NAME,
-    column("Endpoints", "Addresses that are ready, with their ports.", |object| {
+    column("Endpoints", "Ready addresses, with their ports.", |object| {
         few(items(object, "/subsets").flat_map(|subset| {
             let addresses = items(subset, "/addresses");
             addresses.flat_map(|address| items(subset, "/ports").map(|port| socket(&address["ip"], &port["port"])))
@@ -201,7 +209,7 @@ static ENDPOINTS: &[Column] = &[
 
 static RESOURCE_QUOTA: &[Column] = &[
     NAME,
-    column("Used", "What is in use, of each limit.", |object| {
+    column("Used", "Usage of each limit.", |object| {
         let (hard, used) = (object["status"]["hard"].as_object(), &object["status"]["used"]);
         all(hard
             .into_iter()
@@ -216,7 +224,7 @@ static EXPOSURE_POLICY: &[Column] = &[
     column("Ports", "Ports that may be used.", |object| {
         allowed(object, "/spec/ports")
     }),
-    column("Addresses", "Addresses that may be named.", |object| {
+    column("Addresses", "Addresses that may be used.", |object| {
         allowed(object, "/spec/addresses")
     }),
     column("Hostnames", "Hostnames that may be used.", |object| {
@@ -233,12 +241,14 @@ fn allowed(object: &Value, pointer: &str) -> Value {
 
 static GATEWAY_CLASS: &[Column] = &[
     NAME,
-    column("Controller", "Who serves the Gateways of the class.", |object| {
-        text(object, "/spec/controllerName")
-    }),
+    column(
+        "Controller",
+        "Controller that manages Gateways of this class.",
+        |object| text(object, "/spec/controllerName"),
+    ),
     ACCEPTED,
     AGE,
-    wide("Description", "What the class is for.", |object| {
+    wide("Description", "Description of the class.", |object| {
         text(object, "/spec/description")
     }),
 ];
@@ -264,7 +274,7 @@ static GATEWAY: &[Column] = &[
 
 static LISTENER_SET: &[Column] = &[
     NAME,
-    column("Parent", "The Gateway that the listeners join.", |object| {
+    column("Parent", "The parent Gateway of the listeners.", |object| {
         Value::from(reference(&object["spec"]["parentRef"], "Gateway"))
     }),
     ACCEPTED,
@@ -292,11 +302,11 @@ static TLS_ROUTE: &[Column] = &[
 
 static REFERENCE_GRANT: &[Column] = &[
     NAME,
-    column("From", "Who may refer.", |object| {
+    column("From", "Kinds and namespaces that may make references.", |object| {
         let from = items(object, "/spec/from");
         few(from.map(|entry| format!("{}/{}", plain(&entry["namespace"]), plain(&entry["kind"]))))
     }),
-    column("To", "To what.", |object| {
+    column("To", "Objects that may be referenced.", |object| {
         few(items(object, "/spec/to").map(|entry| reference(entry, "")))
     }),
     AGE,
@@ -305,23 +315,25 @@ static REFERENCE_GRANT: &[Column] = &[
 static BACKEND_TLS_POLICY: &[Column] = &[
     NAME,
     TARGETS,
-    column("Hostname", "Name that the certificate must have.", |object| {
-        text(object, "/spec/validation/hostname")
-    }),
+    column(
+        "Hostname",
+        "Hostname that the backend's certificate must match.",
+        |object| text(object, "/spec/validation/hostname"),
+    ),
     POLICY_ACCEPTED,
     AGE,
 ];
 
 static API_TOKEN: &[Column] = &[
     NAME,
-    column("User", "Whom its bearer is.", |object| text(object, "/spec/user")),
-    column(
-        "Expires",
-        "How long it opens; one that has expired opens nothing.",
-        |object| until(object, "/spec/expirationTimestamp", "expired", ""),
-    ),
+    column("User", "User that the token authenticates as.", |object| {
+        text(object, "/spec/user")
+    }),
+    column("Expires", "Remaining validity of the token.", |object| {
+        until(object, "/spec/expirationTimestamp", "expired", "")
+    }),
     AGE,
-    wide("Groups", "Groups that its bearer is in.", |object| {
+    wide("Groups", "Groups of the token's user.", |object| {
         all(items(object, "/spec/groups").map(plain))
     }),
 ];
@@ -330,13 +342,13 @@ static POLICY: &[Column] = &[NAME, TARGETS, POLICY_ACCEPTED, AGE];
 
 static BACKEND: &[Column] = &[
     NAME,
-    column("Endpoints", "Where connections can go.", |object| {
+    column("Endpoints", "Endpoints of the Backend.", |object| {
         let endpoints = items(object, "/spec/endpoints");
         few(endpoints.map(|endpoint| socket(endpoint.get("ip").unwrap_or(&endpoint["hostname"]), &endpoint["port"])))
     }),
     ACCEPTED,
     AGE,
-    wide("Resolved", "Whether every DNS name has an address.", |object| {
+    wide("Resolved", "Whether every DNS name resolves.", |object| {
         condition(object, "/status/conditions", "ResolvedRefs")
     }),
     HEALTH,
@@ -345,7 +357,7 @@ static BACKEND: &[Column] = &[
 
 static NODE: &[Column] = &[
     NAME,
-    column("Status", "Whether the cluster agrees that it is alive.", |object| {
+    column("Status", "Whether the cluster considers the node live.", |object| {
         let ready = condition(object, "/status/conditions", "Ready");
         Value::from(match ready.as_str() {
             Some("True") => "Ready",
@@ -353,23 +365,23 @@ static NODE: &[Column] = &[
             _ => "Unknown",
         })
     }),
-    column("Role", "What it is in the Raft group.", |object| {
-        text(object, "/status/role")
-    }),
+    column("Role", "Raft role of the node.", |object| text(object, "/status/role")),
     AGE,
     column("Version", "Version of the binary.", |object| {
         text(object, "/status/version")
     }),
     wide(
         "Data-Address",
-        "Where listeners without addresses are bound.",
+        "Bind address of listeners whose Gateway specifies none.",
         |object| text(object, "/status/dataAddress"),
     ),
-    wide("Sources", "Addresses from which it connects to endpoints.", |object| {
+    wide("Sources", "Source addresses of connections to endpoints.", |object| {
         all(items(object, "/status/sourceAddresses").map(plain))
     }),
     wide("API", "URL of the node's API.", |object| text(object, "/status/apiURL")),
-    wide("Sessions", "Live sessions.", |object| text(object, "/status/sessions")),
+    wide("Sessions", "Active sessions.", |object| {
+        text(object, "/status/sessions")
+    }),
     column("Drain", "Phase of the Drain of this node, if there is one.", |object| {
         text(object, "/status/drain/phase")
     }),

@@ -9,12 +9,10 @@ use super::kinds::{AGE, NAME, column, wide};
 
 /// Columns of `Event`, as Kubernetes has them.
 pub(super) static EVENT: &[Column] = &[
-    column("Last Seen", "When it happened.", age),
-    column("Type", "Whether somebody should look at it.", |object| {
-        text(object, "/type")
-    }),
-    column("Reason", "What has happened.", |object| text(object, "/reason")),
-    column("Object", "What it is about.", |object| {
+    column("Last Seen", "Time since the event last occurred.", age),
+    column("Type", "Normal or Warning.", |object| text(object, "/type")),
+    column("Reason", "Machine-readable reason.", |object| text(object, "/reason")),
+    column("Object", "The object that the event is about.", |object| {
         let about = &object["involvedObject"];
         Value::from(format!(
             "{}/{}",
@@ -22,18 +20,20 @@ pub(super) static EVENT: &[Column] = &[
             plain(&about["name"])
         ))
     }),
-    column("Message", "The same as a sentence.", |object| text(object, "/message")),
+    column("Message", "Human-readable description.", |object| {
+        text(object, "/message")
+    }),
 ];
 
 /// Columns of `AuditRecord`. Who reads them wants to know when it was, not how long ago.
 pub(super) static AUDIT_RECORD: &[Column] = &[
-    column("Time", "When it was written.", |object| text(object, "/time")),
+    column("Time", "When the entry was written.", |object| text(object, "/time")),
     column("User", "Who.", |object| text(object, "/user")),
-    column("Verb", "What was done.", |object| {
+    column("Verb", "The audited action.", |object| {
         let verb = if object["verb"].is_string() { "/verb" } else { "/event" };
         text(object, verb)
     }),
-    column("Object", "To what.", |object| {
+    column("Object", "Target of the action.", |object| {
         let parts = ["resource", "namespace", "name"].map(|part| plain(&object[part]));
         let parts: Vec<&str> = parts
             .iter()
@@ -46,13 +46,15 @@ pub(super) static AUDIT_RECORD: &[Column] = &[
             parts.join("/")
         })
     }),
-    column("Outcome", "What came of it.", |object| text(object, "/outcome")),
-    column("Node", "Whose log it is in.", |object| text(object, "/node")),
+    column("Outcome", "Outcome of the request.", |object| text(object, "/outcome")),
+    column("Node", "Node that wrote the entry.", |object| text(object, "/node")),
     wide("Source", "Address and port of the client.", |object| {
         text(object, "/source")
     }),
-    wide("Code", "HTTP code of the answer.", |object| text(object, "/code")),
-    wide("Message", "What the client was told.", |object| {
+    wide("Code", "HTTP status code of the response.", |object| {
+        text(object, "/code")
+    }),
+    wide("Message", "Error message of the request.", |object| {
         text(object, "/message")
     }),
 ];
@@ -60,44 +62,52 @@ pub(super) static AUDIT_RECORD: &[Column] = &[
 /// Columns of `Session`.
 pub(super) static SESSION: &[Column] = &[
     NAME,
-    column("Node", "Node that carries the session.", |object| {
+    column("Node", "Node that handles the session.", |object| {
         text(object, "/spec/node")
     }),
     column("Proto", "TCP or UDP.", |object| text(object, "/spec/protocol")),
-    column("Client", "Who dialled.", |object| text(object, "/spec/client")),
-    column("Listener", "Gateway and listener that accepted it.", |object| {
-        let listener = &object["spec"]["listener"];
-        Value::from(format!("{}/{}", plain(&listener["gateway"]), plain(&listener["name"])))
+    column("Client", "Address and port of the client.", |object| {
+        text(object, "/spec/client")
     }),
-    column("Route", "Route that carries it.", |object| text(object, "/spec/route")),
-    column("Endpoint", "Where it goes.", |object| text(object, "/spec/endpoint")),
+    column(
+        "Listener",
+        "Gateway and listener that accepted the session.",
+        |object| {
+            let listener = &object["spec"]["listener"];
+            Value::from(format!("{}/{}", plain(&listener["gateway"]), plain(&listener["name"])))
+        },
+    ),
+    column("Route", "Route of the session.", |object| text(object, "/spec/route")),
+    column("Endpoint", "Endpoint of the session.", |object| {
+        text(object, "/spec/endpoint")
+    }),
     column(
         "State",
-        "What it is doing, or why it was closed.",
+        "State of the session, or its close reason.",
         |object| match object.pointer("/status/closeReason") {
             Some(reason) => Value::from(format!("Closed: {}", plain(reason))),
             None => text(object, "/status/state"),
         },
     ),
-    column("Age", "Time since it was accepted.", |object| {
+    column("Age", "Time since the session was accepted.", |object| {
         seconds(object, "/status/ageSeconds")
     }),
-    column("In", "Bytes taken from the client.", |object| {
+    column("In", "Bytes received from the client.", |object| {
         bytes(object, "/status/bytesFromClient")
     }),
-    column("Out", "Bytes taken from the endpoint.", |object| {
+    column("Out", "Bytes received from the endpoint.", |object| {
         bytes(object, "/status/bytesFromEndpoint")
     }),
-    wide("SNI", "Server name that the client asked for.", |object| {
+    wide("SNI", "SNI server name sent by the client.", |object| {
         text(object, "/spec/sni")
     }),
-    wide("ALPN", "Protocol that the client offered first.", |object| {
+    wide("ALPN", "First ALPN protocol offered by the client.", |object| {
         text(object, "/spec/alpn")
     }),
-    wide("Why", "What chose the endpoint.", |object| {
+    wide("Why", "How the endpoint was selected.", |object| {
         text(object, "/status/choice/reason")
     }),
-    wide("Idle", "Time since something last passed.", |object| {
+    wide("Idle", "Time since data was last transferred.", |object| {
         seconds(object, "/status/idleSeconds")
     }),
 ];
@@ -105,13 +115,13 @@ pub(super) static SESSION: &[Column] = &[
 /// Columns of `SessionGroup`.
 pub(super) static SESSION_GROUP: &[Column] = &[
     NAME,
-    column("Sessions", "How many there are.", |object| {
+    column("Sessions", "Number of sessions.", |object| {
         text(object, "/status/sessions")
     }),
-    column("In", "Bytes a second from clients.", |object| {
+    column("In", "Bytes per second from clients.", |object| {
         bytes(object, "/status/rates/bytesFromClient")
     }),
-    column("Out", "Bytes a second from endpoints.", |object| {
+    column("Out", "Bytes per second from endpoints.", |object| {
         bytes(object, "/status/rates/bytesFromEndpoint")
     }),
 ];
@@ -119,11 +129,13 @@ pub(super) static SESSION_GROUP: &[Column] = &[
 /// Columns of `Pool`.
 pub(super) static POOL: &[Column] = &[
     NAME,
-    column("Route", "Route whose endpoints these are.", |object| {
+    column("Route", "Route that the pool belongs to.", |object| {
         text(object, "/spec/route")
     }),
-    column("Rows", "Rows of the table.", |object| text(object, "/status/rows")),
-    column("Endpoints", "Endpoints with their rows.", |object| {
+    column("Rows", "Rows in the Maglev table.", |object| {
+        text(object, "/status/rows")
+    }),
+    column("Endpoints", "Endpoints with their row counts.", |object| {
         let endpoints = items(object, "/status/endpoints");
         few(endpoints.map(|one| format!("{}:{}", plain(&one["endpoint"]), plain(&one["rows"]))))
     }),
@@ -140,13 +152,15 @@ pub(super) static PIN: &[Column] = &[
     }),
     column("Proto", "TCP or UDP.", |object| text(object, "/spec/protocol")),
     column("Port", "Port of the listener.", |object| text(object, "/spec/port")),
-    column("Client", "Whose sessions are pinned.", |object| {
+    column("Client", "Client whose sessions are pinned.", |object| {
         text(object, "/spec/client")
     }),
-    column("Endpoint", "Where they go.", |object| text(object, "/spec/endpoint")),
+    column("Endpoint", "Endpoint that the sessions are pinned to.", |object| {
+        text(object, "/spec/endpoint")
+    }),
     column(
         "Holders",
-        "Nodes that need the pin; in brackets those that are gone.",
+        "Nodes that hold the pin; those in brackets are not live.",
         |object| {
             let holders = items(object, "/spec/holders").map(|holder| match holder["live"].as_bool() {
                 Some(true) => plain(&holder["node"]),
@@ -160,33 +174,43 @@ pub(super) static PIN: &[Column] = &[
 /// Columns of `EndpointHealth`.
 pub(super) static ENDPOINT_HEALTH: &[Column] = &[
     NAME,
-    column("Endpoint", "Which endpoint.", |object| text(object, "/spec/endpoint")),
-    column("Check", "What is asked.", |object| text(object, "/spec/check/type")),
-    column("Health", "What most nodes find.", |object| {
-        text(object, "/status/health")
+    column("Endpoint", "Address and port of the endpoint.", |object| {
+        text(object, "/spec/endpoint")
     }),
-    column("Sessions", "Whether new sessions go there.", |object| {
+    column("Check", "Type of the health check.", |object| {
+        text(object, "/spec/check/type")
+    }),
+    column(
+        "Health",
+        "Health status according to a majority of live nodes.",
+        |object| text(object, "/status/health"),
+    ),
+    column("Sessions", "Whether the endpoint receives new sessions.", |object| {
         text(object, "/status/takesSessions")
     }),
-    column("Down On", "Nodes that find it down.", |object| {
+    column("Down On", "Nodes that report the endpoint down.", |object| {
         let nodes = items(object, "/status/nodes").filter(|node| node["vote"] == "Down");
         let nodes: Vec<String> = nodes.map(|node| plain(&node["name"])).collect();
         Value::from(nodes.join(","))
     }),
-    column("Reason", "Why it is down.", |object| text(object, "/status/reason")),
+    column("Reason", "Why the endpoint is down.", |object| {
+        text(object, "/status/reason")
+    }),
 ];
 
 /// Columns of `RouteReview`.
 pub(super) static ROUTE_REVIEW: &[Column] = &[
     NAME,
-    column("Client", "Who was asked for.", |object| text(object, "/spec/client")),
-    column("Route", "Route that would carry it.", |object| {
+    column("Client", "Address and port of the client.", |object| {
+        text(object, "/spec/client")
+    }),
+    column("Route", "Route that would match.", |object| {
         text(object, "/status/route")
     }),
-    column("Endpoint", "Where it would go.", |object| {
+    column("Endpoint", "Endpoint that would be selected.", |object| {
         text(object, "/status/endpoint")
     }),
-    column("Reason", "What would choose the endpoint.", |object| {
+    column("Reason", "How the endpoint would be selected.", |object| {
         text(object, "/status/reason")
     }),
 ];
@@ -194,7 +218,7 @@ pub(super) static ROUTE_REVIEW: &[Column] = &[
 /// Columns of `Drain`.
 pub(super) static DRAIN: &[Column] = &[
     NAME,
-    column("Target", "What is emptied.", |object| {
+    column("Target", "Target of the drain.", |object| {
         let target = &object["spec"]["target"];
         let (endpoint, backend) = (&target["endpoint"], &target["backend"]);
         Value::from(if endpoint.is_object() {
@@ -205,25 +229,27 @@ pub(super) static DRAIN: &[Column] = &[
             format!("Node/{}", plain(&target["node"]["name"]))
         })
     }),
-    column("Phase", "How far it is.", |object| text(object, "/status/phase")),
-    column("Remaining", "Sessions that are left.", |object| {
+    column("Phase", "Phase of the drain.", |object| text(object, "/status/phase")),
+    column("Remaining", "Remaining sessions.", |object| {
         let left = items(object, "/status/remaining").filter_map(|node| node["sessions"].as_u64());
         Value::from(match object.pointer("/status/reportedAt") {
             Some(_) => left.fold(0, u64::saturating_add).to_string(),
             None => "<unknown>".to_owned(),
         })
     }),
-    column("Deadline", "Time that is left to the deadline.", |object| {
+    column("Deadline", "Time until the deadline.", |object| {
         until(object, "/status/deadlineAt", "passed", "<none>")
     }),
     AGE,
-    wide("At-Deadline", "What becomes of the sessions that are left.", |object| {
-        text(object, "/spec/atDeadline")
-    }),
-    wide("Ends-In", "Estimated time until no session is left.", |object| {
+    wide(
+        "At-Deadline",
+        "Action taken on the remaining sessions at the deadline.",
+        |object| text(object, "/spec/atDeadline"),
+    ),
+    wide("Ends-In", "Estimated time until the last session ends.", |object| {
         until(object, "/status/estimatedEnd", "passed", "<unknown>")
     }),
-    wide("Nodes", "Sessions that are left, node by node.", |object| {
+    wide("Nodes", "Remaining sessions per node.", |object| {
         let nodes = items(object, "/status/remaining");
         few(nodes.map(|node| format!("{}:{}", plain(&node["node"]), plain(&node["sessions"]))))
     }),

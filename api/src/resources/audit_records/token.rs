@@ -29,7 +29,7 @@ pub(super) fn decode(text: &str) -> Result<BTreeMap<NodeId, Cursor>, Status> {
     let marks = marks.and_then(|marks| marks.split('_').map(mark).collect());
     marks.ok_or_else(|| {
         Status::bad_request(
-            "continue key is not valid: it was not given out by a list of audit records; start again without it",
+            "continue key is not valid: it was not issued by a list of audit records; restart the list without it",
         )
     })
 }

@@ -42,7 +42,7 @@ impl Poller {
         let mut warnings = listing.warnings;
         if listing.next.is_some() {
             warnings.push(format!(
-                "only the first {} are followed: select fewer",
+                "only the first {} are watched: use a narrower selector",
                 listing.items.len()
             ));
         }
@@ -71,8 +71,7 @@ pub(super) async fn watch(
         WatchStart::ChangesAfter(Freshness::NotOlderThan(version) | Freshness::Exact(version)) => {
             return Err(Status::expired(
                 format!(
-                    "{} are computed when they are asked for, and what they were at resourceVersion={version} is not kept: \
-                     watch from 0",
+                    "{} are computed on request, so there is no history for resourceVersion={version}: watch from 0",
                     target.resource.qualified()
                 ),
                 None,

@@ -9,6 +9,7 @@ use guideway_model::resource::FloatingAddress;
 use serde_json::Value;
 
 use super::encode;
+use crate::resources::types::event::EventType;
 use crate::rest::user_events::about;
 
 /// A change of owner. Only a move that nobody planned is a warning.
@@ -20,7 +21,11 @@ pub(super) fn moved(time: UnixMillis, address: &Arc<FloatingAddress>) -> Option<
         None => format!("{name} was assigned to node {to}"),
     };
     let is_unplanned = matches!(reason, MoveReason::OwnerLost | MoveReason::OwnerBehind);
-    let severity = if is_unplanned { "Warning" } else { "Normal" };
+    let severity = if is_unplanned {
+        EventType::Warning
+    } else {
+        EventType::Normal
+    };
     let about = about(&Object::FloatingAddress(Arc::clone(address)));
     let id = format!("moved-{}-{}", address.status.epoch, time.0);
     let uid = format!("event-{}-{id}", about.uid.0);

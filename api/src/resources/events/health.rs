@@ -6,6 +6,7 @@ use guideway_model::meta::UnixMillis;
 use serde_json::Value;
 
 use super::encode;
+use crate::resources::types::event::EventType;
 use crate::rest::user_events::about;
 
 /// The nodes have agreed on something else about an endpoint. `reason` says why it is down; without one it is up again.
@@ -15,14 +16,19 @@ pub(super) fn changed(state: &State, time: UnixMillis, watched: &Watched, reason
     let check = watched.check.probe.word();
     let (kind, word, message) = match reason {
         Some(reason) => (
-            "Warning",
+            EventType::Warning,
             "EndpointDown",
-            format!("most nodes find {endpoint} down by its {check} check, so it gets no new sessions: {reason}"),
+            format!(
+                "endpoint {endpoint} is DOWN: its {check} check fails on a majority of nodes, so it gets no new \
+                 sessions: {reason}"
+            ),
         ),
         None => (
-            "Normal",
+            EventType::Normal,
             "EndpointUp",
-            format!("most nodes find {endpoint} up again by its {check} check, so it gets new sessions"),
+            format!(
+                "endpoint {endpoint} is UP: its {check} check passes on a majority of nodes, so it gets new sessions"
+            ),
         ),
     };
     let place = endpoint.to_string().replace([':', '[', ']'], "-");

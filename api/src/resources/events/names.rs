@@ -8,6 +8,7 @@ use guideway_model::state::Renaming;
 use serde_json::Value;
 
 use super::encode;
+use crate::resources::types::event::EventType;
 use crate::rest::user_events::about;
 
 /// Addresses that one event names; of more it says how many there are.
@@ -18,12 +19,12 @@ pub(super) fn changed(state: &State, time: UnixMillis, renaming: &Renaming) -> V
     let name = &renaming.name;
     let joined = match renaming.joined.as_slice() {
         [] => None,
-        joined => Some(format!("{name} stands for {} from now on", list(joined))),
+        joined => Some(format!("{name} now resolves to {}", list(joined))),
     };
     let left = match renaming.left.as_slice() {
         [] => None,
         left => Some(format!(
-            "{name} no longer stands for {}: new sessions go elsewhere, and those that are there stay",
+            "{name} no longer resolves to {}: new sessions use other endpoints, and existing sessions stay open",
             list(left)
         )),
     };
@@ -37,7 +38,7 @@ pub(super) fn changed(state: &State, time: UnixMillis, renaming: &Renaming) -> V
         encode(
             (&id, &uid),
             &about,
-            ("Normal", "AddressesChanged", &message),
+            (EventType::Normal, "AddressesChanged", &message),
             (1, [time; 2]),
         )
     });

@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
 use guideway_model::plan::{Entry, Pool, Standing};
-use serde_json::{Value, json};
+
+use crate::resources::types::pool::{EndpointState, PoolEndpoint, PoolStatus, RejectedBackend};
 
 /// What a pool gives to whom.
 pub(crate) struct Shares {
@@ -80,35 +81,25 @@ fn counted(shares: Vec<usize>) -> Vec<u64> {
 
 impl Shares {
     /// `status` of a Pool.
-    pub(super) fn encode(&self) -> Value {
-        let endpoints: Vec<Value> = self
-            .endpoints
-            .iter()
-            .map(|(address, share)| {
-                json!({
-                    "endpoint": address.to_string(),
-                    "origin": share.origin,
-                    "standing": share.standing.map(in_words),
-                    "rows": share.rows,
-                    "nextRows": share.next,
-                })
-            })
-            .collect();
-        let rejected: Vec<Value> = self
-            .rejected
-            .iter()
-            .map(|(origin, share)| json!({"origin": origin, "rows": share.rows, "nextRows": share.next}))
-            .collect();
-        json!({ "rows": self.rows, "endpoints": endpoints, "rejected": rejected })
-    }
-}
-
-fn in_words(standing: Standing) -> &'static str {
-    match standing {
-        Standing::Ready => "Ready",
-        // Which of the two is in the status of the Drain.
-        Standing::Draining | Standing::Closing => "Draining",
-        Standing::Leaving => "Leaving",
-        Standing::Down => "Down",
+    pub(super) fn into_status(self, generation: u64, prepared_generation: Option<u64>) -> PoolStatus {
+        let endpoints = self.endpoints.into_iter().map(|(endpoint, share)| PoolEndpoint {
+            endpoint,
+            origin: share.origin,
+            standing: share.standing.map(EndpointState::from),
+            rows: share.rows,
+            next_rows: share.next,
+        });
+        let rejected = self.rejected.into_iter().map(|(origin, share)| RejectedBackend {
+            origin,
+            rows: share.rows,
+            next_rows: share.next,
+        });
+        PoolStatus {
+            rows: self.rows,
+            endpoints: endpoints.collect(),
+            rejected: rejected.collect(),
+            generation,
+            prepared_generation,
+        }
     }
 }

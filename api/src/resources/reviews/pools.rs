@@ -11,7 +11,6 @@ use guideway_model::impact::moved_rows;
 use guideway_model::outcome::{Cause, CauseReason};
 use guideway_model::plan::{self, Plan};
 use guideway_model::{Object, State};
-use serde_json::{Value, json};
 
 use super::{Received, complete, decode, not_applied, received};
 use crate::auth::authorization;
@@ -23,6 +22,8 @@ use crate::http::response;
 use crate::http::status::Status;
 use crate::request::target::Target;
 use crate::resources::pools::{Found, Share, found, shares};
+use crate::resources::types::pool::{EndpointChange, PoolChange, PoolReviewSpec, PoolReviewStatus};
+use crate::resources::types::{RawObject, field_names, from_json, to_json};
 
 /// Answers `POST`: the review with its status.
 pub(crate) async fn create(
@@ -35,18 +36,18 @@ pub(crate) async fn create(
         mut body,
         name,
         warnings,
-    } = received(target, parameters, payload, &["withObject"])?;
+    } = received(target, parameters, payload, &field_names::<PoolReviewSpec>())?;
     let invalid = |causes| Status::invalid(&target.resource, &name, causes);
-    let manifest = &body["spec"]["withObject"];
-    if !manifest.is_object() {
+    let spec: PoolReviewSpec = from_json(&body["spec"]);
+    let Some(RawObject(manifest)) = spec.with_object.filter(|manifest| manifest.0.is_object()) else {
         return Err(invalid(vec![Cause {
             field: "spec.withObject".to_owned(),
             reason: CauseReason::FieldValueRequired,
-            message: "is the manifest that is to be thought applied".to_owned(),
+            message: "must be the manifest to evaluate".to_owned(),
         }]));
-    }
+    };
     let namespace = target.namespace.clone().unwrap_or_default();
-    let object = decode(manifest, &namespace).map_err(invalid)?;
+    let object = decode(&manifest, &namespace).map_err(invalid)?;
     // What would come of an object tells of what is there.
     authorization::check_brought(server, target, object.kind(), &object)?;
     let _turn = server.rehearsal_turn(&target.caller).await;
@@ -54,14 +55,19 @@ pub(crate) async fn create(
     let running = server.cluster.plan();
     let status = blocking(move || answer_of(&state, running.as_deref(), object, &namespace)).await?;
     let status = status.map_err(|cause| invalid(vec![cause]))?;
-    complete(&mut body, status);
+    complete(&mut body, to_json(status));
     let mut response = response::json(StatusCode::CREATED, &target.view.one(target, body));
     response::warn(&mut response, &warnings);
     Ok(response)
 }
 
 /// `status`: the pools of a namespace that the object would change.
-fn answer_of(state: &State, running: Option<&Plan>, object: Object, namespace: &str) -> Result<Value, Cause> {
+fn answer_of(
+    state: &State,
+    running: Option<&Plan>,
+    object: Object,
+    namespace: &str,
+) -> Result<PoolReviewStatus, Cause> {
     let before = plan::compile(state, running);
     let after_state = state.foresee_object(object).map_err(not_applied)?;
     let after = plan::compile(&after_state, Some(&before));
@@ -80,15 +86,18 @@ fn answer_of(state: &State, running: Option<&Plan>, object: Object, namespace: &
         };
         let route = old.or(new).map(Found::route_name).unwrap_or_default();
         let moved = old.zip(new).map(|(old, new)| moved_rows(&old.pool, &new.pool));
-        pools.push(json!({
-            "pool": name,
-            "route": route,
-            "rows": change.rows,
-            "movedRows": moved.unwrap_or(change.rows),
-            "endpoints": change.endpoints(),
-        }));
+        pools.push(PoolChange {
+            pool: name.clone(),
+            route,
+            rows: change.rows,
+            moved_rows: moved.unwrap_or(change.rows),
+            endpoints: change.endpoints(),
+        });
     }
-    Ok(json!({ "pools": pools, "resourceVersion": state.revision().to_string() }))
+    Ok(PoolReviewStatus {
+        pools,
+        resource_version: state.revision().to_string(),
+    })
 }
 
 fn by_name(all: impl Iterator<Item = Found>) -> BTreeMap<String, Found> {
@@ -117,7 +126,7 @@ impl Change {
         differs.then_some(change)
     }
 
-    fn endpoints(&self) -> Vec<Value> {
+    fn endpoints(&self) -> Vec<EndpointChange> {
         let endpoints = self.endpoints.iter();
         endpoints
             .map(|(address, [old, new])| {
@@ -126,12 +135,12 @@ impl Change {
                 } else {
                     &new.origin
                 };
-                json!({
-                    "endpoint": address.to_string(),
-                    "origin": origin,
-                    "rowsBefore": old.next,
-                    "rowsAfter": new.next,
-                })
+                EndpointChange {
+                    endpoint: *address,
+                    origin: origin.clone(),
+                    rows_before: old.next,
+                    rows_after: new.next,
+                }
             })
             .collect()
     }

@@ -6,6 +6,9 @@ use guideway_model::node::Protocol;
 use guideway_model::outcome::{Cause, CauseReason};
 use serde_json::{Map, Value};
 
+use crate::resources::types::from_json;
+use crate::resources::types::review::{ListenerProtocol, RouteReviewSpec};
+
 /// Endpoints that can be left out at once.
 const WITHOUT: usize = 64;
 /// Bytes of a name.
@@ -38,56 +41,41 @@ pub(super) enum ListenerSelector {
 }
 
 /// Collects the faults of one object.
-struct Reader<'a> {
-    fields: &'a Map<String, Value>,
+struct Reader {
     causes: Vec<Cause>,
 }
 
-/// The fields of `spec`.
-pub(super) const FIELDS: &[&str] = &[
-    "gateway",
-    "listener",
-    "port",
-    "protocol",
-    "client",
-    "sni",
-    "without",
-    "withObject",
-];
-
 /// Paths of the fields that a review does not have whose `spec` has these.
-pub(super) fn unknown_fields(review: &Value, fields: &[&str]) -> Vec<String> {
+pub(super) fn unknown_fields(review: &Value, fields: &[String]) -> Vec<String> {
     let beside = |object: &Value, known: &[&str], prefix: &str| -> Vec<String> {
         let names = object.as_object().into_iter().flat_map(Map::keys);
         let unknown = names.filter(|name| !known.contains(&name.as_str()));
         unknown.map(|name| format!("{prefix}{name}")).collect()
     };
+    let fields: Vec<&str> = fields.iter().map(String::as_str).collect();
     let mut unknown = beside(review, &["apiVersion", "kind", "metadata", "spec", "status"], "");
-    unknown.extend(beside(&review["spec"], fields, "spec."));
+    unknown.extend(beside(&review["spec"], &fields, "spec."));
     unknown
 }
 
 impl Spec {
     /// Reads `spec`.
     pub(super) fn read(review: &Value) -> Result<Spec, Vec<Cause>> {
-        let empty = Map::new();
-        let mut reader = Reader {
-            fields: review["spec"].as_object().unwrap_or(&empty),
-            causes: Vec::new(),
-        };
-        let gateway = reader.text("gateway").unwrap_or_default();
+        let sent: RouteReviewSpec = from_json(&review["spec"]);
+        let mut reader = Reader { causes: Vec::new() };
+        let gateway = reader.text("gateway", sent.gateway).unwrap_or_default();
         if gateway.is_empty() {
             reader.fault(
                 "gateway",
                 CauseReason::FieldValueRequired,
-                "names the Gateway that the client dials",
+                "must name the Gateway that the client connects to",
             );
         }
-        let door = reader.door();
-        let client = reader.client();
-        let sni = reader.text("sni").filter(|name| !name.is_empty());
-        let without = reader.without();
-        let with_object = reader.with_object();
+        let door = reader.door(sent.listener, sent.port, sent.protocol);
+        let client = reader.client(sent.client);
+        let sni = reader.text("sni", sent.sni).filter(|name| !name.is_empty());
+        let without = reader.without(sent.without);
+        let with_object = reader.with_object(sent.with_object);
         match (door, client) {
             (Some(door), Some(client)) if reader.causes.is_empty() => Ok(Spec {
                 gateway,
@@ -102,7 +90,7 @@ impl Spec {
     }
 }
 
-impl Reader<'_> {
+impl Reader {
     fn fault(&mut self, field: &str, reason: CauseReason, message: &str) {
         self.causes.push(Cause {
             field: format!("spec.{field}"),
@@ -117,27 +105,27 @@ impl Reader<'_> {
         self.fault(field, CauseReason::FieldValueInvalid, &message);
     }
 
-    /// A field that is there.
-    fn field(&self, name: &str) -> Option<&Value> {
-        self.fields.get(name).filter(|value| !value.is_null())
-    }
-
-    fn text(&mut self, name: &str) -> Option<String> {
-        let found = self.field(name)?.clone();
+    fn text(&mut self, name: &str, found: Option<Value>) -> Option<String> {
+        let found = found?;
         match found.as_str() {
             Some(text) if text.len() <= NAME => Some(text.to_owned()),
             _ => {
-                self.invalid(name, &found, "must be text of at most 253 bytes");
+                self.invalid(name, &found, "must be a string of at most 253 bytes");
                 None
             }
         }
     }
 
-    fn door(&mut self) -> Option<ListenerSelector> {
+    fn door(
+        &mut self,
+        listener: Option<Value>,
+        port: Option<Value>,
+        protocol: Option<Value>,
+    ) -> Option<ListenerSelector> {
         let faults = self.causes.len();
-        let listener = self.text("listener").filter(|name| !name.is_empty());
-        let port = self.port();
-        let protocol = self.protocol();
+        let listener = self.text("listener", listener).filter(|name| !name.is_empty());
+        let port = self.port(port);
+        let protocol = self.protocol(protocol);
         if self.causes.len() > faults {
             return None;
         }
@@ -145,7 +133,7 @@ impl Reader<'_> {
             (Some(name), None, None) => Some(ListenerSelector::Named(name)),
             (None, Some(port), Some(protocol)) => Some(ListenerSelector::At(protocol, port)),
             (Some(_), ..) => {
-                let rule = "must stand alone: port and protocol say the same in another way";
+                let rule = "must not be set together with port or protocol";
                 self.fault("listener", CauseReason::FieldValueForbidden, rule);
                 None
             }
@@ -157,34 +145,37 @@ impl Reader<'_> {
         }
     }
 
-    fn port(&mut self) -> Option<u16> {
-        let found = self.field("port")?.clone();
+    fn port(&mut self, found: Option<Value>) -> Option<u16> {
+        let found = found?;
         let port = found.as_u64().and_then(|port| u16::try_from(port).ok());
         let port = port.filter(|port| *port > 0);
         if port.is_none() {
-            self.invalid("port", &found, "must be a whole number between 1 and 65535");
+            self.invalid("port", &found, "must be an integer between 1 and 65535");
         }
         port
     }
 
-    fn protocol(&mut self) -> Option<Protocol> {
-        let found = self.field("protocol")?.clone();
-        match found.as_str() {
-            Some("TCP" | "TLS") => Some(Protocol::Tcp),
-            Some("UDP") => Some(Protocol::Udp),
-            _ => {
+    fn protocol(&mut self, found: Option<Value>) -> Option<Protocol> {
+        let found = found?;
+        match serde_json::from_value::<ListenerProtocol>(found.clone())
+            .ok()
+            .filter(|_| found.is_string())
+        {
+            Some(ListenerProtocol::Tcp | ListenerProtocol::Tls) => Some(Protocol::Tcp),
+            Some(ListenerProtocol::Udp) => Some(Protocol::Udp),
+            None => {
                 self.invalid("protocol", &found, "must be TCP, TLS or UDP");
                 None
             }
         }
     }
 
-    fn client(&mut self) -> Option<SocketAddr> {
-        let Some(found) = self.field("client").cloned() else {
+    fn client(&mut self, found: Option<Value>) -> Option<SocketAddr> {
+        let Some(found) = found else {
             self.fault(
                 "client",
                 CauseReason::FieldValueRequired,
-                "says who would dial, such as 192.0.2.7:50000",
+                "must be the client's address and port, such as 192.0.2.7:50000",
             );
             return None;
         };
@@ -199,8 +190,8 @@ impl Reader<'_> {
         client
     }
 
-    fn without(&mut self) -> Vec<SocketAddr> {
-        let Some(found) = self.field("without").cloned() else {
+    fn without(&mut self, found: Option<Value>) -> Vec<SocketAddr> {
+        let Some(found) = found else {
             return Vec::new();
         };
         let entries = found.as_array().filter(|entries| entries.len() <= WITHOUT);
@@ -221,8 +212,8 @@ impl Reader<'_> {
         endpoints
     }
 
-    fn with_object(&mut self) -> Option<Value> {
-        let found = self.field("withObject")?.clone();
+    fn with_object(&mut self, found: Option<Value>) -> Option<Value> {
+        let found = found?;
         if !found.is_object() {
             self.invalid("withObject", &found, "must be a manifest");
             return None;
@@ -241,6 +232,7 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+    use crate::resources::types::field_names;
 
     #[test]
     fn a_spec_is_read() {
@@ -255,13 +247,16 @@ mod tests {
         assert_eq!(spec.sni.as_deref(), Some("a.example"));
         assert_eq!(spec.without.len(), 1);
         assert_eq!(spec.with_object, Some(json!({"kind": "Service"})));
-        assert_eq!(unknown_fields(&review, FIELDS), [""; 0]);
+        assert_eq!(unknown_fields(&review, &field_names::<RouteReviewSpec>()), [""; 0]);
         let named = json!({"spec": {"gateway": "edge", "listener": "main", "client": "1.1.1.1:1", "x": 1}, "y": 2});
         assert_eq!(
             Spec::read(&named).expect("valid").door,
             ListenerSelector::Named("main".to_owned())
         );
-        assert_eq!(unknown_fields(&named, FIELDS), ["y", "spec.x"]);
+        assert_eq!(
+            unknown_fields(&named, &field_names::<RouteReviewSpec>()),
+            ["y", "spec.x"]
+        );
     }
 
     #[test]

@@ -6,26 +6,24 @@ use guideway_model::State;
 use guideway_model::node::SocketKey;
 use guideway_model::plan::{Entry, Listener, ListenerService, Plan, Pool, Route, Standing, Why};
 use guideway_model::session::{SessionDetail, SessionRow, TablePlace};
-use serde_json::Value;
 
 use crate::resources::pins::pin_name;
+use crate::resources::types::session::EndpointChoice;
 
-/// Fields of `status.choice`: row and generation of the table that was asked, and what overrode it. Pin, affinity entry and
+/// Adds to `status.choice` the row and generation of the table that was asked, and what overrode it. Pin, affinity entry and
 /// Drain are sought now; what has gone since is not named.
-pub(super) fn facts(
+pub(super) fn add_details(
+    choice: &mut EndpointChoice,
     state: &State,
     plan: Option<&Plan>,
     detail: &SessionDetail,
     why: Why,
-) -> Vec<(&'static str, Value)> {
-    let mut facts = Vec::new();
-    if let Some(place) = detail.place {
-        facts.push(("generation", Value::from(place.generation)));
-    }
+) {
+    choice.generation = detail.place.map(|place| place.generation);
     let found = plan.and_then(|plan| pool_of(plan, &detail.row));
     match why {
         Why::Table | Why::Leaving | Why::Redispatch => {
-            facts.extend(detail.place.map(|place| ("row", Value::from(place.row))));
+            choice.row = detail.place.map(|place| place.row);
             let drain = found
                 .zip(plan)
                 .zip(detail.place)
@@ -33,21 +31,21 @@ pub(super) fn facts(
                     let drained = named_by(pool, place).filter(|_| u64::from(place.generation) == plan.generation)?;
                     Some(state.is_draining(drained)?.metadata.name.clone())
                 });
-            if let (Why::Leaving, Some(drain)) = (why, drain) {
-                facts.push(("drain", Value::from(drain)));
-            }
+            choice.drain = drain.filter(|_| why == Why::Leaving);
         }
         Why::Pin | Why::Affinity => {
-            let field = if why == Why::Pin { "pin" } else { "affinityEntry" };
             let name = found.and_then(|(socket, pool)| {
                 let flow = pool.flow_key(socket, detail.row.client);
                 pin_name(pool.pin_key(flow))
             });
-            facts.extend(name.map(|name| (field, Value::from(name))));
+            if why == Why::Pin {
+                choice.pin = name;
+            } else {
+                choice.affinity_entry = name;
+            }
         }
         Why::Grace => {}
     }
-    facts
 }
 
 /// The endpoint that a row names and that is being drained.

@@ -2,11 +2,11 @@
 
 use std::collections::BTreeMap;
 
+use guideway_model::node::Protocol;
 use guideway_model::{NodeId, State};
-use serde_json::{Map, Value, json};
+use serde_json::Value;
 
 use super::query::Wanted;
-use crate::catalog::api_version;
 use crate::context::Server;
 use crate::context::session_cache::{self, Counted, SessionSnapshot};
 use crate::http::blocking::blocking;
@@ -15,6 +15,8 @@ use crate::http::query::{Freshness, Parameters};
 use crate::http::status::Status;
 use crate::request::target::Target;
 use crate::resources::computed::Listing;
+use crate::resources::types::session_group::{GroupBody, GroupRates, GroupSpec, GroupStatus};
+use crate::resources::types::{self, Metadata, TransportProtocol};
 
 /// What sessions are grouped by unless something else is asked for.
 const DEFAULT: &str = "route,endpoint";
@@ -68,7 +70,7 @@ pub(crate) async fn find(server: &Server, target: &Target, parameters: &Paramete
     let (items, left) = found.await?;
     if left > 0 {
         warnings.push(format!(
-            "{left} more groups, through which less passes, are not shown: group by less, or select"
+            "{left} more groups with lower throughput are not shown: group by fewer fields, or use a selector"
         ));
     }
     Ok(Listing {
@@ -83,7 +85,7 @@ fn read(text: &str) -> Result<Vec<Common>, Status> {
         let known: Vec<&str> = ALL.iter().map(|(name, _)| *name).collect();
         let word: String = word.chars().take(100).collect();
         Status::bad_request(format!(
-            "groupBy: {word:?}: must be some of {}, each once",
+            "groupBy: {word:?}: must be one or more of {}, without duplicates",
             known.join(", ")
         ))
     };
@@ -158,39 +160,42 @@ fn value(common: Common, counted: &Counted, node: &str) -> String {
 }
 
 fn encode(target: &Target, look: &SessionSnapshot, group: Group) -> Value {
-    let mut spec = Map::new();
+    let mut spec = GroupSpec::default();
     let mut name = Vec::new();
     for (common, value) in group.values {
         name.push(value.clone());
-        let known = ALL.iter().find(|(_, known)| *known == common);
-        if let Some((field, _)) = known.filter(|_| !value.is_empty()) {
-            spec.insert((*field).to_owned(), Value::from(value));
+        if value.is_empty() {
+            continue;
+        }
+        match common {
+            Common::Client => spec.client = Some(value),
+            Common::Endpoint => spec.endpoint = Some(value),
+            Common::Listener => spec.listener = Some(value),
+            Common::Node => spec.node = Some(value),
+            Common::Protocol => {
+                let mut protocols = [Protocol::Tcp, Protocol::Udp].into_iter();
+                let protocol = protocols.find(|protocol| protocol_name(*protocol) == value);
+                spec.protocol = protocol.map(TransportProtocol::from);
+            }
+            Common::Route => spec.route = Some(value),
         }
     }
     let name = name.join(" ");
-    let mut status = json!({
-        "sessions": group.sums.sessions,
-        "bytesFromClient": group.sums.bytes[0],
-        "bytesFromEndpoint": group.sums.bytes[1],
-        "rates": {
-            "bytesFromClient": group.sums.rates[0],
-            "bytesFromEndpoint": group.sums.rates[1],
+    let status = GroupStatus {
+        sessions: group.sums.sessions,
+        bytes_from_client: group.sums.bytes[0],
+        bytes_from_endpoint: group.sums.bytes[1],
+        rates: GroupRates {
+            bytes_from_client: group.sums.rates[0],
+            bytes_from_endpoint: group.sums.rates[1],
+            measured_milliseconds: look
+                .over
+                .map(|over| u64::try_from(over.as_millis()).unwrap_or(u64::MAX)),
         },
-    });
-    if let Some(over) = look.over {
-        status["rates"]["measuredMilliseconds"] = Value::from(u64::try_from(over.as_millis()).unwrap_or(u64::MAX));
-    }
-    json!({
-        "apiVersion": api_version(target.resource.group, target.version),
-        "kind": target.resource.name,
-        "metadata": {
-            "name": name,
-            "namespace": group.namespace,
-            "uid": format!("sessiongroup-{}/{name}", group.namespace),
-        },
-        "spec": spec,
-        "status": status,
-    })
+    };
+    let uid = format!("sessiongroup-{}/{name}", group.namespace);
+    let metadata = Metadata::namespaced(&group.namespace, name, uid);
+    types::object(target, metadata, GroupBody { spec, status })
 }
 
 #[cfg(test)]
@@ -202,7 +207,10 @@ mod tests {
         assert_eq!(read("route,endpoint").expect("two"), [Common::Route, Common::Endpoint]);
         for text in ["", "route,", "route,route", "name"] {
             let refused = read(text).expect_err(text);
-            assert!(refused.message().contains("must be some of client, endpoint"), "{text}");
+            assert!(
+                refused.message().contains("must be one or more of client, endpoint"),
+                "{text}"
+            );
         }
     }
 }

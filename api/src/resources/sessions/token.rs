@@ -23,34 +23,35 @@ pub(super) struct Token {
 /// Writes a token for what comes after `last` in the order `sort`.
 pub(super) fn encode(last: Position, sort: &str, marks: &Marks) -> String {
     let json = serde_json::to_vec(&last).unwrap_or_default();
-    let place: String = json.iter().map(|byte| format!("{byte:02x}")).collect();
+    let place = hex::encode(json);
     format!("{FORMAT}.{sort}.{}.{place}.{marks}", now().as_millis())
 }
 
 /// Reads what [`encode`] wrote for the same order.
 pub(super) fn decode(text: &str, sort: &str) -> Result<Token, Status> {
-    let invalid = |why: &str| Status::bad_request(format!("continue key is not valid: {why}; start again without it"));
+    let invalid =
+        |why: &str| Status::bad_request(format!("continue key is not valid: {why}; restart the list without it"));
     let parts: Vec<&str> = match text.len() {
         0..=LONGEST => text.split('.').collect(),
         _ => Vec::new(),
     };
     let [FORMAT, order, made, place, marks] = parts.as_slice() else {
-        return Err(invalid("it was not given out by a list of sessions"));
+        return Err(invalid("it was not issued by a list of sessions"));
     };
     if *order != sort {
-        return Err(invalid("it was given out by a list with another sortBy"));
+        return Err(invalid("it was issued by a list with a different sortBy"));
     }
     let read = || {
         Some(Token {
             made: Duration::from_millis(made.parse().ok()?),
-            last: serde_json::from_slice(&bytes(place)?).ok()?,
+            last: serde_json::from_slice(&hex::decode(place).ok()?).ok()?,
             marks: match *marks {
                 "" => Marks::default(),
                 text => text.parse().ok()?,
             },
         })
     };
-    read().ok_or_else(|| invalid("it was not given out by a list of sessions"))
+    read().ok_or_else(|| invalid("it was not issued by a list of sessions"))
 }
 
 impl Token {
@@ -67,12 +68,6 @@ impl Token {
         };
         query.later(now().saturating_sub(self.made))
     }
-}
-
-fn bytes(hex: &str) -> Option<Vec<u8>> {
-    let pairs = hex.as_bytes().chunks(2);
-    let pairs = pairs.map(|pair| u8::from_str_radix(std::str::from_utf8(pair).ok()?, 16).ok());
-    pairs.collect()
 }
 
 fn now() -> Duration {

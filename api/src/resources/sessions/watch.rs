@@ -52,8 +52,8 @@ pub(crate) async fn watch(
     let wanted = Wanted::read(parameters, target, CHUNK)?.named(target.name.as_deref());
     if let Some(field) = wanted.filter().changing_field() {
         return Err(Status::bad_request(format!(
-            "a watch cannot select by {field}, which changes while a session lives and is not told: leave it out, or \
-             list again"
+            "a watch cannot select by {field}, because changes to it produce no events: remove the selector, or list \
+             again"
         )));
     }
     let bookmarks = parameters.bookmarks()?;
@@ -242,7 +242,7 @@ impl Watcher {
                     }
                 }
                 SessionEvents::Lost => {
-                    let why = "has told more than it keeps, or was started again";
+                    let why = "overflowed its session event buffer or was restarted";
                     return self.expire(lines, &state, node, why);
                 }
             }
@@ -251,7 +251,7 @@ impl Watcher {
             return self.expire(lines, &state, *node, "is no longer live");
         }
         if let Some(node) = self.quiet_too_long() {
-            return self.expire(lines, &state, node, "gives no answer");
+            return self.expire(lines, &state, node, "is not responding");
         }
         let now = Instant::now();
         if self.next_bookmark.is_some_and(|due| due <= now) {
@@ -283,14 +283,9 @@ impl Watcher {
                 continue;
             }
             self.seen(node, number + 1);
-            let mut object = encode::row(state, &self.target, id, &row);
-            let event = match closed {
-                Some(reason) => {
-                    object["status"]["state"] = Value::from("Closed");
-                    object["status"]["closeReason"] = Value::from(reason);
-                    "DELETED"
-                }
-                None => "ADDED",
+            let (event, object) = match closed {
+                Some(reason) => ("DELETED", encode::closed(state, &self.target, id, &row, reason)),
+                None => ("ADDED", encode::row(state, &self.target, id, &row)),
             };
             self.line(event, object, lines);
         }
@@ -327,7 +322,7 @@ impl Watcher {
     fn expire(&mut self, mut lines: Vec<u8>, state: &State, node: NodeId, why: &str) -> Vec<u8> {
         self.phase = Phase::Over;
         let message = format!(
-            "node {} {why}, so what its sessions do is not known from here on; list sessions again",
+            "node {} {why}, so the watch would miss its session events; list sessions again",
             node_name(state, node)
         );
         self.encoder.error(&Status::expired(message, None), &mut lines);

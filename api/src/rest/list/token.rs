@@ -45,7 +45,7 @@ impl PageToken {
         };
         parse().ok_or_else(|| {
             Status::bad_request(format!(
-                "continue key is not valid: {text:?} was not given out by a list; start again without it"
+                "continue key is not valid: {text:?} was not issued by a list; restart the list without it"
             ))
         })
     }

@@ -43,7 +43,7 @@ pub(super) enum StrategicMergeError {
         expected: &'static str,
     },
     /// An item that cannot be matched.
-    #[error("{path}: an item has no {key:?}, by which this array is merged")]
+    #[error("{path}: an item lacks the merge key {key:?}")]
     NoMergeKey {
         /// The array.
         path: String,

@@ -48,7 +48,7 @@ impl<S> StallGuard<S> {
         ready!(self.write_deadline.as_mut().poll(context));
         Poll::Ready(Err(io::Error::new(
             io::ErrorKind::TimedOut,
-            "the client takes no bytes",
+            "write timeout: the client is not reading",
         )))
     }
 }

@@ -207,7 +207,7 @@ fn contradictions_are_named() {
         (json!({"spec": {"$frob": 1}}), "spec: unknown directive \"$frob\""),
         (
             json!({"spec": {"ports": [{"name": "x"}]}}),
-            "spec.ports: an item has no \"port\"",
+            "spec.ports: an item lacks the merge key \"port\"",
         ),
         (
             json!({"spec": {"ports": [{"port": 9}], "$setElementOrder/ports": [{"port": 1}]}}),

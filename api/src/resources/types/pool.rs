@@ -1,0 +1,149 @@
+//! Wire types of `Pool` and `PoolReview`.
+
+use std::net::SocketAddr;
+
+use guideway_model::plan::Standing;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use super::{ListenerRef, RawObject};
+
+/// The weighted endpoints of one rule of a route, and the number of Maglev table rows that each one has.
+#[derive(Serialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct PoolBody {
+    /// The route rule that the pool belongs to.
+    pub(crate) spec: PoolSpec,
+    /// The pool's Maglev table.
+    pub(crate) status: PoolStatus,
+}
+
+/// The route rule that a pool belongs to.
+#[derive(Serialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct PoolSpec {
+    /// namespace/name of the route.
+    pub(crate) route: String,
+    /// Kind of the route.
+    pub(crate) route_kind: &'static str,
+    /// Zero-based index of the route's rule.
+    pub(crate) rule: u16,
+    /// Listeners that the route is attached to.
+    pub(crate) listeners: Vec<ListenerRef>,
+}
+
+/// The Maglev table of a pool.
+#[derive(Serialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct PoolStatus {
+    /// Number of rows in the table.
+    pub(crate) rows: u64,
+    /// Endpoints, sorted by address.
+    pub(crate) endpoints: Vec<PoolEndpoint>,
+    /// Invalid backendRefs, whose share of new sessions is rejected.
+    pub(crate) rejected: Vec<RejectedBackend>,
+    /// Generation of the active table.
+    pub(crate) generation: u64,
+    /// Generation of the prepared table; absent if there is none.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) prepared_generation: Option<u64>,
+}
+
+/// An endpoint of a pool.
+#[derive(Serialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct PoolEndpoint {
+    /// address:port of the endpoint.
+    pub(crate) endpoint: SocketAddr,
+    /// The object that defines the endpoint.
+    pub(crate) origin: String,
+    /// State of the endpoint. Ready: receives new sessions. Draining: keeps its existing sessions only. Leaving: is
+    /// being removed from the table. Down: failed its health checks, and receives no new sessions.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) standing: Option<EndpointState>,
+    /// Rows in the active table, which determine the endpoint's share of clients.
+    pub(crate) rows: u64,
+    /// Rows in the prepared table; equal to `rows` if no table is prepared.
+    pub(crate) next_rows: u64,
+}
+
+/// State of an endpoint.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, JsonSchema)]
+pub(crate) enum EndpointState {
+    Ready,
+    Draining,
+    Leaving,
+    Down,
+}
+
+impl From<Standing> for EndpointState {
+    fn from(standing: Standing) -> Self {
+        match standing {
+            Standing::Ready => Self::Ready,
+            // The status of the Drain tells the two apart.
+            Standing::Draining | Standing::Closing => Self::Draining,
+            Standing::Leaving => Self::Leaving,
+            Standing::Down => Self::Down,
+        }
+    }
+}
+
+/// An invalid backendRef.
+#[derive(Serialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct RejectedBackend {
+    /// The backendRef, and why it is invalid.
+    pub(crate) origin: String,
+    /// Rows in the active table whose sessions are rejected.
+    pub(crate) rows: u64,
+    /// Rows in the prepared table; equal to `rows` if no table is prepared.
+    pub(crate) next_rows: u64,
+}
+
+/// The change to evaluate.
+#[derive(Default, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase", default)]
+pub(crate) struct PoolReviewSpec {
+    /// A manifest of any stored kind, evaluated as if it had been applied.
+    pub(crate) with_object: Option<RawObject>,
+}
+
+/// The result of the review.
+#[derive(Serialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct PoolReviewStatus {
+    /// Pools in the review's namespace whose row counts would change.
+    pub(crate) pools: Vec<PoolChange>,
+    /// resourceVersion of the state that was evaluated.
+    pub(crate) resource_version: String,
+}
+
+/// A pool that would change.
+#[derive(Serialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct PoolChange {
+    /// Name of the Pool.
+    pub(crate) pool: String,
+    /// namespace/name of the route.
+    pub(crate) route: String,
+    /// Number of rows in the table.
+    pub(crate) rows: u64,
+    /// Rows that would map to another endpoint, or to none.
+    pub(crate) moved_rows: u64,
+    /// Row counts of each endpoint before and after the change.
+    pub(crate) endpoints: Vec<EndpointChange>,
+}
+
+/// Row counts of an endpoint before and after a change.
+#[derive(Serialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct EndpointChange {
+    /// address:port of the endpoint.
+    pub(crate) endpoint: SocketAddr,
+    /// The object that defines the endpoint.
+    pub(crate) origin: String,
+    /// Rows before the change.
+    pub(crate) rows_before: u64,
+    /// Rows after the change.
+    pub(crate) rows_after: u64,
+}

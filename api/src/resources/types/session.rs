@@ -1,0 +1,207 @@
+//! Wire types of `Session`.
+
+use std::net::SocketAddr;
+
+use guideway_model::session::{SessionState, TcpFacts};
+use schemars::JsonSchema;
+use serde::Serialize;
+
+use super::{ChoiceReason, ListenerRef, TransportProtocol};
+
+/// An active session: a TCP connection or a UDP flow. Deleting the object closes the session.
+#[derive(Serialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct SessionBody {
+    /// Client, listener, route and endpoint of the session.
+    pub(crate) spec: SessionSpec,
+    /// State and statistics at the time of the request.
+    pub(crate) status: SessionStatus,
+}
+
+/// Client, listener, route and endpoint of a session.
+#[derive(Serialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct SessionSpec {
+    /// Name of the node that handles the session.
+    pub(crate) node: String,
+    /// TCP for a connection, UDP for a flow.
+    pub(crate) protocol: TransportProtocol,
+    /// The listener that accepted the session.
+    pub(crate) listener: ListenerRef,
+    /// address:port of the client. With PROXY protocol, the source address in the header.
+    pub(crate) client: SocketAddr,
+    /// namespace/name of the route; absent until a route has matched.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) route: Option<String>,
+    /// address:port of the proxy that sent the PROXY protocol header; absent if there was none.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) peer: Option<SocketAddr>,
+    /// address:port of the endpoint; absent until one is selected.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) endpoint: Option<SocketAddr>,
+    /// SNI server name in the ClientHello.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) sni: Option<String>,
+    /// First ALPN protocol in the ClientHello.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) alpn: Option<String>,
+}
+
+/// State and statistics of a session.
+#[derive(Serialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct SessionStatus {
+    /// State of the session. Greeting: waiting for the PROXY protocol header or the ClientHello.
+    pub(crate) state: SessionPhase,
+    /// Bytes received from the client.
+    pub(crate) bytes_from_client: u64,
+    /// Bytes received from the endpoint.
+    pub(crate) bytes_from_endpoint: u64,
+    /// Mean throughput of both directions together since the session was accepted.
+    pub(crate) bytes_per_second: u64,
+    /// Time since the session was accepted.
+    pub(crate) age_seconds: u64,
+    /// Time since data was last transferred.
+    pub(crate) idle_seconds: u64,
+    /// UDP datagrams or TCP segments received from the client. For TCP, omitted in lists and watches.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) packets_from_client: Option<u64>,
+    /// UDP datagrams or TCP segments received from the endpoint. For TCP, omitted in lists and watches.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) packets_from_endpoint: Option<u64>,
+    /// How the endpoint was selected.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) choice: Option<EndpointChoice>,
+    /// Why the session was closed. Only in the DELETED event of a watch.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) close_reason: Option<String>,
+    /// Current throughput, measured between two samples. Omitted in lists and watches.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) rates: Option<SessionRates>,
+    /// Destination address that the client connected to. Omitted in lists and watches.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) dialled_address: Option<SocketAddr>,
+    /// Source address of the node's connection to the endpoint. Omitted in lists and watches.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) source_address: Option<SocketAddr>,
+    /// Identity in the client's certificate. Omitted in lists and watches.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) client_certificate: Option<ClientCertificate>,
+    /// Kernel TCP statistics of both connections. Omitted in lists and watches.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) tcp: Option<TcpConnections>,
+}
+
+/// State of a session.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, JsonSchema)]
+pub(crate) enum SessionPhase {
+    Greeting,
+    Connecting,
+    Established,
+    HalfClosed,
+    Closed,
+}
+
+impl From<SessionState> for SessionPhase {
+    fn from(state: SessionState) -> Self {
+        match state {
+            SessionState::Greeting => Self::Greeting,
+            SessionState::Connecting => Self::Connecting,
+            SessionState::Established => Self::Established,
+            SessionState::HalfClosed => Self::HalfClosed,
+        }
+    }
+}
+
+/// How the endpoint of a session was selected.
+#[derive(Serialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct EndpointChoice {
+    /// The mechanism that selected the endpoint.
+    pub(crate) reason: ChoiceReason,
+    /// Human-readable description.
+    pub(crate) message: &'static str,
+    /// Table generation that was active when the endpoint was first selected. Omitted in lists and watches.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) generation: Option<u32>,
+    /// Row of the pool's table, if the table selected the endpoint. Omitted in lists and watches.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) row: Option<u32>,
+    /// The Drain that keeps new sessions away from the row's endpoint.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) drain: Option<String>,
+    /// Name of the Pin. Omitted in lists and watches.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) pin: Option<String>,
+    /// The client's entry in the node's affinity table, named like a Pin.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) affinity_entry: Option<String>,
+}
+
+/// Current throughput of a session.
+#[derive(Serialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct SessionRates {
+    /// Bytes per second from the client.
+    pub(crate) bytes_from_client: u64,
+    /// Bytes per second from the endpoint.
+    pub(crate) bytes_from_endpoint: u64,
+    /// Measurement interval, in milliseconds.
+    pub(crate) measured_milliseconds: u64,
+    /// UDP datagrams or TCP segments per second from the client.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) packets_from_client: Option<u64>,
+    /// UDP datagrams or TCP segments per second from the endpoint.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) packets_from_endpoint: Option<u64>,
+}
+
+/// Identity in a client certificate.
+#[derive(Serialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct ClientCertificate {
+    /// Subject, in RFC 4514 format.
+    pub(crate) subject: String,
+    /// Subject alternative names, such as DNS:a.test or URI:spiffe://cluster/ns/shop.
+    pub(crate) alternative_names: Vec<String>,
+}
+
+/// Kernel TCP statistics of the two connections of a session.
+#[derive(Serialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct TcpConnections {
+    /// The connection from the client.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) client: Option<TcpInfo>,
+    /// The connection to the endpoint.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) endpoint: Option<TcpInfo>,
+}
+
+/// Kernel statistics of a TCP connection.
+#[derive(Serialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct TcpInfo {
+    /// Smoothed round-trip time, in microseconds.
+    pub(crate) rtt_us: u32,
+    /// Mean deviation of the round-trip time, in microseconds.
+    pub(crate) rtt_deviation_us: u32,
+    /// Segments retransmitted since the connection was opened.
+    pub(crate) retransmits: u32,
+    /// Congestion window, in segments.
+    pub(crate) congestion_window: u32,
+    /// Segments sent and not yet acknowledged.
+    pub(crate) unacknowledged: u32,
+}
+
+impl From<TcpFacts> for TcpInfo {
+    fn from(facts: TcpFacts) -> Self {
+        TcpInfo {
+            rtt_us: facts.rtt_us,
+            rtt_deviation_us: facts.rtt_deviation_us,
+            retransmits: facts.retransmits,
+            congestion_window: facts.congestion_window,
+            unacknowledged: facts.unacknowledged,
+        }
+    }
+}
