@@ -1,6 +1,7 @@
 //! The tasks that reconcile this node with the replicated state.
 
 pub(crate) mod binds;
+pub(crate) mod change_log;
 pub(crate) mod diagnosis;
 pub(crate) mod drains;
 pub(crate) mod floating;

@@ -17,6 +17,7 @@ use uuid::Uuid;
 use super::{Node, StartError, Tasks, api};
 use crate::config::{AccessLogTarget, AuditTarget, Config};
 use crate::controllers::binds::BindReporter;
+use crate::controllers::change_log;
 use crate::controllers::diagnosis::Diagnosis;
 use crate::controllers::drains::DrainTask;
 use crate::controllers::floating::{Floating, Sources};
@@ -123,6 +124,7 @@ impl Node {
         );
         let loops = planner.loops();
         start_planner(planner, decryptable, &readiness, &mut workers).await;
+        workers.spawn(change_log::run(consensus.watch(), readiness.clone()));
         let reporter = BindReporter {
             consensus: consensus.clone(),
             incarnation,
