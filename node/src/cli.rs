@@ -9,6 +9,7 @@ mod cluster;
 mod egress_policy;
 mod exit;
 mod maintenance;
+mod markdown;
 mod output;
 mod recover;
 mod sessions;
@@ -20,6 +21,7 @@ use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::Duration;
 
+use clap::builder::NonEmptyStringValueParser;
 use clap::{Args, CommandFactory, Parser, Subcommand, ValueEnum};
 use clap_complete::Shell;
 use guideway_identity::JoinToken;
@@ -40,22 +42,19 @@ use crate::telemetry::reference;
 /// Where `--config` looks by default.
 const DEFAULT_CONFIG: &str = "/etc/guideway/guideway.toml";
 
-const AFTER_HELP: &str = "\
-Start here:
-  guideway demo                 three nodes on this machine, with something to connect to
+/// The end of `guideway --help`.
+fn after_help() -> String {
+    let mut text = "Getting started:\n  guideway demo  Run a three-node demo cluster on this host\n\n".to_owned();
+    text += "Exit codes:\n  0  success";
+    for (code, meaning) in exit::CODES {
+        text += &format!("\n  {code}  {meaning}");
+    }
+    text
+}
 
-Exit codes:
-  0  done
-  1  failed; the message says what and why
-  2  wrong usage
-  3  the configuration is not valid
-  4  the data folder is not what the command needs: empty, in use, or damaged
-  5  an address or port is not available
-  6  the cluster does not answer, or refused";
-
-/// Clustered layer-4 load balancer: one configuration and one session table on every node.
+/// Clustered layer-4 load balancer, configured with the Kubernetes Gateway API.
 #[derive(Debug, Parser)]
-#[command(name = "guideway", version, after_help = AFTER_HELP, disable_help_subcommand = true)]
+#[command(name = "guideway", version, after_help = after_help(), disable_help_subcommand = true)]
 struct CommandLine {
     #[command(subcommand)]
     command: Command,
@@ -65,50 +64,53 @@ struct CommandLine {
 enum Command {
     /// Run this node until SIGTERM or SIGINT
     Run(RunArgs),
-    /// Make a new cluster of which this is the first node
+    /// Create a new cluster with this node as its first member
     Init(ConfigArg),
-    /// Ask a member of a cluster for a place in it
+    /// Join an existing cluster with a token from `guideway invite`
     Join(JoinArgs),
-    /// Make a token with which one node can join; on the machine of a member that runs
+    /// Create a single-use join token; run it on the host of a running member
     Invite(InviteArgs),
-    /// Remove a member for good; on the machine of another that runs
+    /// Remove a member permanently; run it on the host of another running member
     Remove(RemoveArgs),
     #[command(flatten)]
     Upkeep(maintenance::Task),
-    /// Manage the cluster as a whole
+    /// Finalize upgrades and rotate the cluster's keys
     Cluster {
         #[command(subcommand)]
         task: cluster::Task,
     },
-    /// Show the nodes of the cluster, its floating addresses, and listeners with problems
+    /// Show the cluster's nodes, floating addresses and listener problems
     Status(StatusArgs),
     /// List and move floating addresses
     Address(AddressArgs),
     /// Print the BIRD or FRR configuration that announces the addresses of BGP pools
     BgpConfig(BgpConfigArgs),
-    /// Create and change the objects of files, all at one moment or none
+    /// Create or update objects from manifests, atomically
     Apply(ApplyCommand),
-    /// Show and close live sessions of the whole cluster
+    /// List and close active sessions across the cluster
     Sessions(Box<SessionsArgs>),
-    /// Make, show and revoke tokens with which users sign in
+    /// Create, list and revoke API tokens
     Token(TokenArgs),
-    /// Print the rule that lets the nodes in where endpoints are behind a firewall
+    /// Print firewall rules that allow traffic from the nodes to the endpoints
     EgressPolicy(Box<EgressPolicyArgs>),
-    /// Run a cluster on this machine to play with; Ctrl-C removes it
+    /// Run a demo cluster on this host until Ctrl-C
     Demo(DemoOptions),
-    /// Check a configuration and print what is in effect
+    /// Validate a configuration file and print the effective settings
     CheckConfig(CheckConfigArgs),
-    /// Check whether this machine gives a node what it needs; exit code 1 if something should be changed
+    /// Check this host's kernel settings, clock and disk; exits with 1 if any should be changed
     CheckHost(CheckHostCommand),
-    /// Print what every metric means, as Markdown
+    /// Print the command-line reference as Markdown
+    #[command(hide = true)]
+    CliReference,
+    /// Print the metrics reference as Markdown
     #[command(hide = true)]
     MetricsReference,
     /// Print every OpenAPI document, as JSON
     #[command(hide = true)]
     OpenapiReference,
-    /// Print a completion script for a shell
+    /// Print a shell completion script
     Completions {
-        /// Which shell
+        /// Shell to generate the script for
         shell: Shell,
     },
 }
@@ -124,7 +126,7 @@ struct ConfigArg {
 struct RunArgs {
     #[command(flatten)]
     config: ConfigArg,
-    /// End when the process with this number has ended
+    /// Exit when the process with this PID exits
     #[arg(long, value_name = "PID", hide = true)]
     stop_with: Option<i32>,
 }
@@ -133,10 +135,10 @@ struct RunArgs {
 struct JoinArgs {
     #[command(flatten)]
     config: ConfigArg,
-    /// What `guideway invite` printed on a member
+    /// Join token printed by `guideway invite`
     #[arg(long, value_name = "TOKEN", env = "GUIDEWAY_JOIN_TOKEN", hide_env_values = true)]
     token: String,
-    /// peer.listen of any member, to ask it instead of the one that made the token
+    /// peer.listen of the member to contact. Default: the addresses in the token
     #[arg(long, value_name = "HOST:PORT", value_parser = host_and_port)]
     member: Option<String>,
 }
@@ -145,7 +147,7 @@ struct JoinArgs {
 struct InviteArgs {
     #[command(flatten)]
     config: ConfigArg,
-    /// How long the token opens, in minutes
+    /// Lifetime of the token, in minutes
     #[arg(long, value_name = "MINUTES", default_value_t = 60, value_parser = clap::value_parser!(u32).range(1..=7 * 24 * 60))]
     minutes: u32,
 }
@@ -154,22 +156,22 @@ struct InviteArgs {
 struct RemoveArgs {
     #[command(flatten)]
     config: ConfigArg,
-    /// Its number, as `guideway status` shows it; it is never given again
-    #[arg(value_name = "NUMBER")]
-    node: u64,
+    /// Node name or ID, as shown by `guideway status`; a number is read as an ID, and IDs are never reused
+    #[arg(value_name = "NODE", value_parser = NonEmptyStringValueParser::new())]
+    node: String,
 }
 
 /// Whom to ask.
 #[derive(Debug, Args)]
 struct ServerArgs {
-    /// URL of any node's API; otherwise that in GUIDEWAY_SERVER, or of the kubeconfig
+    /// API URL of any node. Default: GUIDEWAY_SERVER, then the kubeconfig's server
     #[arg(long, value_name = "URL", conflicts_with = "config", global = true)]
     server: Option<String>,
-    /// Configuration file of a node on this machine, which is then asked
+    /// Configuration file of a local node; connects to that node's API
     #[arg(long, value_name = "FILE", global = true)]
     config: Option<PathBuf>,
-    /// Kubeconfig that says as whom to ask; otherwise that in KUBECONFIG, or admin.kubeconfig in the data folder. With --config the
-    /// latter
+    /// Kubeconfig with the credentials. Default: KUBECONFIG (ignored with --config), then admin.kubeconfig in the data
+    /// directory
     #[arg(long, value_name = "FILE", global = true)]
     kubeconfig: Option<PathBuf>,
 }
@@ -226,16 +228,16 @@ struct EgressPolicyArgs {
 struct StatusArgs {
     #[command(flatten)]
     server: ServerArgs,
-    /// How to print it
+    /// Output format
     #[arg(short, long, value_enum, default_value_t = Output::Table)]
     output: Output,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 enum Output {
-    /// For people
+    /// Human-readable table
     Table,
-    /// For programs
+    /// JSON
     Json,
 }
 
@@ -243,14 +245,14 @@ enum Output {
 struct CheckConfigArgs {
     #[command(flatten)]
     config: ConfigArg,
-    /// Print every key with its default and meaning instead, as a file to start from
+    /// Print a commented configuration file with every key and its default instead
     #[arg(long)]
     explain: bool,
 }
 
 #[derive(Debug, Args)]
 struct CheckHostCommand {
-    /// Configuration file (TOML); without it the data folder is the default one
+    /// Configuration file (TOML) whose data directory is checked. Default: /etc/guideway/guideway.toml if it exists
     #[arg(long, value_name = "FILE", env = "GUIDEWAY_CONFIG")]
     config: Option<PathBuf>,
     #[command(flatten)]
@@ -300,11 +302,7 @@ async fn execute(command: Command, parts: Arc<dyn Parts>) -> Result<(), Failure>
             let token = membership::invite(&load(&args.config.config)?, life).await?;
             print(&output::invited(&token, args.minutes))
         }
-        Command::Remove(args) => {
-            let node = NodeId(args.node);
-            membership::beside(&load(&args.config.config)?)?.remove(node).await?;
-            print(&output::removed(node))
-        }
+        Command::Remove(args) => remove(args).await,
         Command::Upkeep(task) => maintenance::execute(task).await,
         Command::Cluster { task } => cluster::execute(task).await,
         Command::Status(args) => {
@@ -329,7 +327,7 @@ async fn execute(command: Command, parts: Arc<dyn Parts>) -> Result<(), Failure>
         Command::CheckConfig(args) => {
             let (_, effective) = Config::load(&args.config.config)?;
             let file = args.config.config.display();
-            print(&format!("# {file} is valid. In effect:\n{effective}"))
+            print(&format!("# {file} is valid. Effective configuration:\n{effective}"))
         }
         Command::CheckHost(args) if args.host.explain => print(&check_host::explain()),
         Command::CheckHost(args) => {
@@ -337,6 +335,7 @@ async fn execute(command: Command, parts: Arc<dyn Parts>) -> Result<(), Failure>
             print(&if args.host.json { report.json() } else { report.text() })?;
             Ok(report.result()?)
         }
+        Command::CliReference => print(&markdown::page(CommandLine::command())),
         Command::MetricsReference => print(&reference::metrics_page()),
         Command::OpenapiReference => print(&guideway_api::openapi_documents()),
         Command::Completions { shell } => {
@@ -345,6 +344,21 @@ async fn execute(command: Command, parts: Arc<dyn Parts>) -> Result<(), Failure>
             print(&String::from_utf8_lossy(&script))
         }
     }
+}
+
+/// Removes a member. An ID needs only the peer transport; a name is looked up through the local node's API.
+async fn remove(args: RemoveArgs) -> Result<(), Failure> {
+    let config = load(&args.config.config)?;
+    let local = membership::beside(&config)?;
+    let node = match args.node.parse::<u64>() {
+        Ok(id) => NodeId(id),
+        Err(_) => {
+            let found = membership::find_node(&config, &args.node).await?;
+            found.ok_or_else(|| Failure::UnknownNode(args.node.clone()))?
+        }
+    };
+    local.remove(node).await?;
+    print(&output::removed(&args.node))
 }
 
 fn load(path: &Path) -> Result<Config, Failure> {

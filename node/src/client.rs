@@ -17,6 +17,7 @@ pub(crate) mod nodes;
 pub(crate) mod tokens;
 
 pub use self::access::{Access, AccessError};
+use crate::text::duration;
 
 /// Longest answer that is read; a longer one is an error.
 const MAX_ANSWER_BYTES: usize = 64 << 20;
@@ -42,7 +43,7 @@ struct Answer {
 #[derive(Debug, thiserror::Error)]
 pub enum RequestError {
     /// The URL is not one.
-    #[error("{url} is not a URL: {problem}; give one such as https://127.0.0.1:7443")]
+    #[error("{url} is not a URL: {problem}; expected one such as https://127.0.0.1:7443")]
     Url {
         /// What was given.
         url: String,
@@ -50,7 +51,7 @@ pub enum RequestError {
         problem: String,
     },
     /// No connection, or it broke.
-    #[error("{url} does not answer: {problem}")]
+    #[error("request to {url} failed: {problem}")]
     Unreachable {
         /// What was asked.
         url: String,
@@ -58,7 +59,7 @@ pub enum RequestError {
         problem: String,
     },
     /// The answer did not come in time.
-    #[error("{url} did not answer within {waited:?}")]
+    #[error("request to {url} timed out after {}", duration::format(*waited))]
     Timeout {
         /// What was asked.
         url: String,
@@ -66,7 +67,7 @@ pub enum RequestError {
         waited: Duration,
     },
     /// The server refused.
-    #[error("{url} answered {status}: {message}")]
+    #[error("{url} returned {status}: {message}")]
     Refused {
         /// What was asked.
         url: String,
@@ -76,7 +77,7 @@ pub enum RequestError {
         message: String,
     },
     /// The answer is not JSON.
-    #[error("{url} answered something that is not JSON; is a Guideway API served there?")]
+    #[error("the response from {url} is not JSON; check that this is a Guideway API")]
     NotJson {
         /// What was asked.
         url: String,

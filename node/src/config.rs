@@ -186,7 +186,8 @@ pub struct Store {
 #[derive(Debug, thiserror::Error)]
 pub enum LoadError {
     /// The file could not be read.
-    #[error("cannot read the configuration {}: {source}\nName another file with --config FILE; `guideway check-config --explain` prints one to start from.", path.display())]
+    #[error("cannot read the configuration {}: {source}\n\
+        Specify another file with --config FILE; `guideway check-config --explain` prints a template.", path.display())]
     Read {
         /// The file.
         path: PathBuf,
@@ -349,7 +350,10 @@ fn refuse_plain_http_off_loopback(reader: &mut Reader<'_>, config: Option<&Confi
         let listen = config.api_listen;
         reader.fault(
             &keys::API_PLAIN_HTTP,
-            format!("true, but api.listen is {listen}, which is not on loopback; leave TLS on, or listen on 127.0.0.1"),
+            format!(
+                "true, but api.listen is {listen}, which is not on loopback; set it to false, or listen on \
+                127.0.0.1"
+            ),
         );
     }
 }
@@ -366,7 +370,7 @@ fn refuse_shared_addresses(reader: &mut Reader<'_>, config: Option<&Config>) {
             reader.fault(
                 key,
                 format!(
-                    "{address} is also {}; each needs an address and port of its own",
+                    "{address} is also {}; each needs its own address and port",
                     earlier.name
                 ),
             );

@@ -39,6 +39,7 @@ use crate::config::LoadError;
 use crate::lifecycle::membership::{InitError, JoinError};
 use crate::shared::admin_kubeconfig::AdminError;
 use crate::system::signals::Stop;
+use crate::text::duration;
 
 /// How long nodes may take to end before they are killed. With the time to notice and clean up, a demo is gone within
 /// eight seconds.
@@ -50,22 +51,22 @@ pub(crate) struct DemoOptions {
     /// Number of nodes
     #[arg(long, value_name = "N", default_value_t = 3, value_parser = clap::value_parser!(u8).range(1..=9))]
     nodes: u8,
-    /// Address of the first node; the others have the next ones. Another one lets two demos run side by side
+    /// Address of the first node; the others use the following addresses. Change it to run two demos at once
     #[arg(long, value_name = "ADDRESS", default_value_t = Ipv4Addr::LOCALHOST, value_parser = loopback)]
     base_address: Ipv4Addr,
-    /// Keep all data in this folder, and go on with what an earlier demo left there; otherwise it is temporary
+    /// Keep the data in this directory, and resume an earlier demo from it. Default: a temporary directory
     #[arg(long, value_name = "DIR")]
     data_dir: Option<PathBuf>,
-    /// Write where everything is to this file (JSON), once the cluster answers
+    /// Write the demo's addresses and paths to this JSON file once the cluster is ready
     #[arg(long, value_name = "FILE")]
     ready_file: Option<PathBuf>,
-    /// Start with an empty configuration: no endpoints, no Gateway, no route
+    /// Start with an empty configuration: no endpoints, Gateways or routes
     #[arg(long)]
     no_endpoints: bool,
-    /// Have clients send traffic of several kinds through all nodes, with routes and endpoints for it
+    /// Generate sample traffic through all nodes, with its own routes and endpoints
     #[arg(long, conflicts_with = "no_endpoints")]
     traffic: bool,
-    /// Set a key of every node's configuration, as a file has it: data.threads=1
+    /// Set a configuration key on every node, in TOML syntax: data.threads=1
     #[arg(long, value_name = "KEY=VALUE", hide = true)]
     set: Vec<Setting>,
 }
@@ -74,10 +75,10 @@ pub(crate) struct DemoOptions {
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum DemoError {
     /// Signals cannot be taken over.
-    #[error("signals cannot be handled: {0}")]
+    #[error("failed to install signal handlers: {0}")]
     Signals(io::Error),
     /// Not enough loopback addresses after the base address.
-    #[error("{nodes} nodes from {base} on would leave 127.0.0.0/8; choose a lower --base-address")]
+    #[error("{nodes} nodes starting at {base} do not fit in 127.0.0.0/8; choose a lower --base-address")]
     AddressRange {
         /// First address.
         base: Ipv4Addr,
@@ -129,7 +130,7 @@ pub(crate) enum DemoError {
         source: JoinError,
     },
     /// A node ended while the cluster started.
-    #[error("{node} ended while it started: {status}\nIts log, {}, ends with:\n{tail}", log.display())]
+    #[error("{node} exited during startup: {status}\nIts log, {}, ends with:\n{tail}", log.display())]
     NodeEnded {
         /// Which.
         node: String,
@@ -141,7 +142,10 @@ pub(crate) enum DemoError {
         tail: String,
     },
     /// The cluster did not get ready.
-    #[error("the demo was not ready within {waited:?}; still waiting for {what}\nThe log of {node} ends with:\n{tail}")]
+    #[error(
+        "the demo was not ready within {}; still waiting for {what}\nThe log of {node} ends with:\n{tail}",
+        duration::format(*waited)
+    )]
     NotReady {
         /// How long.
         waited: Duration,
@@ -153,13 +157,13 @@ pub(crate) enum DemoError {
         tail: String,
     },
     /// The API refused one of the demo's objects.
-    #[error("the demo's objects could not be applied: {0}")]
+    #[error("failed to apply the demo's objects: {0}")]
     Objects(#[from] RequestError),
     /// The certificate of the traffic's TLS endpoints.
-    #[error("the demo's traffic has no certificate: {0}")]
+    #[error("failed to create a certificate for the demo traffic: {0}")]
     Secure(#[from] SecureError),
     /// A token to sign in with could not be drawn.
-    #[error("there is no token to sign in to the dashboard with: {0}")]
+    #[error("failed to create a dashboard token: {0}")]
     Token(#[from] TokenError),
 }
 
@@ -226,7 +230,7 @@ async fn supervise(children: &mut Children, layout: &Layout, stop: &mut Stop) {
 }
 
 async fn end(children: Children, folder: &Folder) {
-    say("\nEnding the nodes.\n");
+    say("\nStopping the nodes.\n");
     let ((), ()) = tokio::join!(children.stop(STOP_DEADLINE), stragglers::stop(STOP_DEADLINE));
     say(&banner::gone(folder));
 }

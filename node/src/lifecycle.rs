@@ -68,13 +68,13 @@ pub enum StartError {
     #[error(transparent)]
     DataPlane(#[from] guideway_dataplane::StartError),
     /// The certificates that the API is served with.
-    #[error("the API cannot be served with TLS: {0}")]
+    #[error("failed to set up TLS for the API: {0}")]
     Tls(#[from] guideway_api::ServerTlsError),
     /// Where what is done is written down.
     #[error(transparent)]
     Audit(#[from] guideway_api::AuditError),
     /// The API's address cannot be bound.
-    #[error("api.listen {address} cannot be bound: {source}")]
+    #[error("cannot bind api.listen {address}: {source}")]
     ApiBind {
         /// The address.
         address: SocketAddr,
@@ -82,10 +82,10 @@ pub enum StartError {
         source: io::Error,
     },
     /// The first plan could not be compiled.
-    #[error("the replicated state could not be made into a plan: {0}")]
+    #[error("failed to compile the replicated state into a plan: {0}")]
     Plan(JoinError),
     /// The threads of floating addresses could not be started.
-    #[error("cannot start the threads of floating addresses: {0}")]
+    #[error("failed to start the floating address threads: {0}")]
     Floating(io::Error),
 }
 
@@ -93,13 +93,13 @@ pub enum StartError {
 #[derive(Debug, thiserror::Error)]
 pub enum TaskEnded {
     /// One of the node's own.
-    #[error("a task of the node ended by itself{}", .panic.as_ref().map(|panic| format!(": {panic}")).unwrap_or_default())]
+    #[error("a task of the node exited unexpectedly{}", .panic.as_ref().map(|panic| format!(": {panic}")).unwrap_or_default())]
     Own {
         /// Its panic, if it had one.
         panic: Option<JoinError>,
     },
     /// One of consensus.
-    #[error("the {task} task of consensus panicked")]
+    #[error("consensus task {task} panicked")]
     Consensus {
         /// Its name.
         task: &'static str,

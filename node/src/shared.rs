@@ -4,3 +4,4 @@ pub(crate) mod admin_kubeconfig;
 pub(crate) mod data_plane;
 pub(crate) mod egress;
 pub mod hooks;
+pub(crate) mod node_name;

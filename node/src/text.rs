@@ -1,7 +1,9 @@
 //! Formats text for terminals, shells and URLs.
 
 pub(crate) mod columns;
+pub(crate) mod duration;
 pub(crate) mod percent;
+pub(crate) mod refusal;
 pub(crate) mod shell;
 pub(crate) mod stdout;
 pub(crate) mod terminal;

@@ -27,12 +27,12 @@ pub(crate) enum Task {
     List,
     /// Move a Layer2 address to another node; its TCP connections are reset
     Move {
-        /// The address
+        /// Floating address to move
         address: IpAddr,
-        /// Name of the new owner; default the first successor
+        /// Name of the new owner. Default: the first successor
         #[arg(long, value_name = "NODE")]
         to: Option<String>,
-        /// Say how many connections would be reset, and move nothing
+        /// Report how many connections would be reset, without moving the address
         #[arg(long)]
         dry_run: bool,
     },
@@ -43,9 +43,9 @@ pub(crate) enum Task {
 pub(crate) enum AddressError {
     #[error(transparent)]
     Request(#[from] RequestError),
-    #[error("{0} is not a floating address in use; `guideway address list` shows them")]
+    #[error("floating address {0} not found; `guideway address list` shows those in use")]
     NotFound(IpAddr),
-    #[error("{0} has no successor: only a Layer2 address moves, and only to a live node that is not drained")]
+    #[error("{0} has no successor: only a Layer2 address can be moved, and only to a live node that is not drained")]
     NoSuccessor(IpAddr),
     #[error("{address} did not move to node {to}; `kubectl describe floatingaddress {address}` shows its conditions")]
     NotMoved { address: IpAddr, to: String },

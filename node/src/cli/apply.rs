@@ -22,19 +22,19 @@ const EXTENSIONS: [&str; 3] = ["yaml", "yml", "json"];
 /// What is to be applied, and how.
 #[derive(Debug, Args)]
 pub(crate) struct ApplyArgs {
-    /// File with manifests in YAML or JSON, a folder of such files, or - for standard input; may be given several times
+    /// YAML or JSON manifest, directory of manifests, or - for standard input; repeatable
     #[arg(short, long = "filename", value_name = "FILE", required = true)]
     filenames: Vec<PathBuf>,
-    /// Namespace of objects that name none
+    /// Namespace for objects that do not specify one
     #[arg(short, long, value_name = "NAMESPACE", default_value = "default")]
     namespace: String,
-    /// Only say what would be done, and what it would do to the traffic
+    /// Show the changes and their effect on traffic, without applying them
     #[arg(long)]
     dry_run: bool,
-    /// Take fields that somebody else has set
+    /// Take ownership of fields that another field manager owns
     #[arg(long)]
     force_conflicts: bool,
-    /// Skip objects of kinds that Guideway does not have, such as Deployments, and apply the rest
+    /// Skip objects of unsupported kinds, such as Deployments, and apply the rest
     #[arg(long)]
     skip_unknown: bool,
 }
@@ -43,7 +43,7 @@ pub(crate) struct ApplyArgs {
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum ApplyError {
     /// A file or folder.
-    #[error("{} cannot be read: {source}; nothing was applied", path.display())]
+    #[error("cannot read {}: {source}; nothing was applied", path.display())]
     Read {
         /// Which.
         path: PathBuf,
@@ -59,10 +59,10 @@ pub(crate) enum ApplyError {
         problem: String,
     },
     /// The files hold no object.
-    #[error("there is no object in what was named with -f")]
+    #[error("no objects found in the input given with -f")]
     Nothing,
     /// The cluster refused one of the objects.
-    #[error("{message}\nNothing was applied: all objects are, or none.")]
+    #[error("{message}\nNothing was applied: the objects are applied atomically.")]
     Refused {
         /// What the server says, with the file of the object.
         message: String,
@@ -202,7 +202,7 @@ fn parse(path: &Path, text: &str, manifests: &mut Vec<Manifest>) -> Result<(), A
             Value::Object(_) => vec![document],
             _ => {
                 return Err(wrong(
-                    "a document is no object with apiVersion, kind and metadata".to_owned(),
+                    "a document is not an object with apiVersion, kind and metadata".to_owned(),
                 ));
             }
         };

@@ -25,12 +25,12 @@ const BACKUP: &str = "/backup";
 /// What a cluster is restored from.
 #[derive(Debug, Args)]
 pub(crate) struct RestoreSource {
-    /// A file that `guideway backup` wrote
+    /// Backup file written by `guideway backup`
     #[arg(long, value_name = "FILE")]
     pub(crate) from: PathBuf,
-    /// A kept copy of the folder `identity` of a member; without it the cluster gets a new authority, which is possible
-    /// only if the backup holds no Secrets
-    #[arg(long, value_name = "FOLDER")]
+    /// Copy of a member's `identity` directory. Without it the cluster gets a new CA, which requires a backup with no
+    /// Secrets
+    #[arg(long, value_name = "DIR")]
     pub(crate) identity: Option<PathBuf>,
 }
 
@@ -39,14 +39,15 @@ pub(crate) struct RestoreSource {
 pub(crate) enum BackupCommandError {
     /// The API did not give it.
     #[error(
-        "{0}\nName the API of a running node with --server URL, or its configuration with --config FILE; of a node that does not run, add --stopped."
+        "{0}\n\
+         Specify a running node with --server URL or --config FILE, or add --stopped to back up a stopped node."
     )]
     Request(#[from] RequestError),
     /// The data folder of a node that does not run.
-    #[error("the data folder of this node cannot be read: {0}\nIf the node runs, leave --stopped out.")]
+    #[error("cannot read this node's data directory: {0}\nIf the node is running, omit --stopped.")]
     Folder(#[from] StartError),
     /// The file.
-    #[error("{path:?} cannot be written: {source}")]
+    #[error("cannot write {path:?}: {source}")]
     Write {
         /// Which.
         path: PathBuf,
@@ -118,8 +119,8 @@ pub(crate) fn described(header: &BackupHeader) -> String {
     let names: Vec<&str> = header.nodes.iter().map(|(_, name)| name.as_str()).collect();
     let key = header.sealing_key.as_deref().unwrap_or("none");
     format!(
-        "cluster {cluster} at index {index}, of {time}\n\
-         {objects} objects, {secrets} sealed Secrets among them (key {key}); members: {names}\n",
+        "cluster {cluster} at index {index}, taken at {time}\n\
+         {objects} objects, including {secrets} encrypted Secrets (key {key}); members: {names}\n",
         cluster = header.cluster,
         index = header.index,
         time = Timestamp::from(UnixMillis(header.time_ms)),

@@ -17,17 +17,17 @@ pub(crate) use self::item::{Item, Verdict};
 /// How the result is printed.
 #[derive(Debug, Args)]
 pub(crate) struct CheckHostArgs {
-    /// Print what is looked at and why as Markdown instead, without looking
+    /// Print the checks as a Markdown table without running them
     #[arg(long, hide = true)]
     pub(crate) explain: bool,
-    /// For programs
+    /// Print the results as JSON
     #[arg(long)]
     pub(crate) json: bool,
 }
 
 /// Something is not as it should be.
 #[derive(Debug, thiserror::Error)]
-#[error("{count} of {all} are not as wanted; `set` says how to change that")]
+#[error("{count} of {all} checks failed; the `set` line of each shows the fix")]
 pub(crate) struct HostError {
     count: usize,
     all: usize,
@@ -80,12 +80,12 @@ pub(crate) fn explain() -> String {
         .chain([&clock::CLOCK])
         .chain(disk::subjects())
         .chain(floating::SUBJECTS);
-    let mut text = "| what | wanted | why | how |\n|---|---|---|---|\n".to_owned();
+    let mut text = "| check | recommended | why | fix |\n|---|---|---|---|\n".to_owned();
     for subject in all {
         let set = subject.set.replace('|', "\\|");
         text += &format!(
             "| {} | {} | {} | `{set}` |\n",
-            subject.name, subject.wanted, subject.why
+            subject.title, subject.wanted, subject.why
         );
     }
     text

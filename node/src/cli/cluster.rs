@@ -11,14 +11,14 @@ use crate::lifecycle::membership;
 
 #[derive(Debug, Subcommand)]
 pub(super) enum Task {
-    /// Finish an upgrade: enable the new cluster level, after which no node can go back to the previous binary
+    /// Finish an upgrade: enable the new cluster level, after which no node can be rolled back
     ///
-    /// Run it on the machine of a running node, once every member is live on the new binary.
+    /// Run it on the host of a running node, once every member is live on the new binary.
     Finalize(FinalizeArgs),
-    /// Replace the cluster's CA and Secret encryption key, so that copies of the old ones become useless
+    /// Replace the cluster's CA and Secret encryption key, invalidating copies of the old ones
     ///
-    /// Run it on the machine of a running node. Traffic and writes go on. Every node updates its own admin.kubeconfig; other API clients
-    /// need the new CA certificate, which --prepare gives time for.
+    /// Run it on the host of a running node. Traffic and writes are not interrupted. Every node updates its own
+    /// admin.kubeconfig; other API clients need the new CA certificate. Use --prepare to distribute it first.
     RotateKeys(RotateKeysArgs),
 }
 
@@ -26,7 +26,7 @@ pub(super) enum Task {
 pub(super) struct RotateKeysArgs {
     #[command(flatten)]
     config: ConfigArg,
-    /// Only generate the new keys and have every node accept them beside the old ones
+    /// Only generate the new keys and have every node accept them in addition to the old ones
     #[arg(long, conflicts_with = "finish")]
     prepare: bool,
     /// Switch to the prepared keys and retire the old ones
@@ -38,7 +38,7 @@ pub(super) struct RotateKeysArgs {
 pub(super) struct FinalizeArgs {
     #[command(flatten)]
     config: ConfigArg,
-    /// Check that every member is ready, and change nothing
+    /// Check that every member is ready, without changing anything
     #[arg(long)]
     dry_run: bool,
 }

@@ -24,22 +24,22 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 /// What the rule is for.
 #[derive(Debug, Args)]
 pub(crate) struct PolicyArgs {
-    /// For what it is written
+    /// Output format
     #[arg(long, value_enum)]
     format: Format,
-    /// Port that endpoints serve on, such as 5432 or 53/udp; may be given several times, without it every port is open
+    /// Endpoint port to allow, such as 5432 or 53/udp; repeatable. Default: all ports
     #[arg(long = "port", value_name = "PORT[/tcp|/udp]", value_parser = port::parse)]
     ports: Vec<Port>,
-    /// Print the addresses that are known, although a member gives no answer
+    /// Print rules for the known addresses even if a member does not respond
     #[arg(long)]
     partial: bool,
     /// networkpolicy: namespace of the pods
     #[arg(long, value_name = "NAMESPACE", default_value = "default", value_parser = network_policy::label)]
     namespace: String,
-    /// networkpolicy: a label of the pods; may be given several times, without it all pods of the namespace are meant
+    /// networkpolicy: pod label to select; repeatable. Default: all pods in the namespace
     #[arg(long = "selector", value_name = "KEY=VALUE", value_parser = network_policy::selector)]
     selectors: Vec<(String, String)>,
-    /// nftables: the chain that drops what it does not know
+    /// nftables: chain to insert the rules into
     #[arg(long, value_name = "FAMILY/TABLE/CHAIN", default_value = "inet/filter/input", value_parser = nftables::chain)]
     chain: Chain,
 }
@@ -47,9 +47,9 @@ pub(crate) struct PolicyArgs {
 /// For what a rule is written.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 enum Format {
-    /// A NetworkPolicy of Kubernetes, for kubectl apply
+    /// Kubernetes NetworkPolicy, for kubectl apply
     Networkpolicy,
-    /// Rules of an endpoint's machine, for nft --file
+    /// nftables rules for an endpoint's host, for nft --file
     Nftables,
 }
 
@@ -61,8 +61,8 @@ pub(crate) enum PolicyError {
     Request(#[from] RequestError),
     /// Some members do not say from where they come.
     #[error(
-        "no answer from {}: a rule without their addresses would shut them out; start them, remove them from the cluster \
-         if they are gone for good, or ask with --partial for a rule without them", names.join(", ")
+        "no response from {}: a rule without their addresses would block them; start these nodes, remove them from \
+         the cluster if they are permanently lost, or use --partial to omit them", names.join(", ")
     )]
     Unknown {
         /// Their names.
@@ -70,7 +70,8 @@ pub(crate) enum PolicyError {
     },
     /// No member connects to anything.
     #[error(
-        "no node reaches an endpoint yet: create a Gateway with a route that has endpoints, or set data.source_addresses"
+        "no node has a source address yet: create a Gateway with a route that has endpoints, or set \
+         data.source_addresses"
     )]
     Empty,
 }
@@ -126,7 +127,7 @@ impl Sources {
         match self.unknown.as_slice() {
             [] => String::new(),
             names => format!(
-                "# Incomplete: no answer from {}.\n",
+                "# Incomplete: no response from {}.\n",
                 crate::text::terminal::field(&names.join(", "))
             ),
         }
@@ -166,7 +167,7 @@ mod tests {
         assert_eq!(text(&sources.v4), ["10.0.0.1", "10.0.0.2"]);
         assert_eq!(text(&sources.v6), ["2001:db8::1"]);
         assert_eq!(sources.unknown, ["c"]);
-        assert_eq!(sources.remark(), "# Incomplete: no answer from c.\n");
+        assert_eq!(sources.remark(), "# Incomplete: no response from c.\n");
     }
 
     #[test]

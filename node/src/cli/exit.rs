@@ -33,10 +33,23 @@ const DATA_FOLDER: u8 = 4;
 const ADDRESS: u8 = 5;
 const CLUSTER: u8 = 6;
 
+/// Every exit code of a failure, with its meaning.
+pub(super) const CODES: [(u8, &str); 6] = [
+    (FAILED, "general failure; see the error message"),
+    (USAGE, "invalid command line"),
+    (CONFIGURATION, "invalid configuration or kubeconfig"),
+    (
+        DATA_FOLDER,
+        "data directory is uninitialized, already in use, or corrupt",
+    ),
+    (ADDRESS, "cannot bind an address or port"),
+    (CLUSTER, "the cluster is unreachable or rejected the request"),
+];
+
 /// Why a command failed.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum Failure {
-    #[error("the async runtime did not start: {0}")]
+    #[error("failed to start the async runtime: {0}")]
     Runtime(io::Error),
     #[error("cannot write to standard output: {0}")]
     Output(io::Error),
@@ -60,6 +73,8 @@ pub(super) enum Failure {
     Kubeconfig(#[from] KubeconfigError),
     #[error(transparent)]
     Owner(#[from] OwnerError),
+    #[error("no node named {0:?}; `guideway status` lists the members")]
+    UnknownNode(String),
     #[error("--token: {0}")]
     Token(TokenError),
     #[error(transparent)]
@@ -113,6 +128,7 @@ impl Failure {
             Failure::Kubeconfig(KubeconfigError::Admin(AdminError::Credentials(_))) => DATA_FOLDER,
             Failure::Kubeconfig(KubeconfigError::Admin(_)) => FAILED,
             Failure::Owner(_) => DATA_FOLDER,
+            Failure::UnknownNode(_) => CLUSTER,
             Failure::Token(_) => USAGE,
             Failure::Beside(BesideError::NoNode(_) | BesideError::Credentials(_))
             | Failure::Invite(InviteError::Beside(BesideError::NoNode(_) | BesideError::Credentials(_))) => DATA_FOLDER,

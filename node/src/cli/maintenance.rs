@@ -17,19 +17,19 @@ use crate::shared::admin_kubeconfig::ADMIN_KUBECONFIG;
 
 #[derive(Debug, Subcommand)]
 pub(super) enum Task {
-    /// Write the replicated state to a file, Secrets sealed; takes the role cluster-admin
+    /// Back up the replicated state to a file, with Secrets encrypted; requires the cluster-admin role
     Backup(BackupArgs),
-    /// Make a new cluster of a backup, of which this is the first node
+    /// Create a new cluster from a backup, with this node as its first member
     Restore(RestoreArgs),
-    /// Make a cluster of this node alone when most members are lost for good
+    /// Recover from permanent loss of quorum by making this node the only member
     Recover(RecoverArgs),
-    /// The certificate of the node on this machine
+    /// Show or rotate this node's certificate
     Certs {
-        /// What to do with it
+        /// Certificate operation
         #[command(subcommand)]
         task: CertsTask,
     },
-    /// Make admin.kubeconfig anew, with a context for each node of the cluster; on the machine of one that runs
+    /// Regenerate admin.kubeconfig with a context for each node; run it on the host of a running member
     Kubeconfig(KubeconfigArgs),
 }
 
@@ -37,10 +37,10 @@ pub(super) enum Task {
 pub(super) struct BackupArgs {
     #[command(flatten)]
     server: ServerArgs,
-    /// File to write, readable for its owner alone
+    /// Output file, created with mode 0600
     #[arg(long, value_name = "FILE")]
     to: PathBuf,
-    /// Read the data folder of the node with this configuration, which does not run, instead of asking a node
+    /// Read the data directory of the stopped node given by --config instead of calling the API
     #[arg(long)]
     stopped: bool,
 }
@@ -57,7 +57,7 @@ pub(super) struct RestoreArgs {
 pub(super) struct RecoverArgs {
     #[command(flatten)]
     config: ConfigArg,
-    /// Do it; without this it is only said what is lost
+    /// Perform the recovery; without this flag, only show what would be lost
     #[arg(long)]
     yes: bool,
 }
@@ -66,16 +66,16 @@ pub(super) struct RecoverArgs {
 pub(super) struct KubeconfigArgs {
     #[command(flatten)]
     config: ConfigArg,
-    /// Print it instead; it is a secret
+    /// Print the kubeconfig instead of writing it; it contains a private key
     #[arg(long)]
     print: bool,
 }
 
 #[derive(Debug, Subcommand)]
 pub(super) enum CertsTask {
-    /// Give the node another key and certificate, without ending a connection
+    /// Replace the node's key and certificate without dropping connections
     Rotate(ConfigArg),
-    /// Show what is in the node's folder `identity`, and when it ends; no secret is shown
+    /// Show the certificates in the node's `identity` directory and their expiry; prints no secrets
     Show(ConfigArg),
 }
 
@@ -99,14 +99,14 @@ pub(super) async fn execute(task: Task) -> Result<(), Failure> {
         Task::Recover(args) => {
             let config = load(&args.config.config)?;
             let loss = handed_over(&config, recover_if_sure(&config, args.yes).await)?;
-            print(&recover::recovered(&loss, &args.config.config))
+            print(&recover::recovered(&config.name, &loss, &args.config.config))
         }
         Task::Certs {
             task: CertsTask::Rotate(args),
         } => {
-            let beside = membership::beside(&load(&args.config)?)?;
-            let key = beside.rotate().await?;
-            print(&output::rotated(beside.node(), key))
+            let config = load(&args.config)?;
+            let key = membership::beside(&config)?.rotate().await?;
+            print(&output::rotated(&config.name, key))
         }
         Task::Certs {
             task: CertsTask::Show(args),
@@ -127,7 +127,7 @@ pub(super) async fn execute(task: Task) -> Result<(), Failure> {
             let path = config.data_dir.join(ADMIN_KUBECONFIG);
             let written = crate::shared::admin_kubeconfig::write_private(&path, &text).map_err(KubeconfigError::from);
             handed_over(&config, written)?;
-            print(&format!("{} has a context for each node now\n", path.display()))
+            print(&format!("wrote {} with a context for each node\n", path.display()))
         }
     }
 }
@@ -135,7 +135,7 @@ pub(super) async fn execute(task: Task) -> Result<(), Failure> {
 /// Says what is lost, and makes a cluster of this node alone if that is wanted.
 async fn recover_if_sure(config: &Config, sure: bool) -> Result<Loss, Failure> {
     let (left, loss) = Left::find(config).await?;
-    print(&recover::stated(&loss))?;
+    print(&recover::stated(&config.name, &loss))?;
     if !sure {
         left.close().await;
         return Err(RecoverCommandError::NotSure.into());

@@ -20,10 +20,10 @@ pub(super) fn print(text: &str) -> Result<(), Failure> {
 
 pub(super) fn initialised(config: &Config, file: &Path, node: NodeId) -> String {
     format!(
-        "A new cluster is in {dir}; {name} is node {node}, its first.\n\
+        "Created a cluster in {dir}; {name} is node {node}, its first member.\n\
          Start it:    guideway run --config {file}\n\
-         Add a node:  guideway invite --config {file}, on this machine, prints how\n\
-         Be admin:    export KUBECONFIG={admin}\n",
+         Add a node:  guideway invite --config {file}\n\
+         Use the API: export KUBECONFIG={admin}\n",
         dir = config.data_dir.display(),
         name = config.name,
         file = shell::word(&file.display().to_string()),
@@ -40,7 +40,7 @@ pub(super) fn initialised(config: &Config, file: &Path, node: NodeId) -> String 
 /// The token is the only line on standard output that is not a comment, so that a script can take it.
 pub(super) fn invited(token: &JoinToken, minutes: u32) -> String {
     format!(
-        "# One node can join with this within {minutes} minutes. On its machine, with its configuration:\n\
+        "# Single-use join token, valid for {minutes} minutes. Run this on the new node's host:\n\
          #   guideway join --config FILE --token TOKEN\n\
          {}\n",
         token.text()
@@ -49,8 +49,8 @@ pub(super) fn invited(token: &JoinToken, minutes: u32) -> String {
 
 pub(super) fn backed_up(file: &Path, header: &BackupHeader) -> String {
     format!(
-        "{} is written and was read back: {}\
-         No key is in it: keep a copy of the folder `identity` of a member elsewhere.\n",
+        "Wrote and verified {}: {}The backup contains no keys: store a copy of a member's `identity` directory \
+         separately.\n",
         file.display(),
         backup::described(header)
     )
@@ -58,9 +58,9 @@ pub(super) fn backed_up(file: &Path, header: &BackupHeader) -> String {
 
 pub(super) fn restored(config: &Config, file: &Path, node: NodeId, header: &BackupHeader) -> String {
     format!(
-        "{name} is node {node}, the only one, of a cluster restored from a backup: {described}\
+        "{name} is node {node}, the only member of a cluster restored from a backup: {described}\
          Start it:    guideway run --config {file}\n\
-         Add a node:  guideway invite --config {file}, on this machine, prints how\n",
+         Add a node:  guideway invite --config {file}\n",
         name = config.name,
         described = backup::described(header),
         file = shell::word(&file.display().to_string()),
@@ -68,17 +68,17 @@ pub(super) fn restored(config: &Config, file: &Path, node: NodeId, header: &Back
 }
 
 /// What a machine keeps that was a member's is worth more than its membership.
-pub(super) fn removed(node: NodeId) -> String {
+pub(super) fn removed(node: &str) -> String {
     format!(
-        "node {node} is no member any more: members do not speak with it.\n\
-         Its data folder still opens the API of every node that its machine reaches, with admin.kubeconfig and the key of the \
-         cluster's authority. Delete that folder now.\n\
-         If somebody else may have it, run `guideway cluster rotate-keys`: docs/operations.md, \"Rotating the CA and the encryption key\".\n"
+        "Removed node {node} from the cluster; members now reject its peer connections.\n\
+         Its data directory contains admin.kubeconfig and the cluster's CA key, which still give access to the API \
+         of every node. Delete that directory now.\n\
+         If anyone else may have a copy, run `guideway cluster rotate-keys`.\n"
     )
 }
 
-pub(super) fn rotated(node: NodeId, key: Digest) -> String {
-    format!("node {node} has another key: {key}\n")
+pub(super) fn rotated(node: &str, key: Digest) -> String {
+    format!("node {node} has a new key: {key}\n")
 }
 
 pub(super) fn shown(shown: &ShownIdentity) -> String {
@@ -91,9 +91,13 @@ pub(super) fn shown(shown: &ShownIdentity) -> String {
     let (authority, own) = (&shown.authority, &shown.certificate);
     format!(
         "cluster      {cluster}\n\
-         authority    key {authority_key}\n             good until {authority_end}\n{standby}\
-         node         {node} {name}\n             key {key}\n             good from {begin} until {end}\n             for {names}\n\
-         sealing key  {keys}\n",
+         CA           key {authority_key}\n\
+         \x20            valid until {authority_end}\n\
+         {standby}node         {name} (ID {node})\n\
+         \x20            key {key}\n\
+         \x20            valid from {begin} until {end}\n\
+         \x20            for {names}\n\
+         encryption   key {keys}\n",
         cluster = shown.cluster,
         authority_key = authority.key,
         authority_end = time(authority.not_after),
@@ -109,7 +113,7 @@ pub(super) fn shown(shown: &ShownIdentity) -> String {
 
 pub(super) fn joined(config: &Config, file: &Path, node: NodeId) -> String {
     format!(
-        "{name} is node {node} of the cluster; its place is in {dir}.\n\
+        "Joined the cluster: {name} is node {node}, with its data in {dir}.\n\
          Start it:    guideway run --config {file}\n",
         dir = config.data_dir.display(),
         name = config.name,
@@ -123,10 +127,10 @@ mod tests {
 
     #[test]
     fn whoever_removes_a_node_is_told_what_it_still_has() {
-        let text = removed(NodeId(3));
-        assert!(text.starts_with("node 3 is no member any more"), "{text}");
+        let text = removed("node-3");
+        assert!(text.starts_with("Removed node node-3 from the cluster"), "{text}");
         assert!(
-            text.contains("admin.kubeconfig") && text.contains("Delete that folder"),
+            text.contains("admin.kubeconfig") && text.contains("Delete that directory"),
             "{text}"
         );
     }

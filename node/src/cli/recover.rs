@@ -21,7 +21,10 @@ pub(crate) enum RecoverCommandError {
     #[error(transparent)]
     Folder(#[from] StartError),
     /// It was not asked for.
-    #[error("nothing was changed. When you are sure that none of them will ever start again, say so with --yes")]
+    #[error(
+        "nothing was changed. If you are sure that none of these members will ever start again, repeat the \
+        command with --yes"
+    )]
     NotSure,
 }
 
@@ -67,45 +70,41 @@ impl Left {
 }
 
 /// What is lost, for a person who has to decide.
-pub(crate) fn stated(loss: &Loss) -> String {
+pub(crate) fn stated(node: &str, loss: &Loss) -> String {
     let mut text = format!(
-        "Node {node} would go on alone, with {objects} objects: everything up to log index {applied}{tail}.\n\
-         What others have acknowledged and this node has never received is lost. These members are given up:\n",
-        node = loss.node,
+        "Node {node} would become the only member, with {objects} objects: everything up to log index \
+         {applied}{tail}.\n\
+         Acknowledged writes that this node never received are lost. These members would be removed:\n",
         objects = loss.objects,
         applied = loss.applied,
         tail = match loss.last - loss.applied {
             0 => String::new(),
-            more => format!(", and {more} more entries of which it is not known whether they were acknowledged"),
+            more => format!(", plus {more} entries that may not have been committed"),
         },
     );
     for member in &loss.members {
         let role = if member.voter { "voter" } else { "learner" };
         let answers = match member.answers {
-            Some(true) => ", WHICH ANSWERS: stop it first",
-            Some(false) => ", which does not answer",
+            Some(true) => ", STILL RESPONDING: stop it first",
+            Some(false) => ", not responding",
             None => "",
         };
         text += &format!(
-            "  node {} {} at {}, {role}{answers}\n",
-            member.node, member.name, member.peer_address
+            "  node {} (ID {}) at {}, {role}{answers}\n",
+            member.name, member.node, member.peer_address
         );
     }
-    text += "None of them may ever start again: several of them together would be a cluster of their own.\n";
+    text += "Never start these members again: together they could form a second cluster (split brain).\n";
     text
 }
 
 /// What to do next.
-pub(crate) fn recovered(loss: &Loss, file: &Path) -> String {
+pub(crate) fn recovered(node: &str, loss: &Loss, file: &Path) -> String {
     let file = shell::word(&file.display().to_string());
     let next = if loss.running {
-        "It leads, and sessions have gone on.".to_owned()
+        "It is the leader, and sessions were not interrupted.".to_owned()
     } else {
         format!("Start it:    guideway run --config {file}")
     };
-    format!(
-        "Node {} is the only member now. {next}\n\
-         Add nodes:   guideway invite --config {file}, on this machine, prints how\n",
-        loss.node
-    )
+    format!("Node {node} is the only member now. {next}\nAdd nodes:   guideway invite --config {file}\n")
 }

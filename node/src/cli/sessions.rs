@@ -23,7 +23,7 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 pub(crate) enum Task {
     /// List sessions
     List(list::Arguments),
-    /// Show the busiest sessions, again and again until Ctrl-C
+    /// Show the busiest sessions, refreshing until Ctrl-C
     Top(top::Arguments),
     /// Close sessions
     Kill(kill::Arguments),
@@ -33,20 +33,20 @@ pub(crate) enum Task {
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum SessionsError {
     /// The API.
-    #[error("{source}\nName the API of a running node with --server URL, or its configuration with --config FILE.")]
+    #[error("{source}\nSpecify a running node with --server URL or --config FILE.")]
     Request {
         /// What happened.
         #[from]
         source: RequestError,
     },
     /// Sessions that were to be closed are not there.
-    #[error("no such session: {}; `guideway sessions list` shows those that live", names.join(", "))]
+    #[error("no such session: {}; `guideway sessions list` shows the active ones", names.join(", "))]
     NotFound {
         /// Their names.
         names: Vec<String>,
     },
     /// A mistake here closes what nobody meant.
-    #[error("say which sessions to close: their names, or options that select them, or --all")]
+    #[error("specify which sessions to close: either by name, or with filters or --all")]
     Unclear,
     /// Standard output.
     #[error("cannot write to standard output: {0}")]

@@ -23,7 +23,7 @@ const WANTED_CONDITIONS: [&str; 3] = ["Accepted", "ResolvedRefs", "Programmed"];
 
 /// Why there is no status.
 #[derive(Debug, thiserror::Error)]
-#[error("{source}\nName the API of a running node with --server URL, or its configuration with --config FILE.")]
+#[error("{source}\nSpecify a running node with --server URL or --config FILE.")]
 pub(crate) struct StatusError {
     #[from]
     source: RequestError,

@@ -21,13 +21,13 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 /// What is to be done with tokens.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Task {
-    /// Make a token and print it; it is not shown again
+    /// Create a token and print it; it cannot be shown again
     Create(CreateArgs),
-    /// Show the tokens there are, without their secrets
+    /// List tokens, without their secrets
     List,
-    /// End tokens now
+    /// Revoke tokens immediately
     Revoke {
-        /// Ids, as `list` shows them
+        /// Token IDs, as shown by `guideway token list`
         #[arg(required = true, value_name = "ID", value_parser = NonEmptyStringValueParser::new())]
         ids: Vec<String>,
     },
@@ -36,12 +36,12 @@ pub(crate) enum Task {
 /// Whom a token speaks for.
 #[derive(Debug, Args)]
 pub(crate) struct CreateArgs {
-    /// Name of the user
+    /// User name
     user: String,
-    /// A group of the user; may be given several times
+    /// Group of the user; repeatable
     #[arg(long = "group", value_name = "GROUP")]
     groups: Vec<String>,
-    /// How long it is good for: a number of minutes (m), hours (h) or days (d)
+    /// Lifetime of the token, such as 30m, 12h or 30d
     #[arg(long, value_name = "DURATION", default_value = "12h", value_parser = lifetime)]
     lifetime: Duration,
 }
@@ -56,7 +56,7 @@ pub(crate) enum TokensError {
     #[error(transparent)]
     Token(#[from] TokenError),
     /// Tokens that were to be revoked are not there.
-    #[error("no such token: {}; `guideway token list` shows those there are", ids.join(", "))]
+    #[error("no such token: {}; `guideway token list` shows the existing ones", ids.join(", "))]
     NotFound {
         /// Their ids.
         ids: Vec<String>,

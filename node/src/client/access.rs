@@ -28,7 +28,9 @@ pub struct Access {
 pub enum AccessError {
     /// A file cannot be read.
     #[error(
-        "the kubeconfig {} cannot be read: {source}\nName another with --kubeconfig FILE or KUBECONFIG; `guideway init` and `guideway join` leave one in the data folder, and `guideway kubeconfig` makes it anew.",
+        "cannot read the kubeconfig {}: {source}\n\
+         Specify another with --kubeconfig FILE or KUBECONFIG. `guideway init` and `guideway join` write one to the \
+         data directory, and `guideway kubeconfig` regenerates it.",
         path.display()
     )]
     Read {
@@ -38,7 +40,7 @@ pub enum AccessError {
         source: io::Error,
     },
     /// It is not what a kubeconfig should be.
-    #[error("the kubeconfig {} cannot be used: {problem}", path.display())]
+    #[error("invalid kubeconfig {}: {problem}", path.display())]
     Content {
         /// The file.
         path: PathBuf,
@@ -147,10 +149,12 @@ impl Access {
         let file: File = serde_saphyr::from_str(text).map_err(|error| error.to_string())?;
         let wanted = file.current_context.unwrap_or_default();
         let context = file.contexts.into_iter().find(|entry| entry.name == wanted);
-        let context = context.ok_or_else(|| format!("current-context {wanted:?} is not among its contexts"))?;
+        let context = context.ok_or_else(|| format!("current-context {wanted:?} not found in contexts"))?;
         let Context { cluster, user } = context.context;
         let found = file.clusters.into_iter().find(|entry| entry.name == cluster);
-        let cluster = found.ok_or_else(|| format!("there is no cluster {cluster:?}"))?.cluster;
+        let cluster = found
+            .ok_or_else(|| format!("cluster {cluster:?} not found in clusters"))?
+            .cluster;
         let found = file.users.into_iter().find(|entry| entry.name == user);
         let user = found.map(|entry| entry.user).unwrap_or_default();
         let folder = path.parent().unwrap_or(Path::new("."));
@@ -174,7 +178,7 @@ fn material(folder: &Path, data: Option<&str>, file: Option<&Path>) -> Result<Op
             let decoded = BASE64_STANDARD.decode(data);
             decoded
                 .map(Some)
-                .map_err(|error| format!("a field with -data is not base64: {error}"))
+                .map_err(|error| format!("a *-data field is not base64: {error}"))
         }
         (None, Some(file)) => {
             let path = folder.join(file);
@@ -211,7 +215,7 @@ fn client_config(
                 .map_err(|error| format!("client-certificate and client-key: {error}"))
         }
         (None, None) => Ok(builder.with_no_client_auth()),
-        (Some(_), None) => Err("there is a client-certificate and no client-key".to_owned()),
-        (None, Some(_)) => Err("there is a client-key and no client-certificate".to_owned()),
+        (Some(_), None) => Err("client-certificate is set but client-key is missing".to_owned()),
+        (None, Some(_)) => Err("client-key is set but client-certificate is missing".to_owned()),
     }
 }

@@ -18,7 +18,7 @@ impl<S: AsyncRead + AsyncWrite + Send + Unpin> Stream for S {}
 /// Connects to the server of a URL.
 pub(super) async fn connect(url: &Uri, tls: Option<&Arc<ClientConfig>>) -> io::Result<Box<dyn Stream>> {
     let invalid = |problem: &str| io::Error::new(io::ErrorKind::InvalidInput, problem.to_owned());
-    let host = url.host().ok_or_else(|| invalid("the URL names no host"))?;
+    let host = url.host().ok_or_else(|| invalid("the URL has no host"))?;
     let host = host.trim_start_matches('[').trim_end_matches(']');
     let is_tls = url.scheme_str() == Some("https");
     let port = url.port_u16().unwrap_or(if is_tls { 443 } else { 80 });
@@ -27,7 +27,7 @@ pub(super) async fn connect(url: &Uri, tls: Option<&Arc<ClientConfig>>) -> io::R
     if !is_tls {
         return Ok(Box::new(stream));
     }
-    let config = tls.ok_or_else(|| invalid("https needs a kubeconfig that says whom to trust"))?;
+    let config = tls.ok_or_else(|| invalid("https requires a kubeconfig with a CA certificate"))?;
     let name = ServerName::try_from(host.to_owned()).map_err(io::Error::other)?;
     let stream = TlsConnector::from(Arc::clone(config)).connect(name, stream).await?;
     Ok(Box::new(stream))

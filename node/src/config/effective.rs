@@ -44,8 +44,7 @@ impl fmt::Display for Effective {
 
 /// A file to start from: every key with its default, its rule and its meaning.
 pub fn explain() -> String {
-    let mut text =
-        String::from("# Configuration of a Guideway node. Keys that are left out have the values shown here.\n");
+    let mut text = String::from("# Guideway node configuration. Omitted keys take the default values shown here.\n");
     let mut table = None;
     for key in keys::ALL {
         let (key_table, leaf) = key.split();

@@ -37,10 +37,10 @@ impl fmt::Display for Faults {
         for fault in &self.0 {
             writeln!(f, "{fault}")?;
         }
-        let (count, noun) = (self.0.len(), if self.0.len() == 1 { "fault" } else { "faults" });
+        let (count, noun) = (self.0.len(), if self.0.len() == 1 { "error" } else { "errors" });
         write!(
             f,
-            "{count} {noun}; nothing was started. `guideway check-config --explain` says what each key means."
+            "{count} {noun}; nothing was started. `guideway check-config --explain` describes every key."
         )
     }
 }

@@ -6,6 +6,7 @@ use guideway_consensus::Tuning;
 
 use super::reader::Reader;
 use super::{keys, value};
+use crate::text::duration;
 
 /// Timeouts of the replicated log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -32,7 +33,9 @@ impl Raft {
         let (heartbeat, election) = (heartbeat?, election?);
         if election < 5 * heartbeat {
             let problem = format!(
-                "{election:?} is less than five times raft.heartbeat_interval ({heartbeat:?}); raise it, or lower the interval"
+                "{} is less than five times raft.heartbeat_interval ({}); raise it, or lower the interval",
+                duration::format(election),
+                duration::format(heartbeat)
             );
             reader.fault(&keys::RAFT_ELECTION_TIMEOUT, problem);
         }

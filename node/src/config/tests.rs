@@ -48,8 +48,8 @@ fn each_rule_names_its_place_and_key() {
     const RULE_NAME: &str =
         "must be a name of 1 to 63 lower-case letters, digits and '-', with a letter or digit at both ends";
     const RULE_LOOPBACK: &str =
-        "must be an ADDRESS:PORT on loopback (127.0.0.0/8 or [::1]), since it has neither TLS nor login";
-    const RULE_REACHABLE: &str = "must be an ADDRESS:PORT at which the other nodes reach this one: not 0.0.0.0 or [::]";
+        "must be an ADDRESS:PORT on loopback (127.0.0.0/8 or [::1]), because it has neither TLS nor authentication";
+    const RULE_REACHABLE: &str = "must be an ADDRESS:PORT that the other nodes can reach, not 0.0.0.0 or [::]";
     let table: &[(&str, &str)] = &[
         ("", &format!("1:1: name: missing; {RULE_NAME}")),
         ("name = \"Node\"", &format!("1:8: name: found \"Node\"; {RULE_NAME}")),
@@ -65,7 +65,7 @@ fn each_rule_names_its_place_and_key() {
         ),
         (
             "name = \"a\"\n[api]\nlisten = \"0.0.0.0:7443\"\nplain_http = true",
-            "4:14: api.plain_http: true, but api.listen is 0.0.0.0:7443, which is not on loopback; leave TLS on, or listen on 127.0.0.1",
+            "4:14: api.plain_http: true, but api.listen is 0.0.0.0:7443, which is not on loopback; set it to false, or listen on 127.0.0.1",
         ),
         (
             "name = \"a\"\n[peer]\nlisten = \"127.0.0.1\"",
@@ -85,7 +85,7 @@ fn each_rule_names_its_place_and_key() {
         ),
         (
             "name = \"a\"\n[data]\nthreads = 0",
-            "3:11: data.threads: found 0; must be a whole number from 1 to 1024, or \"auto\"",
+            "3:11: data.threads: found 0; must be an integer from 1 to 1024, or \"auto\"",
         ),
         (
             "name = \"a\"\n[data]\naddress = \"everywhere\"",
@@ -93,7 +93,7 @@ fn each_rule_names_its_place_and_key() {
         ),
         (
             "name = \"a\"\n[data]\nsource_addresses = [\"10.0.0.1\",\n  \"::ffff:10.0.0.1\"]",
-            "3:20: data.source_addresses: found [\"10.0.0.1\", \"::ffff:10.0.0.1\"]; must be a list of at most 64 IP addresses, none of them twice",
+            "3:20: data.source_addresses: found [\"10.0.0.1\", \"::ffff:10.0.0.1\"]; must be a list of at most 64 distinct IP addresses",
         ),
         (
             "name = \"a\"\n[data]\nconnect_timeout = 5",
@@ -101,7 +101,7 @@ fn each_rule_names_its_place_and_key() {
         ),
         (
             "name = \"a\"\n[data]\nmax_tries = 0",
-            "3:13: data.max_tries: found 0; must be a number from 1 to 255",
+            "3:13: data.max_tries: found 0; must be an integer from 1 to 255",
         ),
         (
             "name = \"a\"\n[data]\nidle_timeout = \"8d\"",

@@ -143,7 +143,7 @@ fn log_failures(binds: &[(SocketKey, Option<BindResult>)]) {
                 port = socket.port,
                 address = failure.address,
                 errno = failure.errno,
-                "a listener cannot be bound: {}; it is retried",
+                "failed to bind listener: {}; retrying",
                 failure.message
             );
         }

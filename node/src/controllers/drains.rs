@@ -22,7 +22,9 @@ use tokio::sync::watch;
 use self::closing::{Closing, Step};
 use self::work::{Which, Work};
 use crate::shared::data_plane::DataPlaneSlot;
+use crate::shared::node_name::node_name;
 use crate::telemetry::readiness::Readiness;
+use crate::text::duration;
 
 /// Longest pause between two looks at the state: another may have led.
 const LOOK_INTERVAL: Duration = Duration::from_secs(1);
@@ -53,9 +55,12 @@ impl DrainTask {
             self.readiness.draining(drained);
             if drained && self.consensus.status().role == Role::Leader {
                 match self.consensus.transfer_leadership().await {
-                    Ok(node) => tracing::info!(to = %node, "handed leadership over: a Drain empties this node"),
+                    Ok(node) => {
+                        let to = node_name(&self.consensus, node);
+                        tracing::info!(%to, "transferred leadership because this node is being drained");
+                    }
                     Err(TransferError::NotLeader { .. } | TransferError::NoSuccessor) => {}
-                    Err(error) => tracing::warn!(%error, "leadership was not handed over; tried again"),
+                    Err(error) => tracing::warn!(%error, "leadership transfer failed; retrying"),
                 }
             }
             tokio::select! {
@@ -88,8 +93,8 @@ impl DrainTask {
     fn begin(&self, work: &Work) -> Closing {
         tracing::info!(
             drain = work.name,
-            interval = ?work.pace.interval,
-            "the deadline of a Drain has passed; sessions that are left are closed"
+            interval = %duration::format(work.pace.interval),
+            "drain deadline reached; closing the remaining sessions"
         );
         Closing::new(self.incarnation.0, Instant::now())
     }

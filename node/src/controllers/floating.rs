@@ -87,9 +87,7 @@ impl Floating {
         }
         let left = self.view.wait_for(|view| view.has_left);
         if tokio::time::timeout(HANDOVER_DEADLINE, left).await.is_err() {
-            tracing::warn!(
-                "floating addresses were not handed over in time; they fail over when this node has stopped"
-            );
+            tracing::warn!("floating address handover timed out; the addresses fail over when this node has stopped");
         }
         let addresses = stranded::addresses(self.node, &self.view.borrow(), true);
         stranded::close_connections(slot, addresses).await;

@@ -88,7 +88,7 @@ impl HealthTask {
         for watched in refused.iter().filter(|watched| !before.contains(**watched)) {
             let (endpoint, target) = (watched.endpoint, watched.target());
             let key = self.own.asked_by(watched).unwrap_or_default();
-            tracing::warn!(%endpoint, %target, "a check would ask {key} of this node, by which it is managed: it is not made here");
+            tracing::warn!(%endpoint, %target, "health check skipped on this node: its target is this node's own {key}");
         }
     }
 
@@ -193,7 +193,7 @@ fn failing(down: &BTreeMap<Watched, Opinion>, checked: usize) -> String {
     }
     let sorts: Vec<String> = sorts.iter().map(|(sort, count)| format!("{count} {sort}")).collect();
     format!(
-        "{} of {checked} checks of endpoints fail on this node ({}); kubectl get endpointhealths names them",
+        "{} of {checked} health checks are failing on this node ({}); see `kubectl get endpointhealths`",
         down.len(),
         sorts.join(", ")
     )
@@ -245,7 +245,7 @@ mod tests {
         assert_eq!(failing(&down(&[]), 9), "");
         let told = failing(&down(&[1, 53, 2]), 9);
         assert!(
-            told.starts_with("3 of 9 checks of endpoints fail on this node (1 DNS, 2 TCP)"),
+            told.starts_with("3 of 9 health checks are failing on this node (1 DNS, 2 TCP)"),
             "{told}"
         );
     }

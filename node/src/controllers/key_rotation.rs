@@ -27,7 +27,7 @@ pub(crate) async fn update_api(credentials: Credentials, tls: ServerTls, cookie_
                 // Never both keys: renewal would turn a cookie forged with the old one into a valid one.
                 cookie_key.replace(&keyring.active().cookie_key());
                 if let Err(error) = tls.trust(&keyring.bundle_pem()) {
-                    tracing::error!(%error, "the API keeps its previous client CAs");
+                    tracing::error!(%error, "failed to update the API's client CAs; keeping the previous ones");
                 }
             }
         }
@@ -91,6 +91,6 @@ fn reissue(keyring: &Keyring, path: &Path) -> Result<(), AdminError> {
     }
     let (certificate, key) = crate::shared::admin_kubeconfig::admin_certificate(keyring)?;
     let text = with_credentials(&text, &bundle, &certificate, &key);
-    let text = text.ok_or_else(|| failed(std::io::Error::other("it has other users or clusters too")))?;
+    let text = text.ok_or_else(|| failed(std::io::Error::other("it contains other users or clusters")))?;
     crate::shared::admin_kubeconfig::write_private(path, &text)
 }

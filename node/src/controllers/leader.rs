@@ -18,7 +18,9 @@ use tokio::time::{MissedTickBehavior, sleep, timeout};
 
 use self::reports::Counted;
 use crate::rpc::{RpcClient, RpcRequest, RpcResponse};
+use crate::shared::node_name::node_name;
 use crate::telemetry::metrics::NodeMetrics;
+use crate::text::refusal::describe;
 
 /// Shortest pause between two looks, which is kept while something is awaited.
 const LOOK_INTERVAL: Duration = Duration::from_millis(100);
@@ -136,14 +138,15 @@ impl LeaderTask {
     /// Whether it is committed.
     async fn propose(&self, command: Command) -> bool {
         if let Command::PassOver { node, generation } = &command {
-            tracing::warn!(%node, generation, "a node does not prepare; the cluster goes on without it");
+            let node = node_name(&self.consensus, *node);
+            tracing::warn!(%node, generation, "node did not prepare the new generation in time; skipping the node");
         }
         let is_pass_over = matches!(command, Command::PassOver { .. });
         match timeout(self.consensus.timeout(PROPOSE_TIMEOUT), self.consensus.propose(command)).await {
             Ok(Ok(committed)) => {
                 match committed.outcome {
                     Outcome::Refused(refusal) => {
-                        tracing::debug!(?refusal, "the state refused what its leader proposed");
+                        tracing::debug!(reason = %describe(&refusal), "leader proposal rejected");
                     }
                     _ if is_pass_over => self.metrics.passed_over.increment(1),
                     _ => {}
@@ -151,11 +154,11 @@ impl LeaderTask {
                 true
             }
             Ok(Err(error)) => {
-                tracing::debug!(%error, "what the leader proposed was not committed; tried again");
+                tracing::debug!(%error, "leader proposal failed; retrying");
                 false
             }
             Err(_) => {
-                tracing::debug!("what the leader proposed is not committed yet; tried again");
+                tracing::debug!("leader proposal timed out; retrying");
                 false
             }
         }

@@ -44,7 +44,7 @@ impl Observer for WakeUps {
     }
 
     fn plan_active(&self, generation: u64) {
-        tracing::debug!(generation, "plan active on every relay thread");
+        tracing::debug!(generation, "plan active on every worker thread");
     }
 
     fn pins_needed(&self) {
@@ -56,7 +56,7 @@ impl Observer for WakeUps {
     }
 
     fn walked(&self, generation: u64) {
-        tracing::debug!(generation, "every session has been looked at for the prepared tables");
+        tracing::debug!(generation, "session scan for the prepared tables finished");
         wake(&self.pins);
     }
 }

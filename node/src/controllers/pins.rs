@@ -23,6 +23,8 @@ use tokio::sync::watch;
 
 use crate::shared::hooks::Parts;
 use crate::telemetry::metrics::NodeMetrics;
+use crate::text::duration;
+use crate::text::refusal::describe;
 
 /// Needs that are taken from the data plane in one step, and steps before other work has its turn.
 const STEP: usize = 16_384;
@@ -189,9 +191,9 @@ impl PinTask {
             self.metrics.unpinned.increment(unpinned as u64);
             tracing::warn!(
                 unpinned,
-                after = ?ended.took,
-                "the cluster went on without this node's pins: until they are committed, sessions of a node that is lost \
-                 may change their endpoint"
+                after = %duration::format(ended.took),
+                "the new generation was activated before this node's pins were committed; until they are, its \
+                 sessions may change endpoint if it fails"
             );
         }
     }
@@ -201,7 +203,7 @@ fn answer_of(committed: &Result<guideway_consensus::Committed, ProposeError>) ->
     match committed {
         Ok(committed) => match &committed.outcome {
             Outcome::Refused(refusal) => {
-                tracing::debug!(?refusal, "the cluster refused pins; tried again");
+                tracing::debug!(reason = %describe(refusal), "pin batch rejected; retrying");
                 Answer::Refused
             }
             Outcome::Done | Outcome::Object(_) | Outcome::NodeId(_) | Outcome::Together(_) => {
@@ -209,7 +211,7 @@ fn answer_of(committed: &Result<guideway_consensus::Committed, ProposeError>) ->
             }
         },
         Err(error) => {
-            tracing::debug!(%error, "pins were not committed; tried again");
+            tracing::debug!(%error, "failed to commit pin batch; retrying");
             Answer::Failed
         }
     }

@@ -34,6 +34,7 @@ use crate::controllers::pins::PinOutlet;
 use crate::shared::data_plane::DataPlaneSlot;
 use crate::shared::hooks::Parts;
 use crate::telemetry::metrics::NodeMetrics;
+use crate::text::duration;
 
 const LOOP_CHECK_INTERVAL: Duration = Duration::from_secs(2);
 
@@ -134,8 +135,8 @@ impl Planner {
                 generation = plan.generation,
                 listeners = plan.listeners.len(),
                 tables_built = built,
-                elapsed = ?started.elapsed(),
-                "plan handed to the data plane"
+                elapsed = %duration::format(started.elapsed()),
+                "plan sent to the data plane"
             );
             // The pins that keep sessions through this change were committed before it.
             pins.hand_over(&applied);
@@ -169,7 +170,7 @@ impl Planner {
         {
             tracing::warn!(
                 %endpoint,
-                "an endpoint is {key} of this node, by which it is managed: sessions that would go there are refused here"
+                "endpoint is this node's own {key}; sessions to it are rejected on this node"
             );
         }
         self.refused = refused;
@@ -217,7 +218,7 @@ impl Planner {
                 }
             }
             if let Err(error) = self.activate().await {
-                tracing::error!(%error, "compiling a plan failed; the data plane goes on with the one before");
+                tracing::error!(%error, "failed to compile the plan; the data plane keeps the previous one");
             }
         }
     }
@@ -234,7 +235,7 @@ impl Sealer for ReportedSealing {
     fn open(&self, envelope: &[u8], place: &[u8]) -> Result<Vec<u8>, SealerFault> {
         self.0.open(envelope, place).inspect_err(|problem| {
             let secret = String::from_utf8_lossy(place).replace('\0', " ");
-            tracing::error!(secret, %problem, "a Secret does not open; what is served with it is refused on this node");
+            tracing::error!(secret, %problem, "failed to decrypt Secret; this node rejects traffic that needs it");
         })
     }
 }

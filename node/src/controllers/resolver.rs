@@ -72,7 +72,7 @@ impl ResolverTask {
                 Some((name, answer)) = lookups.next() => {
                     if let Err(problem) = &answer {
                         self.metrics.resolve_failures.increment(1);
-                        tracing::warn!(name, problem, "an endpoint's name does not resolve; its last addresses stay in use");
+                        tracing::warn!(name, problem, "failed to resolve endpoint hostname; keeping its last addresses");
                     }
                     let known = state.resolved(&name).map_or(&[][..], |known| known);
                     answers.take(&name, answer, known, Instant::now());

@@ -50,12 +50,13 @@ pub(super) fn ready(
 fn dashboard(sign_in: &SignIn) -> String {
     match &sign_in.url {
         Some(url) => format!(
-            "Open the dashboard, and sign in with the token below it. A browser does not know the demo's authority, and asks once:\n\n\
+            "Open the dashboard and sign in with this token. The browser warns once, because it does not trust the \
+             demo's CA:\n\n\
              \x20    {url}\n\
              \x20    {}\n",
             sign_in.token
         ),
-        None => "The dashboard is not in this binary: run `make ui`, and build it again.\n".to_owned(),
+        None => "This binary was built without the dashboard: run `make ui` and rebuild.\n".to_owned(),
     }
 }
 
@@ -69,18 +70,19 @@ pub(super) fn what_to_try(layout: &Layout, kubeconfig: &Path, children: &Childre
     if layout.traffic {
         text += "\nClients are sending traffic to the routes in the namespace \"shop\".\n";
     }
-    text += "\nCtrl-C ends the demo.\n";
+    text += "\nPress Ctrl-C to stop the demo.\n";
     text
 }
 
 fn with_endpoints(layout: &Layout, kubeconfig: &Path, children: &Children) -> String {
     let (first, last) = (&layout.nodes[0], &layout.nodes[layout.nodes.len() - 1]);
     let mut text = format!(
-        "\nThree things to try:\n\n\
-         1. See what is configured, with kubectl or any other client of the Kubernetes API:\n\
+        "\n\
+         Three things to try:\n\n\
+         1. List the configuration with kubectl or any other Kubernetes API client:\n\
          \x20    export KUBECONFIG={kubeconfig}\n\
          \x20    kubectl get gateways,tcproutes,backends\n\n\
-         2. Connect through any node, again and again, and see which endpoint answers:\n\
+         2. Connect through any node a few times and see which endpoint responds:\n\
          \x20    curl http://{first}:{LISTENER_PORT}/\n\
          \x20    nc {last} {LISTENER_PORT}\n\n",
         kubeconfig = word(&kubeconfig.display().to_string()),
@@ -89,12 +91,12 @@ fn with_endpoints(layout: &Layout, kubeconfig: &Path, children: &Children) -> St
     );
     text += &match children.pids() {
         [victim, _, ..] => format!(
-            "3. Kill a node without warning, and connect through another:\n\
+            "3. Kill a node and connect through another:\n\
              \x20    kill -9 {victim}\n\
              \x20    curl http://{}:{LISTENER_PORT}/\n",
             last.address
         ),
-        _ => "3. Look at the metrics that moved:\n".to_owned() + &format!("     curl {}\n", first.metrics()),
+        _ => "3. Read the metrics:\n".to_owned() + &format!("     curl {}\n", first.metrics()),
     };
     text
 }
@@ -102,7 +104,8 @@ fn with_endpoints(layout: &Layout, kubeconfig: &Path, children: &Children) -> St
 fn empty(layout: &Layout, kubeconfig: &Path) -> String {
     let first = &layout.nodes[0];
     format!(
-        "\nNothing is configured yet. To apply something of your own:\n\n\
+        "\n\
+         Nothing is configured yet. To apply your own manifests:\n\n\
          \x20    export KUBECONFIG={}\n\
          \x20    kubectl apply -f FILE\n\
          \x20    guideway status --server {}\n",
@@ -115,14 +118,14 @@ fn empty(layout: &Layout, kubeconfig: &Path) -> String {
 pub(super) fn node_ended(layout: &Layout, index: usize, status: ExitStatus, running: usize) -> String {
     let node = &layout.nodes[index];
     let rest = match running {
-        0 => "no node is left".to_owned(),
-        1 => "1 node goes on".to_owned(),
-        more => format!("{more} nodes go on"),
+        0 => "no node is running".to_owned(),
+        1 => "1 node is still running".to_owned(),
+        more => format!("{more} nodes are still running"),
     };
     let program = std::env::current_exe().map_or_else(|_| "guideway".to_owned(), |path| path.display().to_string());
     let words: Vec<String> = run_arguments(node).iter().map(|argument| word(argument)).collect();
     format!(
-        "\n{} has ended ({status}); {rest}. Its log is {}. To start it again:\n  {} {}\n",
+        "\n{} exited ({status}); {rest}. Its log is {}. To restart it:\n  {} {}\n",
         node.name,
         node.log_file().display(),
         word(&program),
@@ -133,15 +136,15 @@ pub(super) fn node_ended(layout: &Layout, index: usize, status: ExitStatus, runn
 /// The last words.
 pub(super) fn gone(folder: &Folder) -> String {
     if folder.is_temporary() {
-        "All nodes have ended; the demo's folder is removed.\n".to_owned()
+        "All nodes stopped; the demo's directory was removed.\n".to_owned()
     } else if folder.holds_cluster() {
         format!(
-            "All nodes have ended; their data stays in {}. The same command goes on with it.\n",
+            "All nodes stopped; their data remains in {}. Run the same command to resume.\n",
             folder.path().display()
         )
     } else {
         format!(
-            "All nodes have ended before there was a cluster. Delete {} before you start one there again.\n",
+            "All nodes stopped before the cluster was created. Delete {} before starting another demo there.\n",
             folder.path().display()
         )
     }

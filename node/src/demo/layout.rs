@@ -163,7 +163,7 @@ impl DemoNode {
             binds.push((at(LISTENER_PORT), "demo listener"));
         }
         if traffic {
-            binds.extend(traffic::TCP_PORTS.map(|port| (at(port), "listener of the demo's traffic")));
+            binds.extend(traffic::TCP_PORTS.map(|port| (at(port), "demo traffic listener")));
         }
         binds
     }
@@ -171,13 +171,13 @@ impl DemoNode {
 
 impl fmt::Display for Busy {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        writeln!(f, "the demo cannot have these addresses:")?;
+        writeln!(f, "the demo cannot bind these addresses:")?;
         for (address, purpose, error) in &self.taken {
             writeln!(f, "  {address} ({purpose}): {error}")?;
         }
         f.write_str(
-            "End what uses them (another demo? `ss -ltnp` shows it), or choose other addresses, \
-             such as `scripts/demo.sh --base-address 127.0.40.1`",
+            "Stop the process that uses them (`ss -ltnp` shows it; it may be another demo), or choose other \
+             addresses, such as `scripts/demo.sh --base-address 127.0.40.1`",
         )
     }
 }

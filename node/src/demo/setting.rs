@@ -40,7 +40,7 @@ impl FromStr for Setting {
             .ok_or("must be KEY=VALUE, such as data.threads=1")?;
         let value: Table = format!("value = {value}")
             .parse()
-            .map_err(|error| format!("{value:?} is no TOML value: {error}"))?;
+            .map_err(|error| format!("{value:?} is not a TOML value: {error}"))?;
         let value = value.get("value").cloned().ok_or("must have a value after '='")?;
         let (table, leaf) = match key.trim().split_once('.') {
             Some((table, leaf)) => (Some(table.to_owned()), leaf),

@@ -57,7 +57,7 @@ pub(super) async fn start(
     for node in &layout.nodes {
         let at = access.at(&node.api());
         waiting
-            .until(children, layout, node, "/readyz to say yes", || is_ready(&at))
+            .until(children, layout, node, "/readyz to succeed", || is_ready(&at))
             .await?;
     }
     let first = &layout.nodes[0];
@@ -74,7 +74,7 @@ pub(super) async fn start(
     if layout.listener {
         for node in &layout.nodes {
             waiting
-                .until(children, layout, node, "the demo's route to answer", || answers(node))
+                .until(children, layout, node, "the demo's route to respond", || answers(node))
                 .await?;
         }
     }
@@ -90,7 +90,7 @@ async fn make_cluster(layout: &Layout, children: &mut Children, waiting: &Waitin
     let at_first = kubeconfig::access(layout)?.at(&first.api());
     children.start(first)?;
     waiting
-        .until(children, layout, first, "/readyz to say yes", || is_ready(&at_first))
+        .until(children, layout, first, "/readyz to succeed", || is_ready(&at_first))
         .await?;
     for node in others {
         let token = membership::invite(&load(first)?, JOIN_LIFE).await?;

@@ -44,7 +44,7 @@ pub(super) fn serve(
         config.data_dir.clone(),
     ));
     let transport = if config.api_plain_http {
-        tracing::warn!(address = %config.api_listen, "the API is served without TLS, too, as api.plain_http asks");
+        tracing::warn!(address = %config.api_listen, "the API also accepts plain HTTP, because api.plain_http is set");
         Transport::Both(tls.clone())
     } else {
         Transport::Tls(tls.clone())
@@ -75,7 +75,7 @@ pub(super) fn serve(
         let stopped = async move {
             // A sender that is gone means the node is gone.
             if stop.wait_for(|stop| *stop).await.is_err() {
-                tracing::debug!("API: the node went away without saying stop");
+                tracing::debug!("stopping the API: the node was dropped without a shutdown");
             }
         };
         guideway_api::serve(listener, (router, transport, audit), limits, stopped).await;

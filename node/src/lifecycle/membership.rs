@@ -1,9 +1,7 @@
 //! `guideway init`, `join` and `invite`.
 
-use std::fs;
-use std::io::{self, Write};
+use std::io;
 use std::net::SocketAddr;
-use std::os::unix::fs::OpenOptionsExt;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -19,9 +17,8 @@ use guideway_model::resource::AddressUserKind;
 use crate::client::{Access, AccessError, Client, RequestError};
 use crate::config::Config;
 use crate::lifecycle::node_info;
-use crate::shared::admin_kubeconfig::{
-    ADMIN_KUBECONFIG, AdminError, administrator, write_private, write_private_bytes,
-};
+use crate::shared::admin_kubeconfig::{ADMIN_KUBECONFIG, AdminError, administrator, write_private};
+use crate::text::refusal::describe;
 
 /// Why no cluster was made.
 #[derive(Debug, thiserror::Error)]
@@ -30,7 +27,7 @@ pub(crate) enum InitError {
     #[error(transparent)]
     Store(#[from] consensus::InitError),
     /// The system gave no random bytes for the cluster's hash seed.
-    #[error("no random bytes for the cluster's secret seed: {0}")]
+    #[error("failed to generate the cluster's hash seed: {0}")]
     Random(io::Error),
     /// The administrator's kubeconfig could not be made.
     #[error(transparent)]
@@ -44,7 +41,7 @@ pub(crate) enum KubeconfigError {
     #[error(transparent)]
     Access(#[from] AccessError),
     /// The node does not say who the others are.
-    #[error("{0}\nThe node of this configuration must run.")]
+    #[error("{0}\nThe node of this configuration must be running.")]
     Request(#[from] RequestError),
     /// The new one cannot be made or written.
     #[error(transparent)]
@@ -64,7 +61,8 @@ pub(crate) enum JoinError {
     },
     /// A node of this name is a member already.
     #[error(
-        "asked member {member}: the cluster has a node named {name} already; set another `name` in the configuration, or remove the old node first"
+        "join through {member} failed: the cluster has a node named {name} already; set another `name` in the \
+         configuration, or remove the old node first"
     )]
     NameTaken {
         /// Who was asked.
@@ -74,7 +72,8 @@ pub(crate) enum JoinError {
     },
     /// The member did not answer or the cluster did not agree.
     #[error(
-        "asked member {member}: {problem}\nCheck that this is the peer.listen of a running node (`guideway status` lists them), then try again."
+        "join through {member} failed: {problem}\n\
+         Check that this is the peer.listen of a running node (`guideway status` lists them), then try again."
     )]
     Member {
         /// Who was asked.
@@ -192,6 +191,16 @@ pub(crate) async fn kubeconfig_of_all(config: &Config) -> Result<String, Kubecon
     Ok(administrator(&config.data_dir, &servers)?)
 }
 
+/// The ID of the member with this name, according to the local node's API.
+pub(crate) async fn find_node(config: &Config, name: &str) -> Result<Option<NodeId>, KubeconfigError> {
+    let path = config.data_dir.join(ADMIN_KUBECONFIG);
+    let access = Access::from_text(&path, &administrator_here(config)?, None)?;
+    let client = Client::new(access, NODES_TIMEOUT);
+    let members = crate::client::nodes::nodes(&client).await?;
+    let member = members.into_iter().find(|member| member.name == name);
+    Ok(member.and_then(|member| member.id).map(NodeId))
+}
+
 fn join_error(config: &Config, member: &str, error: consensus::JoinError) -> JoinError {
     use consensus::JoinError as Cause;
     let member = member.to_owned();
@@ -209,42 +218,20 @@ fn join_error(config: &Config, member: &str, error: consensus::JoinError) -> Joi
             Refusal::NodeNameTaken(name) => JoinError::NameTaken { member, name },
             other => JoinError::Member {
                 member,
-                problem: format!("the cluster refused {}: {other:?}", config.name),
+                problem: format!("the cluster rejected {}: {}", config.name, describe(&other)),
             },
         },
         Cause::Unreachable { problem, .. } => JoinError::Member {
             member,
-            problem: format!("it does not answer: {problem}"),
+            problem: format!("the member is unreachable: {problem}"),
         },
         Cause::Undecided { problem, .. } => JoinError::Member {
             member,
-            problem: format!("it could not have it decided: {problem}"),
+            problem: format!("the member could not commit the request: {problem}"),
         },
     }
 }
 
 fn uid() -> Uid {
     Uid(Uuid::new_v4().to_string())
-}
-
-#[cfg(test)]
-mod tests {
-    use std::os::unix::fs::{PermissionsExt, symlink};
-
-    use super::*;
-
-    #[test]
-    fn a_private_file_takes_the_place_of_a_link_and_follows_none() {
-        let folder = tempfile::tempdir().expect("a folder");
-        let [path, elsewhere] = ["admin.kubeconfig", "elsewhere"].map(|name| folder.path().join(name));
-        fs::write(&elsewhere, "theirs").expect("a file");
-        symlink(&elsewhere, &path).expect("a link");
-        for text in ["first", "second"] {
-            write_private_bytes(&path, text.as_bytes()).expect("written");
-            assert_eq!(fs::read_to_string(&path).expect("a file"), text);
-        }
-        assert_eq!(fs::read_to_string(&elsewhere).expect("a file"), "theirs");
-        let mode = fs::symlink_metadata(&path).expect("a file").permissions().mode();
-        assert_eq!(mode & 0o7777, 0o600);
-    }
 }

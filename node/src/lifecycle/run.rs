@@ -10,12 +10,13 @@ use crate::shared::hooks::Parts;
 use crate::system::parent_watch::{ParentWatch, ParentWatchError};
 use crate::system::signals::Stop;
 use crate::system::{logging, process};
+use crate::text::duration;
 
 /// Why a node did not run, or not to its orderly end.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum RunError {
     /// Signals cannot be taken over.
-    #[error("signals cannot be handled: {0}")]
+    #[error("failed to install signal handlers: {0}")]
     Signals(io::Error),
     /// The process that this one should end with is not there.
     #[error(transparent)]
@@ -27,7 +28,7 @@ pub(crate) enum RunError {
     #[error(transparent)]
     TaskEnded(#[from] TaskEnded),
     /// A second signal came while the node shut down.
-    #[error("a second {0} ended the shutdown: sessions were cut off")]
+    #[error("a second {0} aborted the graceful shutdown; open sessions were closed")]
     CutOff(&'static str),
 }
 
@@ -35,7 +36,7 @@ pub(crate) enum RunError {
 pub(crate) async fn run(config: Config, stop_with: Option<i32>, parts: Arc<dyn Parts>) -> Result<(), RunError> {
     if let Err(error) = logging::start(&config.log) {
         // Only a test that runs several nodes in one process gets here.
-        tracing::debug!(%error, "the log runs already");
+        tracing::debug!(%error, "logging is already initialized");
     }
     let mut stop = Stop::listen().map_err(RunError::Signals)?;
     let guardian = stop_with.map(ParentWatch::of).transpose()?;
@@ -43,13 +44,14 @@ pub(crate) async fn run(config: Config, stop_with: Option<i32>, parts: Arc<dyn P
     let mut node = tokio::select! {
         node = Node::start(&config, parts) => node?,
         signal = stop.next() => {
-            tracing::info!(signal, "stopped before it had started");
+            tracing::info!(signal, "stopped during startup");
             return Ok(());
         }
         () = gone(guardian.as_ref()) => return Ok(()),
     };
     tracing::info!(
-        node = %node.id(),
+        node = %config.name,
+        id = %node.id(),
         ready = node.is_ready(),
         api = %config.api_url(),
         metrics = %format_args!("http://{}/metrics", config.metrics_listen),
@@ -60,7 +62,8 @@ pub(crate) async fn run(config: Config, stop_with: Option<i32>, parts: Arc<dyn P
         ended = node.task_ended() => return Err(ended.into()),
         () = gone(guardian.as_ref()) => return Ok(()),
     };
-    tracing::info!(signal, deadline = ?config.shutdown_deadline, "shutting down; a second signal ends it at once");
+    let deadline = duration::format(config.shutdown_deadline);
+    tracing::info!(signal, %deadline, "shutting down; a second signal exits immediately");
     tokio::select! {
         report = node.stop() => {
             tracing::info!(
@@ -81,21 +84,17 @@ fn announce(config: &Config) {
         name = config.name,
         data_dir = %config.data_dir.display(),
         threads = config.data.threads,
-        "guideway starts"
+        "starting guideway"
     );
     match process::raise_descriptor_limit() {
-        Ok(limit) => tracing::info!(
-            before = limit.before,
-            now = limit.now,
-            "file descriptors this process may open"
-        ),
-        Err(error) => tracing::warn!(%error, "the limit of file descriptors could not be raised"),
+        Ok(limit) => tracing::info!(before = limit.before, now = limit.now, "file descriptor limit"),
+        Err(error) => tracing::warn!(%error, "failed to raise the file descriptor limit"),
     }
     tracing::info!(
         peer = %config.peer_listen,
         api = %config.api_listen,
         metrics = %config.metrics_listen,
-        "peers need a certificate of this cluster, users of the API a certificate or a token; metrics have no login"
+        "listen addresses (peer: mutual TLS; API: client certificate or token; metrics: no authentication)"
     );
 }
 
@@ -103,7 +102,7 @@ async fn gone(guardian: Option<&ParentWatch>) {
     match guardian {
         Some(guardian) => {
             guardian.gone().await;
-            tracing::warn!("the process that this node belongs to has ended; ending, too");
+            tracing::warn!("the process given by --stop-with has exited; exiting");
         }
         None => std::future::pending().await,
     }

@@ -77,7 +77,7 @@ impl Node {
         let audit = audit(config)?;
         book.get_or_init(|| audit.clone());
         slot.follow(consensus.node_id(), consensus.watch());
-        tracing::info!(node = %consensus.node_id(), name = config.name, peer = %config.peer_listen, "the replicated log is open");
+        tracing::info!(node = %config.name, id = %consensus.node_id(), peer = %config.peer_listen, "opened the Raft log");
         catch_up(config, &consensus, &readiness, &mut workers).await;
 
         let metrics_of_api = metrics.clone();
@@ -287,7 +287,9 @@ fn consensus_config(
         ledger: Arc::new(move || {
             let book = Arc::clone(&book);
             Box::pin(async move {
-                let audit = book.get().ok_or("the node is starting; nothing was done, try again")?;
+                let audit = book
+                    .get()
+                    .ok_or("the node is starting; nothing was changed, try again")?;
                 audit.admit_errand().await
             })
         }),
@@ -354,14 +356,14 @@ fn prober(config: &Config, incarnation: Incarnation) -> Prober {
 async fn catch_up(config: &Config, consensus: &Consensus, readiness: &Readiness, workers: &mut Tasks) {
     match consensus.caught_up(config.start_wait).await {
         Ok(index) => {
-            tracing::info!(index, "applied what was committed before this start");
+            tracing::info!(index, "caught up with the committed log");
             readiness.caught_up();
         }
         Err(error) => {
             tracing::warn!(
                 %error,
                 applied = consensus.status().last_applied,
-                "stale: no leader has said what is committed; serving the last configuration known committed"
+                "stale: no leader has confirmed the commit index; serving the last known committed configuration"
             );
             let stop = workers.stop.subscribe();
             workers

@@ -8,6 +8,8 @@ use guideway_dataplane::{DataPlane, ShutdownReport};
 use tokio::time::timeout;
 
 use super::{Node, Tasks};
+use crate::shared::node_name::node_name;
+use crate::text::duration;
 
 /// How long tasks may take to end before they are aborted: longer than compiling a large plan.
 const WORKERS_DEADLINE: Duration = Duration::from_secs(2);
@@ -42,11 +44,11 @@ impl Node {
         let (drained, ()) = tokio::join!(drain(self.data_plane, deadline), hand_over(&self.consensus));
         // Removing addresses may wait for the kernel.
         if let Err(error) = tokio::task::spawn_blocking(move || drop(self.floating)).await {
-            tracing::warn!(%error, "floating addresses were not removed; their leases expire");
+            tracing::warn!(%error, "failed to remove floating addresses; they expire with their leases");
         }
         self.servers.end(SERVERS_DEADLINE, "servers").await;
         if timeout(CONSENSUS_DEADLINE, self.consensus.shutdown()).await.is_err() {
-            tracing::warn!("consensus did not close in time; nothing acknowledged is lost");
+            tracing::warn!("consensus shutdown timed out; no acknowledged write is lost");
         }
         StopReport {
             sessions_ended: drained.ended,
@@ -60,7 +62,7 @@ impl Tasks {
         self.stop.send_replace(true);
         let all = async { while self.running.join_next().await.is_some() {} };
         if timeout(deadline, all).await.is_err() {
-            tracing::warn!(what, "tasks did not end in time and are cut off");
+            tracing::warn!(what, "tasks did not stop in time; aborting them");
             self.running.shutdown().await;
         }
     }
@@ -70,10 +72,10 @@ impl Tasks {
 async fn drain(data_plane: Arc<DataPlane>, deadline: Duration) -> ShutdownReport {
     let nothing = ShutdownReport { ended: 0, closed: 0 };
     let Some(data_plane) = Arc::into_inner(data_plane) else {
-        tracing::warn!("the data plane is still in use and is closed without a drain");
+        tracing::warn!("the data plane is still in use; closing it without draining");
         return nothing;
     };
-    tracing::info!(sessions = data_plane.figures().sessions, ?deadline, "draining");
+    tracing::info!(sessions = data_plane.figures().sessions, deadline = %duration::format(deadline), "draining");
     let drained = tokio::task::spawn_blocking(move || data_plane.shutdown(deadline)).await;
     drained.unwrap_or_else(|error| {
         tracing::error!(%error, "the data plane did not shut down cleanly");
@@ -83,9 +85,9 @@ async fn drain(data_plane: Arc<DataPlane>, deadline: Duration) -> ShutdownReport
 
 async fn hand_over(consensus: &Consensus) {
     match timeout(consensus.timeout(HANDOVER_DEADLINE), consensus.resign()).await {
-        Ok(Ok(node)) => tracing::info!(to = %node, "handed leadership over"),
+        Ok(Ok(node)) => tracing::info!(to = %node_name(consensus, node), "transferred leadership"),
         Ok(Err(TransferError::NotLeader { .. } | TransferError::NoSuccessor)) => {}
-        Ok(Err(error)) => tracing::warn!(%error, "leadership was not handed over; the others elect a leader"),
-        Err(_) => tracing::warn!("leadership was not handed over in time; the others elect a leader"),
+        Ok(Err(error)) => tracing::warn!(%error, "leadership transfer failed; the remaining nodes will elect a leader"),
+        Err(_) => tracing::warn!("leadership transfer timed out; the remaining nodes will elect a leader"),
     }
 }

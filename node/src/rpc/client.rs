@@ -54,7 +54,7 @@ impl RpcClient {
     ) -> Option<A> {
         let answer = self.consensus.ask(node, encode(question), PATIENCE).await;
         let answer = answer
-            .map_err(|error| tracing::debug!(%error, "a node does not say what it was asked about its sessions"))
+            .map_err(|error| tracing::debug!(%error, "peer RPC failed"))
             .ok()?;
         read(serde_json::from_slice(&answer).ok()?)
     }

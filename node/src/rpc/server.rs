@@ -67,7 +67,7 @@ impl RpcServer {
                 Ok(RpcRequest::AuditLines(query)) => answerer.audit_lines(query).await,
                 Ok(question) => answerer.do_work(question).await,
                 Err(error) => {
-                    tracing::debug!(%error, "a question of another version");
+                    tracing::debug!(%error, "cannot decode a peer request; the peer may run another version");
                     None
                 }
             };
@@ -87,7 +87,7 @@ impl RpcServer {
     async fn audit_lines(&self, query: AuditQuery) -> Option<Bytes> {
         let book = self.book.get()?.clone();
         let read = tokio::task::spawn_blocking(move || book.newest(&query)).await.ok()?;
-        let lines = read.inspect_err(|error| tracing::warn!(%error, "the audit log cannot be read"));
+        let lines = read.inspect_err(|error| tracing::warn!(%error, "failed to read the audit log"));
         Some(encode(&RpcResponse::AuditLines(lines.ok()?)))
     }
 

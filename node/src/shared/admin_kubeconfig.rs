@@ -17,7 +17,7 @@ pub(crate) enum AdminError {
     #[error(transparent)]
     Credentials(#[from] consensus::CredentialsError),
     /// The certificate cannot be signed.
-    #[error("the administrator's certificate cannot be signed: {0}")]
+    #[error("failed to sign the admin certificate: {0}")]
     Sign(#[from] AuthorityError),
     /// The file cannot be written.
     #[error("{path:?}: {source}")]

@@ -12,6 +12,7 @@ use guideway_model::{Plan, State};
 use tokio::sync::{Semaphore, watch};
 
 use crate::shared::egress;
+use crate::text::duration;
 
 /// Calls at once that block on the data plane; more wait.
 const TURNS: u32 = 4;
@@ -80,7 +81,7 @@ impl DataPlaneSlot {
         self.sources().data_plane = None;
         let ended = self.turns.acquire_many(TURNS);
         if tokio::time::timeout(END_TIMEOUT, ended).await.is_err() {
-            tracing::warn!(waited = ?END_TIMEOUT, "a question about sessions is still being answered");
+            tracing::warn!(waited = %duration::format(END_TIMEOUT), "timed out waiting for a session query to finish");
         }
     }
 
@@ -126,7 +127,7 @@ impl DataPlaneSlot {
         };
         let done = tokio::task::spawn_blocking(blocking).await;
         done.unwrap_or_else(|error| {
-            tracing::error!(%error, "work on live sessions ended before its time");
+            tracing::error!(%error, "session operation failed");
             None
         })
     }

@@ -16,7 +16,8 @@ use rustix::process::geteuid;
 /// Why files of root are left in the folder of another user.
 #[derive(Debug, thiserror::Error)]
 #[error(
-    "{path:?} has files that this command wrote as root, and they could not be given to the folder's owner: {source}\nDo that before the node starts."
+    "failed to change the owner of the files that this command wrote as root in {path:?}: {source}\n\
+     chown them to the directory's owner before starting the node."
 )]
 pub(crate) struct OwnerError {
     /// The folder.

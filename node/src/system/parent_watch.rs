@@ -17,9 +17,7 @@ pub(crate) struct ParentWatch {
 
 /// Why a process cannot be watched.
 #[derive(Debug, thiserror::Error)]
-#[error(
-    "process {pid}, with which this node should end, cannot be watched: {source}; if it has ended, leave --stop-with out"
-)]
+#[error("cannot watch process {pid}: {source}; if it has exited, omit --stop-with")]
 pub(crate) struct ParentWatchError {
     pid: i32,
     source: io::Error,
@@ -65,7 +63,7 @@ fn wait_for_end(descriptor: &OwnedFd) {
         match poll(&mut wanted, None) {
             Err(Errno::INTR) => {}
             Err(error) => {
-                tracing::warn!(%error, "a process cannot be watched any more and counts as ended");
+                tracing::warn!(%error, "failed to watch the --stop-with process; assuming that it has exited");
                 return;
             }
             Ok(_) => return,

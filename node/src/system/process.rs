@@ -46,10 +46,10 @@ impl Figures {
         let stat = std::fs::read_to_string("/proc/self/stat")?;
         let uptime = std::fs::read_to_string("/proc/uptime")?;
         let open_fds =
-            guideway_dataplane::open_descriptors().ok_or_else(|| io::Error::other("/proc/self/fd cannot be read"))?;
+            guideway_dataplane::open_descriptors().ok_or_else(|| io::Error::other("cannot read /proc/self/fd"))?;
         let max_fds = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
         let mut figures = parse(&stat, &uptime, unix_seconds())
-            .ok_or_else(|| io::Error::new(io::ErrorKind::InvalidData, "/proc/self/stat is not as proc_pid_stat(5)"))?;
+            .ok_or_else(|| io::Error::new(io::ErrorKind::InvalidData, "cannot parse /proc/self/stat"))?;
         figures.open_fds = number(open_fds);
         figures.max_fds = number(max_fds);
         Ok(figures)

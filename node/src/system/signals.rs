@@ -32,7 +32,8 @@ impl Stop {
                     if self.has_terminal {
                         return "SIGHUP";
                     }
-                    tracing::info!("SIGHUP changes nothing: what the API is told is in force at once, and the configuration file is read at the start");
+                    tracing::info!("SIGHUP ignored: API changes apply immediately, and the configuration file is only read at \
+                        startup");
                 }
                 _ = self.terminate.recv() => return "SIGTERM",
                 _ = self.interrupt.recv() => return "SIGINT",

@@ -35,10 +35,10 @@ const CONTENT: &str = "text/plain; version=0.0.4; charset=utf-8";
 #[derive(Debug, thiserror::Error)]
 pub enum ExporterError {
     /// The recorder could not be set up.
-    #[error("metrics cannot be recorded: {0}")]
+    #[error("failed to set up the metrics recorder: {0}")]
     Recorder(#[from] BuildError),
     /// The address cannot be bound.
-    #[error("metrics.listen {address} cannot be bound: {source}")]
+    #[error("cannot bind metrics.listen {address}: {source}")]
     Bind {
         /// The address.
         address: SocketAddr,
@@ -75,7 +75,7 @@ pub(crate) async fn start(
     tasks.spawn(async move {
         let server = axum::serve(listener, router).with_graceful_shutdown(stopped(stop));
         if let Err(error) = server.await {
-            tracing::error!(%error, "metrics are no longer served");
+            tracing::error!(%error, "metrics server failed");
         }
     });
     Ok(())
@@ -106,6 +106,6 @@ async fn upkeep(handle: PrometheusHandle, stop: watch::Receiver<bool>) {
 async fn stopped(mut stop: watch::Receiver<bool>) {
     // A sender that is gone means the node is gone: stop as well.
     if stop.wait_for(|stop| *stop).await.is_err() {
-        tracing::debug!("metrics: the node went away without saying stop");
+        tracing::debug!("stopping the metrics server: the node was dropped without a shutdown");
     }
 }

@@ -163,19 +163,19 @@ impl NodeMetrics {
     pub(crate) fn address_reports(consensus: &Consensus) -> Reporter {
         let [committed, failed] = ["committed", "failed"]
             .map(|result| metrics::counter!("guideway_node_address_reports_total", "result" => result));
-        reporter(consensus, "a report about floating addresses", (&committed, &failed))
+        reporter(consensus, "floating address report", (&committed, &failed))
     }
 
     /// Reports of bind results.
     pub(crate) fn bind_reports(&self, consensus: &Consensus) -> Reporter {
         let counters = (&self.bind_reports_committed, &self.bind_reports_failed);
-        reporter(consensus, "a bind report", counters)
+        reporter(consensus, "bind report", counters)
     }
 
     /// Reports of what DNS names of endpoints stand for.
     pub(crate) fn name_reports(&self, consensus: &Consensus) -> Reporter {
         let counters = (&self.name_reports_committed, &self.name_reports_failed);
-        reporter(consensus, "a report of names", counters)
+        reporter(consensus, "DNS report", counters)
     }
 
     /// Names of endpoints that are looked up, those without an answer, and those that there is no room for.
@@ -188,13 +188,13 @@ impl NodeMetrics {
     /// Reports of likely causes of trouble.
     pub(crate) fn finding_reports(&self, consensus: &Consensus) -> Reporter {
         let counters = (&self.finding_reports_committed, &self.finding_reports_failed);
-        reporter(consensus, "a report of findings", counters)
+        reporter(consensus, "diagnosis report", counters)
     }
 
     /// Reports of the health of endpoints.
     pub(crate) fn health_reports(&self, consensus: &Consensus) -> Reporter {
         let counters = (&self.health_reports_committed, &self.health_reports_failed);
-        reporter(consensus, "a report of health", counters)
+        reporter(consensus, "health report", counters)
     }
 
     /// Listeners that the applied state has no place for.
@@ -282,11 +282,14 @@ pub(crate) fn describe() {
     describe_health();
     describe_kept();
     describe_names();
-    metrics::describe_gauge!("guideway_build_info", "Always 1, by version of the binary");
-    metrics::describe_gauge!("guideway_node_ready", "1 while /readyz says yes, else 0");
+    metrics::describe_gauge!(
+        "guideway_build_info",
+        "Always 1; the version label is the version of the binary"
+    );
+    metrics::describe_gauge!("guideway_node_ready", "1 if /readyz succeeds, otherwise 0");
     metrics::describe_gauge!(
         "guideway_node_plan_generation",
-        "Generation of the plan that was last handed to the data plane"
+        "Generation of the last plan sent to the data plane"
     );
     metrics::describe_histogram!(
         "guideway_node_plan_compile_seconds",
@@ -296,50 +299,55 @@ pub(crate) fn describe() {
     metrics::describe_counter!(
         "guideway_node_plan_tables_built_total",
         Unit::Count,
-        "Tables of endpoints that were built, and not taken over from the plan before"
+        "Maglev tables built, excluding those reused from the previous plan"
     );
     metrics::describe_gauge!(
         "guideway_node_listeners_refused",
         Unit::Count,
-        "Listeners of ListenerSets that are not served (TooManyListeners), because their Gateway has as many as it takes"
+        "ListenerSet listeners that are not served because their Gateway has reached its listener limit \
+         (TooManyListeners)"
     );
     metrics::describe_counter!(
         "guideway_node_resolve_failures_total",
         Unit::Count,
-        "Names of endpoints that did not resolve"
+        "Failed DNS lookups of endpoint hostnames"
     );
     metrics::describe_counter!(
         "guideway_node_address_reports_total",
         Unit::Count,
-        "Reports about floating addresses to the cluster, by result (committed, failed)"
+        "Floating address reports proposed to the cluster, by result (committed, failed)"
     );
     metrics::describe_counter!(
         "guideway_node_bind_reports_total",
         Unit::Count,
-        "Reports of bind results to the cluster, by result (committed, failed)"
+        "Listener bind reports proposed to the cluster, by result (committed, failed)"
     );
     metrics::describe_gauge!(
         "guideway_node_findings",
         Unit::Count,
-        "Likely causes of trouble that this node sees in the traffic of its listeners (guideway.dev/Healthy)"
+        "Traffic problems currently diagnosed on this node's listeners (condition guideway.dev/Healthy)"
     );
     metrics::describe_counter!(
         "guideway_node_finding_reports_total",
         Unit::Count,
-        "Reports of causes that have come or gone to the cluster, by result (committed, failed)"
+        "Diagnosis reports proposed to the cluster, by result (committed, failed)"
     );
     metrics::describe_gauge!(
         "guideway_process_start_time_seconds",
         Unit::Seconds,
         "Unix time at which the process started"
     );
-    metrics::describe_gauge!("guideway_process_cpu_seconds", Unit::Seconds, "User and system time");
+    metrics::describe_gauge!(
+        "guideway_process_cpu_seconds",
+        Unit::Seconds,
+        "User and system CPU time"
+    );
     metrics::describe_gauge!("guideway_process_resident_memory_bytes", Unit::Bytes, "Resident memory");
     metrics::describe_gauge!("guideway_process_open_fds", Unit::Count, "Open file descriptors");
     metrics::describe_gauge!(
         "guideway_process_max_fds",
         Unit::Count,
-        "Most file descriptors the process may open"
+        "File descriptor limit of the process"
     );
     metrics::describe_gauge!("guideway_process_threads", Unit::Count, "Threads");
 }
@@ -348,22 +356,23 @@ fn describe_health() {
     metrics::describe_gauge!(
         "guideway_node_endpoints_refused",
         Unit::Count,
-        "Endpoints that are api.listen, metrics.listen or peer.listen of this node: sessions to them are refused (rejected_share)"
+        "Endpoints that are this node's own api.listen, metrics.listen or peer.listen; sessions to them are \
+         rejected (rejected_share)"
     );
     metrics::describe_gauge!(
         "guideway_node_checks_refused",
         Unit::Count,
-        "Checks of endpoints that would ask api.listen, metrics.listen or peer.listen of this node, which does not make them"
+        "Health checks skipped because they target this node's own api.listen, metrics.listen or peer.listen"
     );
     metrics::describe_gauge!(
         "guideway_node_endpoints_down",
         Unit::Count,
-        "Endpoints that the cluster agrees are down, each once for each of its checks, as this node has applied it"
+        "Endpoints that the cluster has marked down, counted once per health check"
     );
     metrics::describe_counter!(
         "guideway_node_health_reports_total",
         Unit::Count,
-        "Reports to the cluster of what this node finds of endpoints, by result (committed, failed)"
+        "Endpoint health reports proposed to the cluster, by result (committed, failed)"
     );
 }
 
@@ -371,22 +380,22 @@ fn describe_names() {
     metrics::describe_gauge!(
         "guideway_node_names",
         Unit::Count,
-        "DNS names of endpoints that this node looks up"
+        "Endpoint hostnames that this node resolves"
     );
     metrics::describe_gauge!(
         "guideway_node_names_failing",
         Unit::Count,
-        "Those of them that this node's resolvers have no answer for: it has no say in which addresses go"
+        "Endpoint hostnames that fail to resolve on this node; it does not vote on removing their addresses"
     );
     metrics::describe_gauge!(
         "guideway_node_names_beyond",
         Unit::Count,
-        "DNS names of endpoints that this node does not look up, because there are more than 4 096"
+        "Endpoint hostnames that are not resolved because there are more than 4096"
     );
     metrics::describe_counter!(
         "guideway_node_name_reports_total",
         Unit::Count,
-        "Reports to the cluster of what DNS names stand for, by result (committed, failed)"
+        "DNS resolution reports proposed to the cluster, by result (committed, failed)"
     );
 }
 
@@ -394,23 +403,23 @@ fn describe_kept() {
     metrics::describe_gauge!(
         "guideway_node_events",
         Unit::Count,
-        "Events of the cluster that are kept; with 1 024 the oldest goes for each new one"
+        "Cluster events retained; at 1024 the oldest is evicted"
     );
     metrics::describe_gauge!(
         crate::telemetry::user_events::GAUGE,
         Unit::Count,
-        "What users did through this node and is kept for Events; with 1 024 the oldest goes for each new one"
+        "User-action events retained on this node; at 1024 the oldest is evicted"
     );
     metrics::describe_gauge!(
         "guideway_node_join_tokens",
         Unit::Count,
-        "Tokens to join with that are kept; with 64 good ones no other is taken"
+        "Join tokens stored; no new token is issued while 64 are valid"
     );
     metrics::describe_gauge!(
         "guideway_node_endpoints_departed",
         Unit::Count,
-        "Endpoints that have left the Backend which a Drain empties, and are emptied too; with 256 of one Drain the first goes for \
-         each new one"
+        "Endpoints that were removed from a draining Backend and are still drained with it; at 256 per Drain the \
+         oldest is evicted"
     );
 }
 
@@ -418,7 +427,7 @@ fn describe_pins() {
     metrics::describe_gauge!(
         "guideway_node_pins",
         Unit::Count,
-        "Pins of the cluster, as this node has applied them"
+        "Pins in this node's copy of the replicated state"
     );
     metrics::describe_gauge!(
         "guideway_node_pins_needed",
@@ -428,42 +437,42 @@ fn describe_pins() {
     metrics::describe_gauge!(
         "guideway_node_pins_held",
         Unit::Count,
-        "Pins that name this start of the node as holder"
+        "Pins held by this incarnation of the node"
     );
     metrics::describe_counter!(
         "guideway_node_pins_shed_total",
         Unit::Count,
-        "Holds of pins that the cluster shed because there were too many"
+        "Pin references that the cluster evicted because the pin table was full"
     );
     metrics::describe_counter!(
         "guideway_node_graces_dropped_total",
         Unit::Count,
-        "Graces that the cluster ended early because there were too many"
+        "Failover grace periods that the cluster ended early because there were too many"
     );
     metrics::describe_counter!(
         "guideway_node_pin_batches_total",
         Unit::Count,
-        "Pin batches, and reports that a generation is prepared, by result (committed, failed)"
+        "Pin batches and generation-prepared reports proposed to the cluster, by result (committed, failed)"
     );
     metrics::describe_histogram!(
         "guideway_node_pin_wait_seconds",
         Unit::Seconds,
-        "From when a session or affinity entry needs a pin until that is applied on this node: what is lost with the node by then \
-         is lost without a trace"
+        "Time from a session or affinity entry needing a pin until the pin is applied on this node; if the node \
+         fails in that window, the pin is lost"
     );
     metrics::describe_histogram!(
         "guideway_node_prepare_seconds",
         Unit::Seconds,
-        "From a generation seen prepared on this node until it is seen active"
+        "Time from a generation being prepared until it is active, as seen by this node"
     );
     metrics::describe_counter!(
         "guideway_node_sessions_unpinned_total",
         Unit::Count,
-        "Flow keys that lacked their pin when the cluster went on without this node"
+        "Flow keys that had no committed pin when the cluster activated a generation without waiting for this node"
     );
     metrics::describe_counter!(
         "guideway_node_passed_over_total",
         Unit::Count,
-        "Nodes that this one, as leader, had passed over"
+        "Nodes that this node, as leader, skipped because they did not prepare a generation in time"
     );
 }

@@ -91,7 +91,7 @@ impl Readiness {
             check(
                 "caught-up",
                 inner.caught_up.load(Ordering::Acquire),
-                "this node has not applied what was committed before it started; it waits for a leader, or for the log",
+                "this node has not caught up with the committed log; it is waiting for a leader or for log entries",
             ),
             check(
                 "data-plane",
@@ -101,7 +101,7 @@ impl Readiness {
             check(
                 "not-draining",
                 !inner.draining.load(Ordering::Acquire),
-                "a Drain empties this node; deleting the Drain ends that",
+                "this node is being drained; delete the Drain to undo that",
             ),
             ReadinessCheck {
                 name: "reaches-endpoints",
@@ -126,8 +126,8 @@ impl Readiness {
             return Ok(failing);
         }
         Err(format!(
-            "this node finds every endpoint down that it checks, and the cluster has not agreed that they are: look at its \
-             network; {failing}"
+            "all health checks fail on this node, but the cluster has not marked the endpoints down; check this \
+             node's network; {failing}"
         ))
     }
 

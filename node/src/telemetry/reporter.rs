@@ -9,6 +9,8 @@ use guideway_consensus::Consensus;
 use guideway_model::{Command, Outcome};
 use metrics::Counter;
 
+use crate::text::refusal::describe;
+
 /// First wait after a report that was not committed; doubles up to [`MAX_BACKOFF`].
 const MIN_BACKOFF: Duration = Duration::from_millis(100);
 
@@ -60,7 +62,7 @@ impl Reporter {
         tracing::warn!(
             index,
             what = self.what,
-            "what was committed is not applied on this node yet"
+            "committed report is not yet applied on this node"
         );
         // Until it is, the comparison finds the same again.
         tokio::time::sleep(self.backoff).await;
@@ -74,7 +76,7 @@ impl Reporter {
             Ok(committed) => {
                 if let Outcome::Refused(refusal) = committed.outcome {
                     self.failed.increment(1);
-                    tracing::warn!(?refusal, what, "the cluster refused a report; it is tried again");
+                    tracing::warn!(reason = %describe(&refusal), what, "report rejected by the cluster; retrying");
                     return None;
                 }
                 self.committed.increment(1);
@@ -82,7 +84,7 @@ impl Reporter {
             }
             Err(error) => {
                 self.failed.increment(1);
-                tracing::debug!(%error, what, "a report was not committed; it is tried again");
+                tracing::debug!(%error, what, "failed to commit report; retrying");
                 None
             }
         }

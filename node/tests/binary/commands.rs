@@ -72,7 +72,7 @@ async fn every_fault_of_a_configuration_is_printed_and_nothing_starts() {
             lines[2].contains(":4:10: api.listen: found \"0.0.0.0\"; must be"),
             "{err}"
         );
-        assert!(lines[3].starts_with("3 faults; nothing was started."), "{err}");
+        assert!(lines[3].starts_with("3 errors; nothing was started."), "{err}");
     }
     assert!(!setting.data_dir().exists());
 }
@@ -111,7 +111,7 @@ async fn status_of_nobody_says_whom_it_asked() {
     expect(0, ["init", "--config", &file]).await;
     let (_, err) = expect(6, ["status", "--config", &file]).await;
     let url = format!("https://{}:7443", setting.block.host(1));
-    assert!(err.contains(&url) && err.contains("does not answer"), "{err}");
+    assert!(err.contains(&url) && err.contains("request to "), "{err}");
     assert!(err.contains("--server URL"), "{err}");
     let kubeconfig = argument(&setting.data_dir().join("admin.kubeconfig"));
     let (_, err) = expect(6, ["status", "--server", "not a url", "--kubeconfig", &kubeconfig]).await;
@@ -133,7 +133,7 @@ async fn joining_names_the_member_that_was_asked() {
     let file = setting.valid();
     let member = format!("{}:7444", setting.block.host(9));
     let (_, err) = expect(6, ["join", "--config", &file, "--token", &token(), "--member", &member]).await;
-    assert!(err.contains(&format!("asked member {member}")), "{err}");
+    assert!(err.contains(&format!("join through {member}")), "{err}");
     let (_, err) = expect(6, ["join", "--config", &file, "--token", &token()]).await;
     assert!(err.contains("--member HOST:PORT"), "{err}");
     let (_, err) = expect(2, ["join", "--config", &file, "--token", "gwt_not_this"]).await;
@@ -230,7 +230,7 @@ async fn a_machine_that_lacks_something_is_told_what_to_set() {
     let lines: Vec<&str> = text.lines().collect();
     let place = lines
         .iter()
-        .position(|line| line.starts_with("CHANGE  descriptors of a process"));
+        .position(|line| line.starts_with("CHANGE  file descriptor limit"));
     let place = place.unwrap_or_else(|| panic!("256 descriptors are few: {text}"));
     assert!(lines[place].ends_with(": 256"), "{text}");
     for (offset, beginning) in [
@@ -241,7 +241,7 @@ async fn a_machine_that_lacks_something_is_told_what_to_set() {
         assert!(lines[place + offset].starts_with(beginning), "{text}");
     }
     assert!(
-        text.contains("ok      data folder: ") && text.contains(" is not there yet\n"),
+        text.contains("ok      data directory permissions: ") && text.contains(" does not exist yet\n"),
         "{text}"
     );
     // Others could look into it.
@@ -285,7 +285,7 @@ async fn the_data_folder_is_closed_to_others() {
     assert_eq!(mode(&data.join("admin.kubeconfig")), 0o600);
     let (_, text) = check_host(256, &["--config", &file]).await;
     assert!(
-        text.contains("ok      data folder: ") && text.contains(" has mode 0700\n"),
+        text.contains("ok      data directory permissions: ") && text.contains(" has mode 0700\n"),
         "{text}"
     );
 }

@@ -117,7 +117,7 @@ async fn nobody_is_led_to_what_a_node_is_managed_by() {
     until("the node says so", async || {
         let is_counted = node.metrics().await.contains("guideway_node_endpoints_refused 1");
         match process.output() {
-            log if is_counted && log.contains("metrics.listen of this node") => Ok(()),
+            log if is_counted && log.contains("this node's own metrics.listen") => Ok(()),
             log => Err(log),
         }
     })

@@ -5,7 +5,7 @@ use serde_json::Value;
 use tokio::net::TcpStream;
 
 use crate::addresses::Block;
-use crate::node::{TestNode, by_address, echo, say};
+use crate::node::{TestNode, by_address, echo, pair, say};
 use crate::process::{Process, expect, join};
 use crate::wait::until;
 
@@ -47,7 +47,7 @@ async fn a_node_without_a_leader_serves_what_it_knows_and_says_so() {
     one.session().await;
     two.session().await;
     let output = end(first).await;
-    assert!(output.contains("handed leadership over to=2"), "{output}");
+    assert!(output.contains("transferred leadership to=two"), "{output}");
     end(second).await;
 
     let second = two.start();
@@ -77,6 +77,27 @@ async fn a_node_without_a_leader_serves_what_it_knows_and_says_so() {
 }
 
 #[tokio::test]
+async fn a_node_is_removed_by_name() {
+    let block = Block::claim();
+    let [(one, first), (_two, _second)] = pair(&block).await;
+    voters(&one).await;
+    let (_, err) = expect(6, ["remove", "three", "--config", &one.config()]).await;
+    assert!(err.contains("no node named \"three\""), "{err}");
+    let (out, _) = expect(0, ["remove", "two", "--config", &one.config()]).await;
+    assert!(out.starts_with("Removed node two "), "{out}");
+    until("one member is left", async || {
+        let nodes = one.client().get("/apis/guideway.dev/v1alpha1/nodes").await;
+        let nodes = nodes.map_err(|error| error.to_string())?;
+        match nodes["items"].as_array().map(Vec::as_slice) {
+            Some([node]) if node["metadata"]["name"] == "one" => Ok(()),
+            _ => Err(nodes.to_string()),
+        }
+    })
+    .await;
+    end(first).await;
+}
+
+#[tokio::test]
 async fn a_name_that_is_taken_is_refused() {
     let block = Block::claim();
     let (one, other) = (
@@ -86,7 +107,7 @@ async fn a_name_that_is_taken_is_refused() {
     expect(0, ["init", "--config", &one.config()]).await;
     let process = one.run().await;
     let (_, err) = join(6, &other.config(), &one.config()).await;
-    assert!(err.contains(&format!("asked member {}", one.peer())), "{err}");
+    assert!(err.contains(&format!("join through {}", one.peer())), "{err}");
     assert!(err.contains("has a node named same already"), "{err}");
     end(process).await;
 }
@@ -111,7 +132,7 @@ async fn while_a_node_waits_for_a_leader_nothing_listens_and_it_can_be_stopped()
     let second = two.start();
     until("the node has opened its log", async || {
         let output = second.output();
-        if output.contains("the replicated log is open") {
+        if output.contains("opened the Raft log") {
             Ok(())
         } else {
             Err(output)
@@ -126,5 +147,5 @@ async fn while_a_node_waits_for_a_leader_nothing_listens_and_it_can_be_stopped()
         TcpStream::connect(&address).await.expect_err("nothing listens yet");
     }
     let output = end(second).await;
-    assert!(output.contains("stopped before it had started"), "{output}");
+    assert!(output.contains("stopped during startup"), "{output}");
 }

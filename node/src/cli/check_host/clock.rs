@@ -8,8 +8,9 @@ use super::item::{Item, Subject, Verdict, verdict};
 
 pub(super) static CLOCK: Subject = Subject {
     name: "clock",
-    wanted: "kept in step by an NTP client",
-    why: "certificates and tokens have a beginning and an end; clocks of members may differ by five minutes",
+    title: "clock synchronization",
+    wanted: "synchronized by NTP",
+    why: "certificates and tokens have validity periods; clock skew between members must stay within five minutes",
     set: "apt-get install chrony, or timedatectl set-ntp true",
 };
 
@@ -20,12 +21,12 @@ pub(super) fn item() -> Item {
 
 fn judge(clock: io::Result<Clock>) -> Item {
     match clock {
-        Err(error) => CLOCK.found(Verdict::Unknown, format!("not visible from here: {error}")),
+        Err(error) => CLOCK.found(Verdict::Unknown, format!("cannot be determined: {error}")),
         Ok(clock) => {
             let found = if clock.synchronised {
-                format!("in step to within {} ms", clock.error_at_most.as_millis())
+                format!("synchronized to within {} ms", clock.error_at_most.as_millis())
             } else {
-                "nothing keeps it in step".to_owned()
+                "not synchronized".to_owned()
             };
             CLOCK.found(verdict(clock.synchronised), found)
         }
@@ -46,7 +47,7 @@ mod tests {
         };
         assert_eq!(
             judge(Ok(clock(true))),
-            CLOCK.found(Verdict::Ok, "in step to within 2 ms")
+            CLOCK.found(Verdict::Ok, "synchronized to within 2 ms")
         );
         assert_eq!(judge(Ok(clock(false))).verdict, Verdict::Change);
         assert_eq!(

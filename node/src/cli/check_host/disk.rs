@@ -19,20 +19,24 @@ const SYNC_WANTED: Duration = Duration::from_millis(10);
 
 static FOLDER: Subject = Subject {
     name: "data folder",
-    wanted: "open to its owner alone (0700), or not there yet",
-    why: "whoever can read it can act for the cluster: it holds the authority's key",
+    title: "data directory permissions",
+    wanted: "mode 0700, or not yet created",
+    why: "it contains the cluster's CA key, so anyone who can read it has full access to the cluster",
     set: "chmod 0700 /var/lib/guideway, and chown it to the user that the node runs as",
 };
 static SYNC: Subject = Subject {
     name: "disk of the data folder",
-    wanted: "a write is kept within 10 ms (fdatasync of 4096 bytes)",
-    why: "each change waits for it on a majority of the nodes",
-    set: "data_dir on a local disk with a write cache that survives power loss",
+    title: "disk sync latency",
+    wanted: "10 ms or less (fdatasync of 4096 bytes)",
+    why: "every write waits for an fdatasync on a majority of the nodes",
+    set: "data_dir on a local disk with power-loss protection",
 };
 static SPACE: Subject = Subject {
     name: "room for the data folder",
-    wanted: "1 GiB above store.free_space_mark, or more",
-    why: "below the mark changes are refused; the log grows to store.snapshot_log_bytes, and a snapshot is written beside the one before",
+    title: "free disk space",
+    wanted: "at least 1 GiB above store.free_space_mark",
+    why: "writes are rejected below that threshold; the Raft log grows to store.snapshot_log_bytes, and two \
+        snapshots exist while a new one is written",
     set: "data_dir on a larger file system",
 };
 
@@ -53,7 +57,7 @@ fn folder(data_dir: &Path) -> Item {
     let metadata = match std::fs::metadata(data_dir) {
         Ok(metadata) => metadata,
         Err(error) if error.kind() == io::ErrorKind::NotFound => {
-            return FOLDER.found(Verdict::Ok, format!("{shown} is not there yet"));
+            return FOLDER.found(Verdict::Ok, format!("{shown} does not exist yet"));
         }
         Err(error) => return FOLDER.found(Verdict::Change, format!("{shown}: {error}")),
     };
@@ -63,20 +67,17 @@ fn folder(data_dir: &Path) -> Item {
     let whose = if mine {
         String::new()
     } else {
-        format!(", of user {owner}")
+        format!(", owned by UID {owner}")
     };
     FOLDER.found(verdict(fits), format!("{shown} has mode {mode:04o}{whose}"))
 }
 
 fn sync(folder: &Path) -> Item {
     match time_of_sync(folder) {
-        Ok(took) => SYNC.found(
-            verdict(took <= SYNC_WANTED),
-            format!("kept within {} µs", took.as_micros()),
-        ),
+        Ok(took) => SYNC.found(verdict(took <= SYNC_WANTED), format!("median {} µs", took.as_micros())),
         Err(error) => SYNC.found(
             Verdict::Change,
-            format!("nothing can be written to {}: {error}", folder.display()),
+            format!("cannot write to {}: {error}", folder.display()),
         ),
     }
 }

@@ -16,6 +16,7 @@ const TIMEOUT: Duration = Duration::from_secs(3);
 
 static CAPABILITIES: Subject = Subject {
     name: "capabilities for floating addresses",
+    title: "capabilities for floating addresses",
     wanted: "CAP_NET_ADMIN and CAP_NET_RAW",
     why: "a node adds floating addresses to its interfaces and announces them by ARP and NDP; without an IPAddressPool it needs neither",
     set: "AmbientCapabilities=CAP_NET_ADMIN CAP_NET_RAW in the systemd unit, and the same in CapabilityBoundingSet",
@@ -23,8 +24,9 @@ static CAPABILITIES: Subject = Subject {
 
 static HEARTBEATS: Subject = Subject {
     name: "heartbeats of floating addresses",
-    wanted: "passing between all live nodes",
-    why: "without them a failover takes seconds, and a drain cannot hand addresses over",
+    title: "failover heartbeats",
+    wanted: "delivered between all live nodes",
+    why: "without them failover takes seconds, and a drain cannot move addresses",
     set: "allow UDP port 7446 (failover.port) on the pool's interface, to 255.255.255.255 and ff02::1",
 };
 
@@ -56,7 +58,7 @@ pub(super) async fn items(config: &Config) -> [Item; 2] {
     let heartbeats = match failure("HeartbeatsBlocked") {
         Some(message) => HEARTBEATS.found(Verdict::Change, message),
         None if is_serving => HEARTBEATS.found(Verdict::Ok, "passing"),
-        None => HEARTBEATS.found(Verdict::Unknown, "needs a running node with a Layer2 address"),
+        None => HEARTBEATS.found(Verdict::Unknown, "requires a running node with a Layer2 address"),
     };
     [capabilities, heartbeats]
 }

@@ -5,8 +5,10 @@ use serde::Serialize;
 /// What is looked at, whatever is found.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Subject {
-    /// What it is called.
+    /// Identifies the check in JSON output, and must not change.
     pub(super) name: &'static str,
+    /// Its name in text output and in the documentation.
+    pub(super) title: &'static str,
     /// What should be found.
     pub(super) wanted: &'static str,
     /// What it is good for.
@@ -19,6 +21,7 @@ pub(crate) struct Subject {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub(crate) struct Item {
     name: &'static str,
+    title: &'static str,
     pub(super) verdict: Verdict,
     found: String,
     wanted: &'static str,
@@ -42,6 +45,7 @@ impl Subject {
     pub(super) fn found(&'static self, verdict: Verdict, found: impl Into<String>) -> Item {
         Item {
             name: self.name,
+            title: self.title,
             verdict,
             found: found.into(),
             wanted: self.wanted,
@@ -53,7 +57,7 @@ impl Subject {
     /// A value that is to be a number or more.
     pub(super) fn at_least(&'static self, found: Option<u64>, wanted: u64) -> Item {
         match found {
-            None => self.found(Verdict::Unknown, "not visible from here"),
+            None => self.found(Verdict::Unknown, "cannot be determined"),
             Some(u64::MAX) => self.found(Verdict::Ok, "unlimited"),
             Some(found) => self.found(verdict(found >= wanted), found.to_string()),
         }
@@ -68,14 +72,14 @@ impl Item {
             Verdict::Unknown => "unknown",
         };
         let Item {
-            name,
+            title,
             found,
             wanted,
             why,
             set,
             ..
         } = self;
-        format!("{mark:8}{name}: {found}\n        wanted  {wanted}\n        why     {why}\n        set     {set}\n")
+        format!("{mark:8}{title}: {found}\n        wanted  {wanted}\n        why     {why}\n        set     {set}\n")
     }
 }
 
@@ -89,6 +93,7 @@ mod tests {
 
     static SUBJECT: Subject = Subject {
         name: "things",
+        title: "things",
         wanted: "10 or more",
         why: "because",
         set: "things = 10",
@@ -100,7 +105,7 @@ mod tests {
             (Some(9), (Verdict::Change, "9")),
             (Some(10), (Verdict::Ok, "10")),
             (Some(u64::MAX), (Verdict::Ok, "unlimited")),
-            (None, (Verdict::Unknown, "not visible from here")),
+            (None, (Verdict::Unknown, "cannot be determined")),
         ] {
             let item = SUBJECT.at_least(found, 10);
             assert_eq!((item.verdict, item.found.as_str()), expected);

@@ -15,57 +15,69 @@ const TCP_WANTED: u64 = 4 << 20;
 
 static DESCRIPTORS: Subject = Subject {
     name: "descriptors of a process (RLIMIT_NOFILE, hard)",
+    title: "file descriptor limit (RLIMIT_NOFILE, hard)",
     wanted: "1048576 or more",
-    why: "a TCP session takes two and a UDP flow one; beyond the limit new sessions are refused",
+    why: "a TCP session uses two file descriptors and a UDP flow one; at the limit new sessions are rejected",
     set: "LimitNOFILE=1048576 in the systemd unit; ulimit -Hn 1048576 in a shell",
 };
 static ALL_DESCRIPTORS: Subject = Subject {
     name: "descriptors a process may ask for (fs.nr_open)",
+    title: "maximum file descriptor limit (fs.nr_open)",
     wanted: "1048576 or more",
-    why: "the limit of a process cannot be set beyond it",
+    why: "it is the upper bound for RLIMIT_NOFILE",
     set: "sysctl -w fs.nr_open=1048576",
 };
 static PORTS: Subject = Subject {
     name: "local ports (net.ipv4.ip_local_port_range)",
+    title: "ephemeral ports (net.ipv4.ip_local_port_range)",
     wanted: "50000 or more",
-    why: "a session needs one for each endpoint and source address; when none is left it is closed",
-    set: "sysctl -w net.ipv4.ip_local_port_range=\"10240 65535\"; keep ports of listeners out of it, or in net.ipv4.ip_local_reserved_ports",
+    why: "each session uses one port per endpoint and source address; when the ports are exhausted new sessions are \
+        closed",
+    set: "sysctl -w net.ipv4.ip_local_port_range=\"10240 65535\"; keep listener ports outside the range, or add \
+        them to net.ipv4.ip_local_reserved_ports",
 };
 static BACKLOG: Subject = Subject {
     name: "waiting connections (net.core.somaxconn)",
+    title: "listen backlog (net.core.somaxconn)",
     wanted: "4096 or more",
-    why: "connections of a burst wait here to be accepted; beyond it they are dropped, and clients try again after a second",
+    why: "when the accept queue overflows in a burst, SYNs are dropped and clients retransmit after a second",
     set: "sysctl -w net.core.somaxconn=4096",
 };
 static SYN_COOKIES: Subject = Subject {
     name: "SYN cookies (net.ipv4.tcp_syncookies)",
+    title: "SYN cookies (net.ipv4.tcp_syncookies)",
     wanted: "1",
-    why: "handshakes that nobody finishes fill the queue of a listener; without cookies it then drops those of other clients, too",
+    why: "without them a SYN flood fills a listener's SYN queue and legitimate connections are dropped",
     set: "sysctl -w net.ipv4.tcp_syncookies=1",
 };
 static RECEIVE: Subject = Subject {
     name: "receive buffer of a socket (net.core.rmem_max)",
+    title: "maximum socket receive buffer (net.core.rmem_max)",
     wanted: "4194304 or more",
-    why: "datagrams of a burst wait here; beyond it they are lost",
+    why: "datagrams are dropped when a burst overflows the buffer",
     set: "sysctl -w net.core.rmem_max=4194304",
 };
 static TCP_RECEIVE: Subject = Subject {
     name: "receive buffer of a TCP connection (net.ipv4.tcp_rmem, third number)",
+    title: "maximum TCP receive buffer (net.ipv4.tcp_rmem)",
     wanted: "4194304 or more",
-    why: "one connection carries at most this much in each round trip: 1 Gbit/s over 32 ms",
+    why: "it limits a connection's throughput to one buffer per round trip: 1 Gbit/s at an RTT of 32 ms",
     set: "sysctl -w net.ipv4.tcp_rmem=\"4096 131072 6291456\"",
 };
 static TCP_SEND: Subject = Subject {
     name: "send buffer of a TCP connection (net.ipv4.tcp_wmem, third number)",
+    title: "maximum TCP send buffer (net.ipv4.tcp_wmem)",
     wanted: "4194304 or more",
-    why: "the same in the other direction",
+    why: "it limits throughput in the sending direction in the same way",
     set: "sysctl -w net.ipv4.tcp_wmem=\"4096 16384 4194304\"",
 };
 static IO_URING: Subject = Subject {
     name: "io_uring",
+    title: "io_uring",
     wanted: "available (Linux 6.1 or newer)",
-    why: "datagrams cost less CPU with it; without it a node carries them by epoll",
-    set: "sysctl -w kernel.io_uring_disabled=0, and a seccomp filter that lets it through, or data.driver = \"epoll\"",
+    why: "it lowers the CPU cost per datagram; without it the node falls back to epoll",
+    set: "sysctl -w kernel.io_uring_disabled=0 and allow io_uring in the seccomp filter, or set data.driver = \
+        \"epoll\"",
 };
 
 /// What is looked at.
@@ -109,7 +121,7 @@ fn ports(range: Option<String>) -> Item {
         Some((first.parse::<u64>().ok()?, last.trim().parse::<u64>().ok()?))
     });
     let Some((first, last)) = bounds else {
-        return PORTS.found(Verdict::Unknown, "not visible from here");
+        return PORTS.found(Verdict::Unknown, "cannot be determined");
     };
     let count = (last + 1).saturating_sub(first);
     PORTS.found(

@@ -31,13 +31,13 @@ pub(super) fn selector(text: &str) -> Result<(String, String), String> {
         Some((key, value)) if !key.is_empty() && is_allowed(key, "-_./") && is_allowed(value, "-_.") => {
             Ok((key.to_owned(), value.to_owned()))
         }
-        _ => Err("must be KEY=VALUE, a label of the pods, such as app=postgres".to_owned()),
+        _ => Err("must be a pod label as KEY=VALUE, such as app=postgres".to_owned()),
     }
 }
 
 /// Every value from the command line is quoted, or YAML would read `no` or `123` as another type. The parsers above admit no quote.
 pub(super) fn text(sources: &Sources, arguments: &PolicyArgs) -> String {
-    let mut text = "# Lets the nodes of the Guideway cluster reach pods: kubectl apply -f FILE\n".to_owned();
+    let mut text = "# Allows traffic from the Guideway nodes to pods: kubectl apply -f FILE\n".to_owned();
     text += &sources.remark();
     text += &format!(
         "apiVersion: networking.k8s.io/v1\nkind: NetworkPolicy\nmetadata:\n  name: guideway\n  namespace: \"{}\"\nspec:\n",

@@ -37,7 +37,7 @@ pub(super) fn chain(text: &str) -> Result<Chain, String> {
 pub(super) fn text(sources: &Sources, arguments: &PolicyArgs) -> String {
     let Chain { family, table, chain } = &arguments.chain;
     let mut text =
-        "# Lets the nodes of the Guideway cluster reach the endpoints on this machine: nft --file FILE\n".to_owned();
+        "# Allows traffic from the Guideway nodes to the endpoints on this host: nft --file FILE\n".to_owned();
     text += &sources.remark();
     for (field, addresses, other) in [("ip", &sources.v4, "ip6"), ("ip6", &sources.v6, "ip")] {
         if addresses.is_empty() || family == other {
@@ -90,7 +90,7 @@ mod tests {
                 "insert rule inet filter input ip6 saddr { 2001:db8::1 } meta l4proto { tcp, udp } accept comment \"guideway\"",
             ]
         );
-        assert!(text.contains("# Incomplete: no answer from c."));
+        assert!(text.contains("# Incomplete: no response from c."));
         let words = [
             "--format",
             "nftables",

@@ -17,7 +17,7 @@ pub(super) fn parse(text: &str) -> Result<Port, String> {
             udp: protocol == "udp",
         }),
         _ => Err(
-            "must be a port from 1 to 65535, with /tcp or /udp behind it or nothing, such as 5432 or 53/udp".to_owned(),
+            "must be a port from 1 to 65535, optionally followed by /tcp or /udp, such as 5432 or 53/udp".to_owned(),
         ),
     }
 }

@@ -8,48 +8,48 @@ use crate::text::percent::encoded;
 
 /// Sessions that meet all of these.
 #[derive(Clone, Debug, Default, Args)]
-#[command(next_help_heading = "Which sessions")]
+#[command(next_help_heading = "Filters")]
 pub(super) struct Filter {
-    /// Only this namespace
+    /// Namespace
     #[arg(short, long, value_name = "NAME")]
     pub(super) namespace: Option<String>,
-    /// Carried by this node
+    /// Name of the node that handles the session
     #[arg(long, value_name = "NAME")]
     node: Option<String>,
     /// TCP sessions or UDP flows
     #[arg(long, value_enum)]
     protocol: Option<Protocol>,
-    /// Accepted by a listener of this Gateway
+    /// Gateway that accepted the session
     #[arg(long, value_name = "NAME")]
     gateway: Option<String>,
-    /// Accepted by a listener of this name
+    /// Listener that accepted the session
     #[arg(long, value_name = "NAME")]
     listener: Option<String>,
-    /// Carried by this route
+    /// Route of the session
     #[arg(long, value_name = "NAMESPACE/NAME")]
     route: Option<String>,
-    /// From this client: address and port, address, or network such as 10.0.0.0/8
+    /// Client IP:port, IP address, or CIDR such as 10.0.0.0/8
     #[arg(long, value_name = "CLIENT")]
     client: Option<String>,
-    /// To this endpoint
+    /// Endpoint of the session
     #[arg(long, value_name = "ADDRESS:PORT")]
     endpoint: Option<String>,
-    /// Accepted at least so long ago, such as 5m
-    #[arg(long, value_name = "TIME")]
+    /// Minimum age, such as 5m
+    #[arg(long, value_name = "DURATION")]
     min_age: Option<String>,
-    /// Accepted at most so long ago
-    #[arg(long, value_name = "TIME")]
+    /// Maximum age
+    #[arg(long, value_name = "DURATION")]
     max_age: Option<String>,
-    /// Silent for at least so long
-    #[arg(long, value_name = "TIME")]
+    /// Minimum idle time
+    #[arg(long, value_name = "DURATION")]
     min_idle: Option<String>,
-    /// Silent for at most so long
-    #[arg(long, value_name = "TIME")]
+    /// Maximum idle time
+    #[arg(long, value_name = "DURATION")]
     max_idle: Option<String>,
-    /// At least so many bytes, both ways together
+    /// Minimum bytes transferred, both directions combined
     #[arg(long, value_name = "BYTES")]
     min_bytes: Option<u64>,
-    /// Any field that the API selects by, such as status.state=Established or spec.sni!=a.example; may be repeated
+    /// Field selector, such as status.state=Established or spec.sni!=a.example; repeatable
     #[arg(long, value_name = "FIELD=VALUE")]
     filter: Vec<String>,
 }

@@ -14,15 +14,15 @@ const NAMESPACES: &str = "/api/v1/namespaces";
 /// What to close.
 #[derive(Debug, Args)]
 pub(crate) struct Arguments {
-    /// Names of sessions, as `list` shows them
+    /// Session names, as shown by `guideway sessions list`
     #[arg(value_name = "NAME")]
     names: Vec<String>,
     #[command(flatten)]
     filter: Filter,
-    /// Every session that there is
+    /// Close all sessions
     #[arg(long)]
     all: bool,
-    /// Only say what would be closed
+    /// Show what would be closed, without closing it
     #[arg(long)]
     dry_run: bool,
 }

@@ -13,31 +13,34 @@ use crate::client::Client;
 pub(crate) struct Arguments {
     #[command(flatten)]
     filter: Filter,
-    /// Sort by name, age, idle or bytes; -bytes has the greatest first
+    /// Sort by name, age, idle or bytes; prefix with - for descending order
     #[arg(long, value_name = "FIELD", default_value = "name", allow_hyphen_values = true)]
     sort: String,
-    /// Sessions to list at most
+    /// Maximum number of sessions to list
     #[arg(long, value_name = "COUNT", default_value_t = 1000, value_parser = clap::value_parser!(u32).range(1..=1_000_000))]
     limit: u32,
-    /// How to print it
+    /// Output format
     #[arg(short, long, value_enum, default_value_t = Output::Table)]
     output: Output,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 enum Output {
-    /// For people
+    /// Human-readable table
     Table,
-    /// For people with wide terminals
+    /// Table with additional columns
     Wide,
-    /// For programs, as the API has it
+    /// JSON, as returned by the API
     Json,
 }
 
 pub(super) async fn run(client: &Client, arguments: &Arguments) -> Result<(), SessionsError> {
     let listed = fetch(client, &arguments.filter, &arguments.sort, arguments.limit as usize).await?;
     if listed.more {
-        warn(&[format!("there are more; these are the first {}", listed.items.len())]);
+        warn(&[format!(
+            "output truncated to the first {} sessions; raise --limit to see more",
+            listed.items.len()
+        )]);
     }
     write(&print(&listed, arguments.output))?;
     Ok(())
@@ -54,7 +57,7 @@ fn print(listed: &Listed, output: Output) -> String {
             });
             format!("{list:#}\n")
         }
-        Output::Table | Output::Wide if listed.items.is_empty() => "No such session lives.\n".to_owned(),
+        Output::Table | Output::Wide if listed.items.is_empty() => "No sessions found.\n".to_owned(),
         Output::Table => table(&sessions(), false),
         Output::Wide => table(&sessions(), true),
     }

@@ -17,25 +17,25 @@ use crate::text::{columns, stdout};
 pub(crate) struct Arguments {
     #[command(flatten)]
     filter: Filter,
-    /// By bytes in a second since the last look, or by all bytes so far
+    /// Sort by current throughput or by total bytes
     #[arg(long, value_enum, default_value_t = By::Rate)]
     by: By,
-    /// Sessions to show
+    /// Number of sessions to show
     #[arg(long, value_name = "COUNT", default_value_t = 20, value_parser = clap::value_parser!(u32).range(1..=10_000))]
     limit: u32,
-    /// Seconds between two looks
+    /// Refresh interval in seconds
     #[arg(long, value_name = "SECONDS", default_value_t = 2, value_parser = seconds)]
     interval: u32,
-    /// Show it once and end
+    /// Print once and exit
     #[arg(long)]
     once: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 enum By {
-    /// Bytes in a second
+    /// Bytes per second since the last refresh
     Rate,
-    /// Bytes
+    /// Total bytes
     Bytes,
 }
 
@@ -92,7 +92,7 @@ async fn look(client: &Client, arguments: &Arguments) -> Result<Vec<Session>, Se
     let listed = fetch(client, &filter, "-bytes", most).await?;
     if listed.more && arguments.by == By::Rate {
         warn(&[format!(
-            "more than {PAGE} sessions are busy; these are of those with the most bytes"
+            "more than {PAGE} sessions are active; ranking only those with the most bytes"
         )]);
     }
     Ok(listed.items.iter().map(Session::of).collect())

@@ -73,7 +73,7 @@ impl Closer {
             data_plane.close_sessions(&found, CloseReason::EndpointDown).found
         };
         if let Some(closed @ 1..) = self.slot.block_on_sessions(close).await {
-            tracing::info!(closed, "sessions were closed whose endpoint is agreed to be down");
+            tracing::info!(closed, "closed sessions to endpoints that are DOWN");
         }
     }
 }

@@ -55,7 +55,7 @@ impl Client {
         let answer = self.resolve(&name).await.map_err(|error| explain(&error));
         let answer = answer.and_then(|resolved| match resolved.addresses.is_empty() {
             false => Ok(resolved),
-            true => Err("it has no address".to_owned()),
+            true => Err("no address records".to_owned()),
         });
         (name, answer)
     }
@@ -187,7 +187,7 @@ fn addresses(found: &LookupIp) -> BTreeSet<IpAddr> {
 /// In words that stay the same from one failure to the next.
 fn explain(error: &NetError) -> String {
     match error {
-        NetError::Timeout => "no answer in time".to_owned(),
+        NetError::Timeout => "DNS query timed out".to_owned(),
         NetError::Dns(DnsError::NoRecordsFound(found)) => format!("no address: {}", found.response_code),
         other => other.to_string(),
     }

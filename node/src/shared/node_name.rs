@@ -1,0 +1,12 @@
+//! Node names for log lines.
+
+use guideway_consensus::Consensus;
+use guideway_model::NodeId;
+
+/// The name of a member, or its ID if this node's state does not have it.
+pub(crate) fn node_name(consensus: &Consensus, node: NodeId) -> String {
+    let state = consensus.watch().borrow().state.clone();
+    state
+        .node(node)
+        .map_or_else(|| node.to_string(), |record| record.facts.name.clone())
+}
