@@ -1,8 +1,9 @@
 #!/usr/bin/env python3
-"""Sets the results of one run of the benchmark of proxies (its --out) against Guideway's goals, as the tables of docs/benchmarks.md.
+"""Compares Guideway with the best peer and with its goals, from the results of bench.py, as in docs/benchmarks.md. For each peer
+guideway=BINARY it also compares `guideway` with that binary.
 
-The best peer of a figure is the one with the least median. A ratio is the median of the ratios of the rounds: peers take turns, so the
-machine is much the same within a round. Figures that were not taken are left out. Only the standard library. Example:
+The best peer of a figure has the lowest median. A ratio is the median of the per-round ratios: peers take turns, so the machine's speed
+is similar within a round. Figures that were not measured are left out. Example:
 
   bench/ratios.py results.json
 """
@@ -15,15 +16,15 @@ DRIVERS = ["guideway", "guideway-epoll"]
 
 # What it is, figure, metric, and the greatest ratio that is wanted of each of DRIVERS.
 GOALS = [
-    ("µs a connection", "tcp_crr", "cpu_us_per_conn", (0.92, 1.00)),
-    ("µs of latency, 1 connection", "tcp_rr", "p50_us_1", (1.00, 1.00)),
-    ("µs a transaction, 100 connections", "tcp_rr", "cpu_us_100", (0.80, 1.00)),
-    ("µs a transaction, 1 000 connections", "tcp_rr", "cpu_us_1000", (0.65, 0.90)),
-    ("s a GB, 16 connections", "tcp_bulk", "cpu_s_per_GB_16", (1.05, 1.05)),
-    ("µs a datagram, 100 flows", "udp_rr", "cpu_us_per_dgram_100", (0.75, 0.90)),
-    ("µs a datagram, 10 000 flows", "udp_rr", "cpu_us_per_dgram_10000", (0.75, 0.90)),
-    ("µs a datagram, 200 000 a second", "udp_flood", "cpu_us_per_dgram_200k", (0.50, 0.60)),
-    ("µs a handshake passed through", "sni", "cpu_us_per_conn", (1.00, 1.00)),
+    ("CPU µs per connection", "tcp_crr", "cpu_us_per_conn", (0.92, 1.00)),
+    ("latency in µs, 1 connection", "tcp_rr", "p50_us_1", (1.00, 1.00)),
+    ("CPU µs per request, 100 connections", "tcp_rr", "cpu_us_100", (0.80, 1.00)),
+    ("CPU µs per request, 1 000 connections", "tcp_rr", "cpu_us_1000", (0.65, 0.90)),
+    ("CPU s per GB, 16 connections", "tcp_bulk", "cpu_s_per_GB_16", (1.05, 1.05)),
+    ("CPU µs per datagram, 100 flows", "udp_rr", "cpu_us_per_dgram_100", (0.75, 0.90)),
+    ("CPU µs per datagram, 10 000 flows", "udp_rr", "cpu_us_per_dgram_10000", (0.75, 0.90)),
+    ("CPU µs per datagram, 200 000/s", "udp_flood", "cpu_us_per_dgram_200k", (0.50, 0.60)),
+    ("CPU µs per passthrough handshake", "sni", "cpu_us_per_conn", (1.00, 1.00)),
 ]
 
 
@@ -68,11 +69,24 @@ def table(figures, ours):
         yield f"| {' | '.join(cells)} |"
 
 
+def baseline_table(figures, baseline):
+    yield f"| figure | rounds | `guideway` | `{baseline}` | ratio |"
+    yield "|---|---|---|---|---|"
+    for what, name, metric, _ in GOALS:
+        values = rounds(figures.get(name, {}), metric)
+        if "guideway" in values and baseline in values:
+            ours, theirs = values["guideway"], values[baseline]
+            ratio = median(one / other for one, other in zip(ours, theirs))
+            yield f"| {what} (`{name}`) | {len(ours)} | {spread(ours)} | {spread(theirs)} | {ratio:.2f} |"
+
+
 def main():
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("results", type=Path)
     figures = json.loads(parser.parse_args().results.read_text())["figures"]
-    print("\n\n".join("\n".join(table(figures, ours)) for ours in DRIVERS))
+    baselines = sorted({name for figure in figures.values() for name in figure if name.startswith("guideway=")})
+    tables = [list(table(figures, ours)) for ours in DRIVERS] + [list(baseline_table(figures, name)) for name in baselines]
+    print("\n\n".join("\n".join(lines) for lines in tables if len(lines) > 2))
 
 
 if __name__ == "__main__":

@@ -1,14 +1,65 @@
 #!/usr/bin/env bash
-# The short form of the benchmarks: what the pure parts cost, and, where BENCH names the benchmark of proxies (its
-# bench.py), the figures of a node beside its peers. docs/benchmarks.md says what each figure means.
+# Installs the peers, builds Guideway and the load generator, runs them side by side, and writes target/bench/results.md. Needs root.
+# With --prepare it only installs and builds. bench/README.md explains the variables: FIGURES, PEERS, RUNS, SECS, GUIDEWAY_BIN,
+# BASELINE and OUT.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
-cargo bench --package guideway-bench -- --warm-up-time 0.3 --measurement-time 1 --sample-size 10
+target=${CARGO_TARGET_DIR:-target}
+peers=${PEERS:-direct,haproxy,haproxy-splice,nginx,guideway,guideway-epoll}${BASELINE:+,guideway=$BASELINE}
+out=${OUT:-$target/bench}
 
-if [[ -z ${BENCH:-} ]]; then
-  printf '\nBENCH=/path/to/bench.py make bench  also sets a node beside HAProxy, nginx and sozu\n'
-  exit 0
+have() { command -v "$1" >/dev/null; }
+# Whether a peer's name starts with $1.
+wanted() { [[ ,$peers == *,"$1"* ]]; }
+needs_sozu() { wanted sozu && [[ -z ${SOZU:-} && ! -x $target/bench/bin/sozu ]]; }
+
+install_packages() {
+  local packages=()
+  have python3 || packages+=(python3)
+  have ip || packages+=(iproute2)
+  have openssl || packages+=(openssl)
+  if wanted haproxy && ! have haproxy; then packages+=(haproxy); fi
+  if wanted nginx && [[ ! -e /usr/lib/nginx/modules/ngx_stream_module.so ]]; then packages+=(nginx libnginx-mod-stream); fi
+  if needs_sozu && ! have protoc; then packages+=(protobuf-compiler); fi
+  [[ ${#packages[@]} -gt 0 ]] || return 0
+  if [[ $EUID -ne 0 ]] || ! have apt-get; then
+    echo "missing packages; as root on Debian: apt-get install -y --no-install-recommends ${packages[*]}"
+    exit 1
+  fi
+  apt-get update
+  DEBIAN_FRONTEND=noninteractive apt-get install -y --no-install-recommends "${packages[@]}"
+}
+
+build() {
+  cargo build --release --locked --manifest-path bench/load/Cargo.toml --target-dir "$target/bench"
+  if needs_sozu; then
+    cargo install sozu --version 2.3.3 --locked --root "$target/bench"
+  fi
+  if wanted guideway && [[ -z ${GUIDEWAY_BIN:-} ]]; then
+    cargo build --release --locked --package guideway-node
+  fi
+}
+
+if [[ ${1:-} != --prepare && $EUID -ne 0 ]]; then
+  echo "the benchmark needs root, for its network namespace" >&2
+  exit 1
 fi
-cargo build --release --package guideway-node
-BENCH_PLUGINS="$PWD/bench/plugin" "$BENCH" "${FIGURES:-tcp_crr,tcp_rr,udp_rr,sni}" --secs 1 --runs "${RUNS:-3}"
+scripts/prerequisites.sh >&2
+install_packages >&2
+build >&2
+[[ ${1:-} != --prepare ]] || exit 0
+
+GUIDEWAY_BIN=$(realpath --canonicalize-missing "${GUIDEWAY_BIN:-$target/release/guideway}")
+export GUIDEWAY_BIN
+mkdir -p "$out"
+rm -f "$out/results.json"
+code=0
+bench/bench.py "${FIGURES:-all}" --peers "$peers" --runs "${RUNS:-3}" --secs "${SECS:-0}" --out "$out/results.json" \
+  >"$out/results.md" || code=$?
+if [[ -e $out/results.json ]]; then
+  { printf '\n## Ratios\n\n' && bench/ratios.py "$out/results.json"; } >>"$out/results.md"
+fi
+cat "$out/results.md"
+[[ ! -s $out/results.md ]] || echo "wrote $out/results.md" >&2
+exit "$code"

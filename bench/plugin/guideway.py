@@ -1,10 +1,13 @@
-"""Guideway as a peer of the benchmark, configured over its REST API like any cluster: `guideway` is one node, `guideway-epoll`
-one whose driver is epoll, `guideway-guarded` one that asks of every client whether it is among 100 000 networks and within limits
-of its own, `guideway-3` one of three, on 127.0.0.1 to 127.0.0.3, whose routes count as live when all three serve them.
-All write an access log to a file, but for `guideway-unlogged`.
+"""Guideway as a peer of the benchmark, configured through its REST API.
 
-GUIDEWAY_BIN names the binary; without it, target/release/guideway of this repository. GUIDEWAY_API_PORT (7443) and the two
-ports after it are taken on the nodes' addresses, in the benchmark's own network namespace.
+  guideway           one node
+  guideway-epoll     one node with the epoll driver
+  guideway-guarded   one node with an ACL of 100 000 CIDRs and per-client limits
+  guideway-unlogged  one node without an access log; all others write one to a file
+  guideway-3         three nodes on 127.0.0.1 to 127.0.0.3; a route is live when all three serve it
+
+GUIDEWAY_BIN names the binary (default: target/release/guideway). The nodes use GUIDEWAY_API_PORT (7443) and the next two ports, in the
+benchmark's network namespace.
 """
 import functools
 import http.client
@@ -21,6 +24,7 @@ from pathlib import Path
 HERE = Path(__file__).resolve()
 sys.path.insert(0, str(HERE.parents[1]))
 import kubeconfig  # noqa: E402
+from harness.proxy import Proxy  # noqa: E402
 
 BINARY = Path(os.environ.get("GUIDEWAY_BIN", HERE.parents[2] / "target/release/guideway"))
 API_PORT = int(os.environ.get("GUIDEWAY_API_PORT", "7443"))
@@ -162,8 +166,8 @@ def is_bound(address, listen):
     return any(line.split()[1] == local for line in Path("/proc/net/udp").read_text().splitlines())
 
 
-def command(s, verb, number):
-    return f"'{BINARY}' {verb} --config '{s.work}/node-{number}.toml'"
+def command(binary, s, verb, number):
+    return f"'{binary}' {verb} --config '{s.work}/node-{number}.toml'"
 
 
 def apply_file(path, nodes):
@@ -177,16 +181,14 @@ def apply_file(path, nodes):
         api.apply(objects[start:start + OBJECTS_AT_ONCE])
 
 
-class Guideway:
+class Guideway(Proxy):
+    binary = str(BINARY)
     modes = ("tcp", "udp", "sni")
     can_reload = True
     can_failover = True
 
     def __init__(self, name, nodes=1, driver="auto", guarded=False, logged=True):
         self.name, self.nodes, self.driver, self.guarded, self.logged = name, nodes, driver, guarded, logged
-
-    def available(self):
-        return None if BINARY.exists() else f"{BINARY} is not built (cargo build --release -p guideway-node)"
 
     def config(self, s, number):
         address = f"127.0.0.{number}"
@@ -223,14 +225,14 @@ class Guideway:
             os.killpg(founded.pid, signal.SIGKILL)
             founded.wait()
         wait("the nodes have ended", lambda: not any(is_bound(address, s.routes[-1].listen) for address in self.addresses()))
-        return ["sh", "-c", " & ".join([*(command(s, "run", number) for number in range(1, self.nodes + 1)), "wait"])]
+        return ["sh", "-c", " & ".join([*(command(self.binary, s, "run", number) for number in range(1, self.nodes + 1)), "wait"])]
 
     def addresses(self):
         return [f"127.0.0.{number}" for number in range(1, self.nodes + 1)]
 
     def founding(self, s):
         """The command that makes a cluster, runs it and gives it the routes."""
-        node = functools.partial(command, s)
+        node = functools.partial(command, self.binary, s)
         steps = [f"set -e; {node('init', 1)}"]
         if self.nodes > 1:
             # Members join one after the other, each by a token of its own.

@@ -1,0 +1,1 @@
+"""The benchmark harness that bench.py and turns.py share. See ../README.md."""
