@@ -1,11 +1,11 @@
-# The two commands of this house are `make demo` and `make test`. What they do is in scripts/.
+# Start with `make demo` or `make test`. The targets are implemented in scripts/.
 
-.PHONY: demo demo-lab ui check test test-upgrade soak chaos simulate bench bench-failover conformance generate deny
+.PHONY: demo demo-lab ui check test test-upgrade soak chaos simulate bench bench-micro bench-failover conformance generate deny
 
 demo: ## Build, then start three nodes on 127.0.0.1-3 with demo endpoints, traffic and the dashboard
 	@scripts/demo.sh
 
-demo-lab: ## As root: three nodes in network namespaces with a floating address, to cut the power of one
+demo-lab: ## As root: three nodes in network namespaces with a floating address, to try failover
 	@scripts/demo-lab.sh
 
 ui: ## Build the dashboard into web-ui/dist; the next cargo build embeds it
@@ -20,19 +20,22 @@ test: ## Install what the tests need and run all of them
 test-upgrade: ## Upgrade a real cluster from the previous release, built from git or named by PREVIOUS
 	@scripts/test-upgrade.sh
 
-soak: ## The long forms of the tests
+soak: ## The long versions of the tests
 	@scripts/soak.sh
 
-chaos: ## Break a real cluster of NODES by a schedule that SEED draws, for MINUTES, with CONTROL switched off, under LOAD
+chaos: ## As root: inject faults into a real cluster; takes SEED, MINUTES, NODES, FAULTS, LOAD and CONTROL (docs/correctness.md)
 	@scripts/chaos.sh
 
-simulate: ## Run SEEDS seeds of a cluster that is made of the pure cores, from FIRST on, with CONTROL in place of a part
+simulate: ## Run the deterministic simulation; takes SEEDS, FIRST and CONTROL (docs/correctness.md)
 	@scripts/simulate.sh
 
-bench: ## What the pure parts cost; with BENCH, a node beside other proxies
+bench: ## As root: benchmark beside HAProxy and nginx; takes FIGURES, PEERS, RUNS, SECS, GUIDEWAY_BIN and BASELINE (bench/README.md)
 	@scripts/bench.sh
 
-bench-failover: ## As root: how long floating addresses take to move, beside keepalived
+bench-micro: ## Microbenchmarks of the pure cores
+	@cargo bench --package guideway-bench -- --warm-up-time 0.3 --measurement-time 1 --sample-size 10
+
+bench-failover: ## As root: measure floating address failover, beside keepalived
 	@scripts/bench-failover.sh
 
 conformance: ## Run the Gateway API's conformance suite and write its report to docs/conformance
