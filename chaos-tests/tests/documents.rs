@@ -70,7 +70,7 @@ fn in_force(object: &Value) -> Result<(), String> {
             &object["status"]["parents"][0]["conditions"],
             &["Accepted", "ResolvedRefs"],
         ),
-        "BackendTrafficPolicy" | "ClientTrafficPolicy" => {
+        "BackendTrafficPolicy" | "ClientTrafficPolicy" | "BackendTLSPolicy" => {
             (&object["status"]["ancestors"][0]["conditions"], &["Accepted"])
         }
         "Drain" => (&object["status"]["conditions"], &["Accepted"]),
@@ -94,7 +94,8 @@ fn run(kubectl: &Kubectl, block: &Block, place: &str) {
 /// Pages use the same ports, so each starts with an empty configuration.
 fn clean(kubectl: &Kubectl) {
     let kinds = "gateways,tcproutes,udproutes,tlsroutes,backends.guideway.dev,services,endpointslices,\
-                 backendtrafficpolicies,clienttrafficpolicies,drains,resourcequotas,exposurepolicies,ipaddresspools";
+                 backendtrafficpolicies,clienttrafficpolicies,drains,\
+                 backendtlspolicies,resourcequotas,exposurepolicies,ipaddresspools";
     // First, since their generated Gateways cannot be deleted.
     kubectl.must(&["delete", "services", "--all"]);
     kubectl.must(&["delete", kinds, "--all"]);

@@ -41,7 +41,7 @@ fn users_share_the_api() {
         201
     );
     assert_eq!(jane.send("GET", SERVICES, "").status, 200);
-    assert!(refusal.contains("kept for other users"), "{refusal}");
+    assert!(refusal.contains("reserved for other users"), "{refusal}");
 
     let watches: Vec<TcpStream> = std::iter::from_fn(|| viewer.watch()).collect();
     assert_eq!(watches.len(), 896, "half of what is not reserved");

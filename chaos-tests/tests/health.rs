@@ -203,6 +203,26 @@ fn an_endpoint_that_is_down_gets_nothing_new_and_comes_back() {
         drop(guard);
         assert!(load.join().expect("every client was answered") > 0);
     });
+    wait_logged(&cluster, &["configuration changed: TCPRoute default/site created"]);
+    let endpoint = format!("endpoint {} of TCPRoute default/site", site.places[1]);
+    let (down, up) = (format!("{endpoint} is DOWN: "), format!("{endpoint} is UP: "));
+    wait_logged(&cluster, &[&down, "refused", "(2 of 3 endpoints up)"]);
+    wait_logged(&cluster, &[&up]);
+}
+
+/// Waits until every node has logged an info line that contains all of `parts`.
+fn wait_logged(cluster: &Cluster, parts: &[&str]) {
+    for index in NODES {
+        wait::until(&format!("node {index} logs {parts:?}"), || {
+            let log = std::fs::read_to_string(cluster.log_file(index)).map_err(|error| error.to_string())?;
+            let is_it = |line: &str| line.contains("INFO") && parts.iter().all(|part| line.contains(part));
+            if log.lines().any(is_it) {
+                Ok(())
+            } else {
+                Err(cluster.output())
+            }
+        });
+    }
 }
 
 #[test]
@@ -226,6 +246,7 @@ fn sessions_are_closed_where_a_policy_says_so_and_with_none_up_all_are_used() {
     site.stop(1);
     site.wait_health(&cluster, 1, "Down");
     site.wait_taking(&cluster, [true, true, true]);
+    wait_logged(&cluster, &["TCPRoute default/site has no endpoint available (0 of 3"]);
     staying
         .echo("there is no other")
         .expect("nothing is closed for want of another endpoint");
@@ -452,7 +473,7 @@ fn what_one_node_cannot_reach_stays_in_the_tables_and_is_passed_by_on_that_node(
             Err(one.to_string())
         }
     });
-    let line = "[+]reaches-endpoints ok: 1 of 3 checks of endpoints fail on this node (1 TCP)";
+    let line = "[+]reaches-endpoints ok: 1 of 3 health checks are failing on this node (1 TCP)";
     wait_readiness(&cluster, 0, 200, line);
     wait_readiness(&cluster, 1, 200, "[+]reaches-endpoints ok\n");
     assert_eq!(site.answering(&cluster, 0), labels(&[0, 2]));

@@ -173,7 +173,8 @@ fn a_node_that_misses_rotations_catches_up() {
         wait::until("TLS with the re-encrypted Secret", || program::run(&mut handshake));
     }
     let output = cluster.output();
-    assert!(!output.contains("a Secret does not open"), "{output}");
+    assert!(!output.contains("failed to decrypt a Secret"), "{output}");
+    assert!(!output.contains("failed to decrypt Secret"), "{output}");
 }
 
 #[test]

@@ -54,7 +54,10 @@ fn a_token_is_worth_nothing_twice_and_the_members_say_so() {
         let line = log.lines().find(|line| line.contains("token_used"));
         line.map(str::to_owned).ok_or(log)
     });
-    assert!(line.contains("was not let in") && !line.contains(&token), "{line}");
+    assert!(
+        line.contains("peer connection rejected") && !line.contains(&token),
+        "{line}"
+    );
     cluster.wait_sample(
         &[0],
         "guideway_consensus_handshakes_total",

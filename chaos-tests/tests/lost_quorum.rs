@@ -87,10 +87,10 @@ fn one_node_of_three_goes_on_alone_and_two_new_ones_join_it() {
     let config = config(&cluster.data_dir(0));
 
     let refused = guideway(&config, &["recover", "--yes"]).expect_err("nothing is lost");
-    assert!(refused.contains("3 of 3 voters answer"), "{refused}");
+    assert!(refused.contains("3 of 3 voters are reachable"), "{refused}");
     let file = cluster.directory().join("before.backup");
     let said = guideway(&config, &["backup", "--to", &file.to_string_lossy()]).expect("a backup");
-    assert!(said.contains("1 sealed Secrets"), "{said}");
+    assert!(said.contains("1 encrypted Secrets"), "{said}");
 
     for index in [1, 2] {
         cluster.kill(index);
@@ -98,7 +98,7 @@ fn one_node_of_three_goes_on_alone_and_two_new_ones_join_it() {
     }
     session.echo("without a quorum").expect("the session lives");
     let told = guideway(&config, &["recover"]).expect_err("it is only said what would be lost");
-    for part in ["node-2", "node-3", "does not answer", "log index", "--yes"] {
+    for part in ["node-2", "node-3", "not responding", "log index", "--yes"] {
         assert!(told.contains(part), "{part} in {told}");
     }
     let pid = cluster.node(0).pid;
@@ -169,7 +169,7 @@ fn a_backup_is_restored_where_everything_is_lost() {
     let busy = guideway(&config, &["backup", "--to", &stopped.to_string_lossy()]).expect_err("nobody answers");
     assert!(busy.contains("--stopped"), "{busy}");
     let said = guideway(&config, &["backup", "--stopped", "--to", &stopped.to_string_lossy()]).expect("a backup");
-    assert!(said.contains("1 sealed Secrets"), "{said}");
+    assert!(said.contains("1 encrypted Secrets"), "{said}");
     for bytes in [&file, &stopped].map(|file| std::fs::read(file).expect("a file")) {
         for text in ["a word to keep", "YSB3b3JkIHRvIGtlZX"] {
             assert!(
@@ -188,18 +188,18 @@ fn a_backup_is_restored_where_everything_is_lost() {
     };
     let refused = restore(&stopped, None).expect_err("Secrets need their key");
     assert!(
-        refused.contains("1 sealed Secrets") && refused.contains("--identity"),
+        refused.contains("1 encrypted Secrets") && refused.contains("--identity"),
         "{refused}"
     );
     let refused = restore(&config, Some(&kept)).expect_err("it is no backup");
-    assert!(refused.contains("is no backup of Guideway"), "{refused}");
+    assert!(refused.contains("is not a Guideway backup"), "{refused}");
     let mut damaged = std::fs::read(&file).expect("a file");
     let middle = damaged.len() / 2;
     damaged[middle] ^= 1;
     let bad = cluster.directory().join("damaged.backup");
     std::fs::write(&bad, damaged).expect("written");
     let refused = restore(&bad, Some(&kept)).expect_err("it is damaged");
-    assert!(refused.contains("is damaged"), "{refused}");
+    assert!(refused.contains("is corrupt"), "{refused}");
     restore(&stopped, Some(&kept)).expect("it is restored");
     let again = restore(&stopped, Some(&kept)).expect_err("the folder is not empty any more");
     assert!(again.contains("holds node"), "{again}");

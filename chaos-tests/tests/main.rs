@@ -51,6 +51,7 @@ mod released_interfaces;
 mod renewals;
 mod replacing;
 mod reserved_ports;
+mod rest_api;
 mod rolling_restart;
 mod rollout;
 mod route_review;

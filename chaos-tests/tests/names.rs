@@ -52,7 +52,7 @@ fn a_name_stands_for_the_same_on_every_node() {
         .echo("still here")
         .expect("what it has stays with an address that has gone");
     let events = cluster.api(1).list(EVENTS, 500).expect("events");
-    let gone = format!("no longer stands for {}", places[0]);
+    let gone = format!("no longer resolves to {}", places[0]);
     let is_told = |event: &Value| event["message"].as_str().is_some_and(|message| message.contains(&gone));
     assert!(events.iter().any(is_told), "{events:?}");
 

@@ -85,7 +85,7 @@ fn a_node_gets_another_address_and_is_found_again() {
         }
     });
     let shown = member.guideway(&["certs", "show"]).expect("shown");
-    for part in ["mover", &there.to_string(), "sealing key", "authority"] {
+    for part in ["mover", &there.to_string(), "encryption   key", "CA           key"] {
         assert!(shown.contains(part), "{part} in {shown}");
     }
     // It votes from there: of four, two others and it are needed.

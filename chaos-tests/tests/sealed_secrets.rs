@@ -56,14 +56,14 @@ fn what_is_in_a_secret_is_on_no_disk() {
     std::fs::remove_file(&key).expect("removed");
     let said = refusal(&mut cluster);
     assert!(
-        said.contains("identity/sealing.key is not there") && said.contains("another member"),
+        said.contains("identity/sealing.key is missing") && said.contains("another member"),
         "{said}"
     );
     let strange = format!("guideway-sealing-key-1 {}\n", "5a".repeat(32));
     std::fs::write(&key, strange).expect("written");
     let said = refusal(&mut cluster);
     assert!(
-        said.contains("is not the key of this cluster") && said.contains("another member"),
+        said.contains("is not this cluster's encryption key") && said.contains("another member"),
         "{said}"
     );
     assert!(!said.contains("5a5a5a5a"), "it is not shown: {said}");

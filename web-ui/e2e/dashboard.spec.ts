@@ -202,7 +202,7 @@ test("an endpoint is drained and empties", async () => {
   const row = route.locator("tr[data-endpoint]", { hasText: "web-stable" }).first();
   const endpoint = (await row.getAttribute("data-endpoint")) ?? "";
   await row.getByRole("button", { name: `Drain ${endpoint}` }).click();
-  await expect(page.getByTestId("blast")).toContainText(/% of the rows/);
+  await expect(page.getByTestId("blast")).toContainText(/% of new connections/);
   await shot("drain-confirm");
   await page.getByRole("button", { name: "Drain the endpoint" }).click();
   await expect(row.getByText("draining")).toBeVisible();
@@ -323,7 +323,7 @@ test("a weight is changed with its preview", async () => {
   await route.getByRole("button", { name: "Weights of shop/web" }).click();
   await page.getByLabel("Weight of web-canary").fill("50");
   await expect(page.getByTestId("before-after")).toContainText("35.7 %");
-  await expect(page.getByTestId("blast")).toContainText(/% of the rows of its table would go to another endpoint/);
+  await expect(page.getByTestId("blast")).toContainText(/% of new connections would move to another endpoint/);
   await shot("weights");
   await page.getByRole("button", { name: "Save weights" }).click();
   await expect(page.getByText("Weights of shop/web updated")).toBeVisible();

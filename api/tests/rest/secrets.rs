@@ -179,7 +179,7 @@ async fn an_envelope_that_was_moved_opens_nothing_and_is_named() {
     let failed = client.get(&format!("{SECRETS}/two")).await.expect(500);
     let message = failed["message"].as_str().expect("text");
     assert!(
-        message.contains("Secret default/two cannot be opened: it was changed"),
+        message.contains("Secret default/two cannot be decrypted: it was changed"),
         "{message}"
     );
     let list = client.get(SECRETS).await.expect(500);

@@ -242,7 +242,7 @@ async fn what_cannot_be_read_is_refused_with_what_could_be() {
             "fieldSelector=spec.node",
             "must be a field, one of =, !=, > and <, and a value",
         ),
-        ("clientCIDR=10.0.0.0/33", "or a network such as 10.0.0.0/8"),
+        ("clientCIDR=10.0.0.0/33", "or a CIDR such as 10.0.0.0/8"),
         ("clientCIDR=here", "clientCIDR: \"here\": must be an address"),
         ("minAge=5", "minAge: \"5\": must be a duration"),
         ("maxIdle=-5s", "maxIdle"),

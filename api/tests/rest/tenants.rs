@@ -93,7 +93,7 @@ async fn what_one_does_not_hold_one_does_not_hand_on() {
     let refused = jane.post(&roles, &role(mighty.clone())).await.expect(403);
     let message = refused["message"].as_str().expect("text");
     assert!(
-        message.contains("would grant what they do not hold: * on * of \"*\""),
+        message.contains("would grant permissions that they do not hold: * on * of \"*\""),
         "{message}"
     );
     jane.post(&roles, &role(small)).await.expect(201);

@@ -137,7 +137,10 @@ async fn joining_names_the_member_that_was_asked() {
     let (_, err) = expect(6, ["join", "--config", &file, "--token", &token()]).await;
     assert!(err.contains("--member HOST:PORT"), "{err}");
     let (_, err) = expect(2, ["join", "--config", &file, "--token", "gwt_not_this"]).await;
-    assert!(err.contains("copy it whole") && !err.contains("not_this"), "{err}");
+    assert!(
+        err.contains("copy the whole token") && !err.contains("not_this"),
+        "{err}"
+    );
 }
 
 /// A token that asks no member of its own accord.

@@ -1,0 +1,53 @@
+//! Promise: the commands of docs/rest-api.md lead from a token to a route that carries traffic, and delete it again.
+//!
+//! Needs kubectl and the tools: curl.
+
+use std::path::Path;
+
+use guideway_chaos_tests::kubectl::Kubectl;
+use guideway_chaos_tests::page::{self, Block};
+use guideway_chaos_tests::traffic::Answer;
+use guideway_chaos_tests::{Cluster, Endpoint, binary, wait};
+
+#[test]
+fn curl_gets_from_a_token_to_a_route() {
+    let cluster = Cluster::start();
+    let endpoint = Endpoint::start("db", cluster.addresses().endpoint(0));
+    let port = cluster.free_port();
+    let variables = [
+        ("BINARY", binary::guideway().display().to_string()),
+        ("PORT", port.to_string()),
+        ("ENDPOINT_IP", endpoint.address().ip().to_string()),
+        ("ENDPOINT_PORT", endpoint.address().port().to_string()),
+    ];
+    let blocks = page::blocks(Path::new("docs/rest-api.md"));
+    let [token, setup, access, create, status, change, delete] = blocks.as_slice() else {
+        panic!("docs/rest-api.md has {} blocks", blocks.len());
+    };
+    let kubectl = Kubectl::new(cluster.kubeconfig());
+    // Each block runs in its own shell, so each needs the definitions.
+    let shell = |block: &Block| {
+        let script = format!("guideway() {{ \"$BINARY\" \"$@\"; }}\n{}{}", setup.text, block.text);
+        kubectl.shell(&script, &variables)
+    };
+    let run =
+        |block: &Block| shell(block).unwrap_or_else(|failure| panic!("docs/rest-api.md:{}: {failure}", block.line));
+
+    run(token);
+    let listed = wait::until("the token is accepted", || shell(access));
+    assert!(listed.contains("GatewayList"), "{listed}");
+
+    run(create);
+    cluster.wait_traffic(&[0, 1, 2], port, "the endpoint", |answer| {
+        matches!(answer, Answer::Label(_))
+    });
+    let watched = run(status);
+    assert!(watched.contains("Programmed"), "{watched}");
+    let changed = run(change);
+    assert!(changed.contains("healthCheck"), "{changed}");
+
+    run(delete);
+    cluster.wait_traffic(&[0, 1, 2], port, "a closed port", |answer| {
+        matches!(answer, Answer::Refused)
+    });
+}
