@@ -125,6 +125,16 @@ async fn reads_that_fail_offer_the_local_state() {
 }
 
 #[tokio::test]
+async fn several_documents_in_one_request_are_refused_with_a_remedy() {
+    let server = Server::start().await;
+    let client = Client::new(server.address);
+    let body = format!("{}\n---\n{}\n", service("a", "a"), service("b", "b"));
+    let yaml = [("content-type", "application/yaml")];
+    let status = client.send(Method::POST, SERVICES, &yaml, body).await.expect(400);
+    assert!(status["message"].to_string().contains("guideway apply"), "{status}");
+}
+
+#[tokio::test]
 async fn paths_that_do_not_exist() {
     let server = Server::start().await;
     let client = Client::new(server.address);

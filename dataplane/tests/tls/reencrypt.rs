@@ -4,12 +4,12 @@ use std::io::{Read, Write};
 use std::time::Duration;
 
 use guideway_dataplane::Config;
-use guideway_model::plan::BackendTls;
+use guideway_model::plan::{BackendTls, ListenerService};
 
 use super::terminate::exchange;
 use crate::bed::endpoint::{Blackhole, Endpoint};
 use crate::bed::tls::{self, Authority, Client, TlsBed, VERSIONS, listener, route, say_goodbye, terminate};
-use crate::bed::{DRIVERS, End, config, plans, read_to_end};
+use crate::bed::{Bed, DRIVERS, End, Port, config, dial, plans, read_exactly, read_to_end};
 
 /// A port whose TLS ends here, and goes on to these endpoints as the policy says.
 fn onward(config: Config, front: &Authority, shares: &[plans::Share], policy: BackendTls) -> TlsBed {
@@ -88,6 +88,28 @@ fn nothing_goes_out_that_is_not_verified() {
                 read_to_end(&client.sock);
             }
             bed.bed.wait_sessions(0);
+        }
+    }
+}
+
+/// With io_uring the first bytes could be linked to the connect, and so leave unencrypted.
+#[test]
+fn plaintext_of_a_tcp_listener_reaches_the_endpoint_in_tls() {
+    let back = Authority::new();
+    for driver in DRIVERS {
+        let endpoint = back.identity(&["inside.test"]).echo("inside");
+        let port = Port::reserve();
+        let mut listener = plans::listener(port.loopback_key(), None);
+        if let ListenerService::Opaque(service) = &mut listener.service {
+            service.route = Some(route("", &[endpoint.share()], Some(back.policy("inside.test", &[]))).1);
+        }
+        let bed = Bed::start(config(driver));
+        bed.activate(plans::plan(1, &[listener]));
+        bed.wait_bound();
+        for _ in 0..20 {
+            let mut client = dial(port.address());
+            client.write_all(b"first").expect("write");
+            assert_eq!(read_exactly(&client, 11), b"insidefirst");
         }
     }
 }

@@ -1,7 +1,9 @@
 //! The cluster level: it rises only by `Finalize`, and keeps older binaries out afterwards.
 
+use serde_json::json;
+
 use crate::command::Command;
-use crate::fixture::{World, facts_at, init_cluster_at, refused};
+use crate::fixture::{World, facts_at, gateway, init_cluster_at, refused, route, secret, terminate};
 use crate::meta::UnixMillis;
 use crate::node::{Incarnation, NodeId};
 use crate::outcome::{Outcome, Refusal};
@@ -105,6 +107,20 @@ fn a_command_of_the_new_level_stays_out_of_the_log_until_finalizing() {
     );
     world.apply(FINALIZE);
     assert_eq!(world.state.check_level(&report), Ok(()));
+}
+
+#[test]
+fn finalizing_turns_on_settings_that_the_release_ignored() {
+    let mut world = World::at_level(6);
+    world.create(secret("key"));
+    world.create(gateway("edge", json!([terminate("mqtt", 8883, "a.test", "key")])));
+    let mut plain = route("plain", "edge", json!([]));
+    plain["spec"]["parentRefs"][0]["sectionName"] = json!("mqtt");
+    world.create(plain);
+    assert_eq!(world.listener("edge", "mqtt").attached_routes, 0);
+    restart(&mut world, 1, "a", 7);
+    assert_eq!(world.apply(FINALIZE), Outcome::Done);
+    assert_eq!(world.listener("edge", "mqtt").attached_routes, 1);
 }
 
 #[test]
