@@ -102,6 +102,7 @@ impl Record {
     /// Whether a newcomer has a socket toward an endpoint that is yet to be connected.
     pub(super) fn is_to_be_dialed(&self) -> bool {
         let is_new = self.endpoint.as_ref().is_some_and(|port| port.watched == Interest::Not);
-        is_new && self.machine.state() == State::Dialing
+        // A TLS handshake with the endpoint also runs in that state, on a socket that is connected.
+        is_new && self.machine.state() == State::Dialing && !self.is_sealed(Side::Endpoint)
     }
 }
