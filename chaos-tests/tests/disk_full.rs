@@ -1,7 +1,7 @@
 //! Promise: a full disk stops writes with a clear error, and nothing else: traffic goes on, endpoints that fail are left, and when
 //! there is space again writes go on by themselves. Needs root, to mount small file systems.
 //!
-//! DESIGN section 9: proposals are refused below a free-space mark, followers included.
+//! See docs/correctness.md: proposals are refused below a free-space mark, followers included.
 
 use std::path::Path;
 

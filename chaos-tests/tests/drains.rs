@@ -1,7 +1,7 @@
 //! Promise: a drain is an object with progress: its deadline passes although the leader is lost, it can be cancelled, two of
 //! them run side by side, and it does not take the last endpoint unless it is told to.
 //!
-//! DESIGN section 5.
+//! See docs/sessions.md.
 
 use std::net::{SocketAddr, UdpSocket};
 use std::time::Instant;

@@ -2,7 +2,7 @@
 //! stay, unless a policy says otherwise; no client notices an endpoint that refuses; and what one node alone cannot reach stays
 //! in the tables.
 //!
-//! DESIGN section 6.
+//! See docs/health.md.
 
 use std::collections::BTreeSet;
 use std::net::{SocketAddr, TcpListener, TcpStream};

@@ -1,7 +1,7 @@
 //! Promise: kill any node, and every UDP flow whose endpoint is alive goes on at that endpoint through another node: when the
 //! endpoints were changed before the loss (pins), and when they are changed after it (grace).
 //!
-//! DESIGN section 5. Each half is tried again with nodes that lack its mechanism, and must then fail: a test that cannot fail
+//! See docs/sessions.md. Each half is tried again with nodes that lack its mechanism, and must then fail: a test that cannot fail
 //! would prove nothing. One of the nodes has too few local ports for its flows: those it has go on as well.
 //! `GUIDEWAY_SOAK` asks for the long form.
 //!

@@ -1,7 +1,7 @@
 //! Promise: while all endpoints of a service are restarted, a fifth of them at a time, no new connection fails; nor does one
 //! while a fifth is gone and nobody checks them.
 //!
-//! DESIGN section 6. Two hundred endpoints; `GUIDEWAY_SOAK` asks for a thousand.
+//! See docs/health.md. Two hundred endpoints; `GUIDEWAY_SOAK` asks for a thousand.
 
 use std::net::{SocketAddr, TcpListener};
 use std::sync::Mutex;

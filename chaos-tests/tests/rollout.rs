@@ -1,7 +1,7 @@
 //! Promise: endpoints are replaced under open transactions. A drain lets each session live to the deadline and sends new ones
 //! to the new endpoint; what is left at the deadline is closed at the pace that was asked for, and comes back at that.
 //!
-//! Needs PostgreSQL, as Debian packages it. DESIGN section 5.
+//! Needs PostgreSQL, as Debian packages it. See docs/sessions.md.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;

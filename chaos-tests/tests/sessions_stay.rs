@@ -3,7 +3,7 @@
 //! never meets another one, no TCP session is cut, and nothing new goes to an endpoint that was taken out. One of the nodes
 //! has too few local ports for its flows: what it cannot open it drops, and what it has stays.
 //!
-//! DESIGN section 5, the table of what happens to sessions. `GUIDEWAY_SOAK` asks for the long form.
+//! See docs/sessions.md, the table of what happens to sessions. `GUIDEWAY_SOAK` asks for the long form.
 //!
 //! Needs root, which makes network namespaces, and the tools: ip.
 

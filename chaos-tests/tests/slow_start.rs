@@ -1,6 +1,6 @@
 //! Promise: an endpoint that is added to others, or comes back, takes its share of new sessions in steps, the same on every node.
 //!
-//! DESIGN section 6.
+//! See docs/health.md.
 
 use guideway_chaos_tests::traffic::{self, Answer};
 use guideway_chaos_tests::{Cluster, Endpoint, manifest, wait};

@@ -29,7 +29,7 @@ pub fn as_written() -> Entries {
 /// What [`crate::Consensus::start`] needs.
 #[derive(Clone)]
 pub struct Config {
-    /// Folder of the store; made by [`crate::init`] or [`crate::membership::join`].
+    /// Folder of the store; made by [`crate::init`] or [`crate::join`].
     pub data_dir: PathBuf,
     /// Where the transport between nodes listens; port 0 takes any free one.
     pub peer_listen: SocketAddr,

@@ -3,7 +3,7 @@
 //! with affinity entries, pins and tables.
 //!
 //! Invariant: a client's next session reaches the endpoint of its last one, through whichever node it comes, while that endpoint
-//! takes new sessions. Source: DESIGN, section 5. The honest limits are exceptions, which are counted:
+//! takes new sessions. Source: docs/sessions.md. The honest limits are exceptions, which are counted:
 //!
 //! | exception | limit |
 //! |---|---|

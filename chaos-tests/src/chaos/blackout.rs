@@ -1,6 +1,6 @@
 //! Power cuts of all nodes at once, while writers write.
 //!
-//! Source: DESIGN section 9, a write is acknowledged after a majority has synced it. Then no set of power cuts can take it, and
+//! Source: docs/correctness.md, a write is acknowledged after a majority has synced it. Then no set of power cuts can take it, and
 //! every node starts from what its disk has.
 
 use std::io::Write;

@@ -1,7 +1,7 @@
 //! When tables change, a node that knows nothing of a flow would still send it to its endpoint: by a pin, by a grace, or because
 //! the tables agree. So it does not matter which node is lost next.
 //!
-//! Source: DESIGN, section 5 ("`Prepared` is proposed only after every pin batch of that walk is known to be committed").
+//! Source: docs/sessions.md.
 
 use guideway_maglev::TableSize;
 use guideway_model::plan::{KeyKind, Standing, compile_with};

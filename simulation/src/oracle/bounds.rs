@@ -1,8 +1,7 @@
 //! Every table is bounded by what it is about: a node needs no more pins than it has flows, holds no more than it needs as soon
 //! as it could say so, and no more graces are kept than there may be.
 //!
-//! Source: DESIGN, section 5 ("a pin ... ends when the set is empty", "at most 4; beyond that the oldest is dropped"), and
-//! HOUSE, rule 3.
+//! Source: docs/sessions.md.
 
 use std::collections::BTreeMap;
 

@@ -1,7 +1,7 @@
 //! Nodes that have applied the same index have the same state, to the byte of a snapshot, and serve by the same plan, whatever
 //! each of them compiled before.
 //!
-//! Source: DESIGN, section 2 ("Determinism") and section 4 ("the same on every node").
+//! Source: ARCHITECTURE.md.
 
 use super::{Broken, holds};
 use crate::cluster::Cluster;

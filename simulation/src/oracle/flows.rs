@@ -1,7 +1,7 @@
 //! A flow key reaches one living endpoint, through whichever node it comes, unless that endpoint died, left the set, or was
 //! drained past a deadline.
 //!
-//! Source: DESIGN, the promise, and section 5. What its honest limits name is an exception, which is counted by its name:
+//! Source: the promise, and docs/sessions.md. What its honest limits name is an exception, which is counted by its name:
 //!
 //! | exception | limit |
 //! |---|---|

@@ -1,6 +1,6 @@
 //! At each index there is one active generation, the same on every node, and it never goes back.
 //!
-//! Source: DESIGN, section 5 ("*prepared* on its way in, then *active* on all nodes at one log index").
+//! Source: docs/sessions.md.
 
 use std::collections::BTreeMap;
 

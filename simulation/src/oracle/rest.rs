@@ -1,6 +1,6 @@
 //! Nothing is left when nothing is left to do: without flows there are no pins, no graces and nothing prepared.
 //!
-//! Source: DESIGN, section 5 ("Pins are level-triggered", "Grace after a loss").
+//! Source: docs/sessions.md.
 
 use super::{Broken, holds};
 use crate::cluster::Cluster;

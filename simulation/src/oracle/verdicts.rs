@@ -1,6 +1,6 @@
 //! An endpoint goes down only when a strict majority of the live nodes finds it down.
 //!
-//! Source: DESIGN, section 6 ("A strict majority of live nodes is needed to *change* a verdict").
+//! Source: docs/health.md.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;

@@ -1,7 +1,7 @@
 //! When all sessions have ended, a node has the memory and the descriptors that it had before the first, whatever has happened; and
 //! it never had more descriptors than many systems give a process.
 //!
-//! Source: DESIGN section 8, a session is two sockets at most, and a peak gives back what it took; what a fault leaves behind would
+//! Source: docs/correctness.md, a session is two sockets at most, and a peak gives back what it took; what a fault leaves behind would
 //! be seen here.
 
 use std::time::{Duration, Instant};

@@ -1,6 +1,6 @@
 //! A UDP flow stays with its endpoint while that endpoint is in the set, whichever node it comes through.
 //!
-//! Source: the promise of README, and DESIGN section 5. What is allowed is what the honest limits name and this run can meet: a
+//! Source: the promise of README, and docs/sessions.md. What is allowed is what the honest limits name and this run can meet: a
 //! flow whose endpoint has left the set is chosen anew, more losses than the schedule has made may move others, and one that was silent
 //! for about as long as a grace lasts begins anew: it is not compared. Each is counted.
 

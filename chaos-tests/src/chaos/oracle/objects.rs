@@ -1,7 +1,7 @@
 //! The API is linearizable for each object: every answer is one that a single machine could have given, which does one thing at a
 //! time, each at some moment between its request and its answer.
 //!
-//! Source: DESIGN section 9, reads are linearizable and writes are agreed. Objects are made, replaced and removed, each time on
+//! Source: docs/correctness.md, reads are linearizable and writes are agreed. Objects are made, replaced and removed, each time on
 //! condition that they are as they were read, and no value comes twice. The search for an order is that of Wing and Gong with Lowe's
 //! memory of what was tried, by the crate `todc-utils`. It is made for each span between two rests: nobody asks for anything then, so
 //! that what was read at a rest ends one history and begins the next.

@@ -1,6 +1,6 @@
 //! No session ends without a reason of the closed list, and a cause that the run knows of.
 //!
-//! Source: DESIGN section 8, every close has a reason from one closed enum. Each node writes a line with it for every session that
+//! Source: docs/correctness.md, every close has a reason from one closed enum. Each node writes a line with it for every session that
 //! has ended. What a reason needs for a cause is in `Causes::explain`; one that is not there has none in any schedule: endpoints
 //! live, nothing is limited, and nobody is silent for an hour.
 

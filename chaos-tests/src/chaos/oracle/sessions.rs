@@ -1,6 +1,6 @@
 //! A TCP session lives as long as the process of the node that relays it, whatever becomes of the set of endpoints.
 //!
-//! Source: DESIGN section 5, the row of existing TCP sessions: they outlive the removal of their endpoint from the set.
+//! Source: docs/sessions.md, the row of existing TCP sessions: they outlive the removal of their endpoint from the set.
 
 use std::collections::BTreeMap;
 use std::io;

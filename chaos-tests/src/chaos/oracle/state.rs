@@ -1,6 +1,6 @@
 //! Nodes that have applied as much have the same state, to the byte, and share their tables out alike.
 //!
-//! Source: DESIGN section 2: `apply` is deterministic. A backup is the replicated state as each node has it, with the index it
+//! Source: ARCHITECTURE.md: `apply` is deterministic. A backup is the replicated state as each node has it, with the index it
 //! is of; backups of one index must be equal.
 
 use serde_json::Value;

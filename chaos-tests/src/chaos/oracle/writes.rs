@@ -1,6 +1,6 @@
 //! Every acknowledged write is there, once, and no read that began after it misses it.
 //!
-//! Source: DESIGN section 9: writes are acknowledged after a majority has synced them, reads are linearizable. Objects are
+//! Source: docs/correctness.md: writes are acknowledged after a majority has synced them, reads are linearizable. Objects are
 //! counters that writers raise by one through compare-and-set (`resourceVersion`), each through a node of its own. For such an
 //! object linearizability is plain arithmetic: no value is acknowledged twice; a read gives at least the highest value that
 //! was acknowledged before it began; and in the end the value is the number of acknowledged writes plus at most as many as had
