@@ -182,7 +182,12 @@ fn broken_requests(cluster: &Cluster) {
     ] {
         refused(query, api.get(&format!("{SERVICES}?{query}")), 400, "BadRequest");
     }
-    refused("an unknown kind", api.get("/apis/apps/v1/deployments"), 404, "NotFound");
+    refused(
+        "an unknown kind",
+        api.get("/apis/policy/v1/poddisruptionbudgets"),
+        404,
+        "NotFound",
+    );
     let raw: [&[u8]; 4] = [
         b"\x16\x03\x01\x02\x00\x01\x00\x01\xfc\x03\x03",
         b"GET / HTTP/9.9\r\n\r\n",

@@ -201,7 +201,7 @@ fn blocked_heartbeats_are_reported_and_failover_still_works() {
     }
     wait::until("check-host names it", || {
         let (Ok(text) | Err(text)) = scene.lab.guideway(2, "check-host");
-        text.contains("CHANGE  heartbeats of floating addresses: no heartbeats pass")
+        text.contains("CHANGE  failover heartbeats: no heartbeats pass")
             .then_some(())
             .ok_or(text)
     });

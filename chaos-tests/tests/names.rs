@@ -1,7 +1,7 @@
 //! Promise: endpoints that are given by a DNS name are those that it stands for, the same on every node: an address that comes
 //! gets sessions, one that goes keeps those it has, and a node whose resolver fails keeps up with the others.
 //!
-//! DESIGN section 6. Needs BIND: named and dig, as Debian packages them.
+//! See docs/health.md. Needs BIND: named and dig, as Debian packages them.
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
@@ -75,7 +75,7 @@ fn one_resolver_fails(cluster: &mut Cluster, names: &Named) {
     cluster.restart(2);
     wait::until("the cluster tells whose resolver fails", || {
         let told = told(cluster);
-        if told.contains("node node-3: no answer") {
+        if told.contains("node node-3: DNS query timed out") {
             Ok(())
         } else {
             Err(told)

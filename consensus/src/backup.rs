@@ -302,10 +302,7 @@ mod tests {
             assert!(read(&bytes[..place]).is_err(), "{place} bytes");
         }
         let error = read(&[&bytes, b"x".as_slice()].concat()).expect_err("more").to_string();
-        assert_eq!(
-            error,
-            "\"f\" is damaged: 1 bytes follow its end; use another copy of it"
-        );
+        assert_eq!(error, "\"f\" is corrupt: 1 trailing bytes; use another copy");
     }
 
     #[test]

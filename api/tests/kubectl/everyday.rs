@@ -137,7 +137,11 @@ async fn other_everyday_commands() {
     assert_eq!(cart["spec"]["ports"][0]["targetPort"], 8080);
 
     let manifests = manifest(MANIFESTS);
-    let rehearsed = kubectl.ok(&["apply", "--dry-run=server", "-f", path(&manifests)]).await;
+    // The route gets a warning, because a dry run does not create its Gateway.
+    let rehearsed = kubectl
+        .run(&["apply", "--dry-run=server", "-f", path(&manifests)])
+        .await;
+    let rehearsed = String::from_utf8_lossy(&rehearsed.stdout);
     assert_eq!(rehearsed.matches("created (server dry run)").count(), 4, "{rehearsed}");
     kubectl.ok(&["apply", "-f", path(&manifests)]).await;
     kubectl.ok(&["annotate", "gateway", "edge", "note=x"]).await;

@@ -58,7 +58,7 @@ async fn other_content_types_are_refused_with_those_accepted() {
     assert_eq!(status["reason"], "UnsupportedMediaType");
     let message = status["message"].as_str().expect("text");
     assert!(
-        message.contains("accepted are application/json, application/yaml"),
+        message.contains("accepted types are application/json, application/yaml"),
         "{message}"
     );
 

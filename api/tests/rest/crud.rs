@@ -102,7 +102,7 @@ async fn updates_need_the_version_and_identity_they_name() {
     client.put(&path, &second).await.expect(200);
     second["metadata"]["uid"] = json!("somebody-else");
     let other = client.put(&path, &second).await.expect(409);
-    assert!(other["message"].as_str().expect("text").contains("uid"), "{other}");
+    assert!(other["message"].as_str().expect("text").contains("UID"), "{other}");
 
     let missing = client.put(&format!("{SERVICES}/nobody"), &service("nobody", "x")).await;
     assert_eq!(missing.expect(404)["reason"], "NotFound");

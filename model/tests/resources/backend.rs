@@ -48,7 +48,7 @@ fn endpoints_that_are_refused() {
         ),
         (
             "[{hostname: db_1!.example.com, port: 80}]",
-            vec![("spec.endpoints[0].hostname", "must be lower-case letters")],
+            vec![("spec.endpoints[0].hostname", "must be a DNS name")],
         ),
         (
             long_label.as_str(),

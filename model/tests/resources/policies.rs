@@ -273,7 +273,7 @@ fn client_policies_that_are_refused() {
         (
             "timeout: {tcp: {idleTimeout: 60}}",
             "spec.timeout.tcp.idleTimeout",
-            "expected string, found number 60",
+            "60: must have a unit",
         ),
         (
             "timeout: {tcp: {userTimeout: 597h}}",

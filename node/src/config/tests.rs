@@ -81,7 +81,7 @@ fn each_rule_names_its_place_and_key() {
         ),
         (
             "name = \"a\"\n[metrics]\nlisten = \"127.0.0.1:7443\"",
-            "3:10: metrics.listen: 127.0.0.1:7443 is also api.listen; each needs an address and port of its own",
+            "3:10: metrics.listen: 127.0.0.1:7443 is also api.listen; each needs its own address and port",
         ),
         (
             "name = \"a\"\n[data]\nthreads = 0",

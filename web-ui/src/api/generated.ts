@@ -12,63 +12,59 @@ export interface components {
             /** @description Kind of the object. */
             kind?: string;
             /**
-             * @description Name, labels, versions.
+             * @description Standard object metadata.
              * @default {}
              */
             metadata: components["schemas"]["io.k8s.api.core.v1.ObjectMeta"];
-            /** @description What is wanted. */
+            /** @description Desired state. */
             spec?: components["schemas"]["io.k8s.api.core.v1.NamespaceSpec"];
-            /** @description What is. */
+            /** @description Observed state. */
             status?: components["schemas"]["io.k8s.api.core.v1.NamespaceStatus"];
         };
-        /**
-         * @description `metadata` of every object (Kubernetes ObjectMeta, the fields that have meaning here).
-         *
-         *     `selfLink` is in the schema, so that it can be sent, and dropped when it is read.
-         */
+        /** @description Standard object metadata (the fields of Kubernetes ObjectMeta that apply here). `selfLink` is accepted and ignored. */
         "io.k8s.api.core.v1.ObjectMeta": {
-            /** @description Name, unique in its kind and namespace; immutable. Empty only with `generateName`, until the server has made one. */
+            /** @description Name, unique within its kind and namespace; immutable. May be empty only with `generateName`. */
             name?: string;
-            /** @description Prefix for a name made by the server, when `name` is empty. */
+            /** @description Prefix of a name that the server generates when `name` is empty. */
             generateName?: string;
             /** @description Namespace; empty for cluster-scoped kinds. */
             namespace?: string;
-            /** @description Identity; set by the server. */
+            /** @description Unique identifier; set by the server. */
             uid?: components["schemas"]["io.k8s.api.core.v1.Uid"];
-            /** @description Replicated counter of the last change to this object, as a decimal string on the wire; set by the server. */
+            /** @description Version of the object's last change, as a decimal string; set by the server. */
             resourceVersion?: string;
             /**
              * Format: int64
-             * @description Raised with each change of the spec; set by the server.
+             * @description Incremented on each change of the spec; set by the server.
              */
             generation?: number;
-            /** @description Set by the server. */
+            /** @description When the object was created; set by the server. */
             creationTimestamp?: components["schemas"]["io.k8s.api.core.v1.Time"];
-            /** @description Set by the server while finalizers hold a deletion back; dropped when an object is read. */
+            /** @description Accepted and ignored; a delete removes the object at once. */
             deletionTimestamp?: components["schemas"]["io.k8s.api.core.v1.Time"];
             /**
              * Format: int64
-             * @description Dropped when an object is read.
+             * @description Accepted and ignored.
              */
             deletionGracePeriodSeconds?: number;
-            /** @description Selectable. */
+            /** @description Key-value pairs that label selectors match. */
             labels?: {
                 [key: string]: string;
             };
-            /** @description Free text of tools. */
+            /** @description Free-form key-value pairs for tools. */
             annotations?: {
                 [key: string]: string;
             };
-            /** @description Kept, without garbage collection. */
+            /** @description Owners of the object; stored, but there is no garbage collection. */
             ownerReferences?: components["schemas"]["io.k8s.api.core.v1.OwnerReference"][];
-            /** @description Kept, never waited for. */
+            /** @description Stored, but deletion does not wait for them. */
             finalizers?: string[];
-            /** @description Who last set which fields; kept by the API, which is what writes objects. */
+            /** @description Which manager last set which fields, for server-side apply; maintained by the API server. */
             managedFields?: components["schemas"]["io.k8s.api.core.v1.ManagedFieldsEntry"][];
             /** @description Accepted and dropped. */
             selfLink?: string;
         };
-        /** @description Identity of one object for its whole life; made by the proposer, carried in the command. */
+        /** @description Unique identifier of an object for its whole lifetime; set by the server. */
         "io.k8s.api.core.v1.Uid": string;
         /** Format: date-time */
         "io.k8s.api.core.v1.Time": string;
@@ -80,11 +76,11 @@ export interface components {
             kind: string;
             /** @description Name of the owner. */
             name: string;
-            /** @description Identity of the owner. */
+            /** @description UID of the owner. */
             uid: components["schemas"]["io.k8s.api.core.v1.Uid"];
             /** @description Whether this reference is the managing controller. */
             controller?: boolean;
-            /** @description Whether the owner's foreground deletion waits. */
+            /** @description Whether foreground deletion of the owner waits for this object. */
             blockOwnerDeletion?: boolean;
         };
         /**
@@ -129,7 +125,7 @@ export interface components {
         "io.k8s.api.core.v1.FieldsV1": Record<string, never>;
         /** @description `spec` of a Namespace. */
         "io.k8s.api.core.v1.NamespaceSpec": {
-            /** @description Kept, never waited for. */
+            /** @description Stored, but deletion does not wait for them. */
             finalizers?: string[];
         };
         /** @description `status` of a Namespace. */
@@ -148,19 +144,19 @@ export interface components {
         "io.k8s.api.core.v1.Condition": {
             /** @description Condition type, unique in its list. */
             type: string;
-            /** @description Whether it holds. */
+            /** @description `True`, `False` or `Unknown`. */
             status: components["schemas"]["io.k8s.api.core.v1.ConditionStatus"];
             /**
              * Format: int64
-             * @description `metadata.generation` that was looked at.
+             * @description The `metadata.generation` that the condition is based on.
              * @default 0
              */
             observedGeneration: number;
-            /** @description When `status` last flipped. */
+            /** @description When `status` last changed. */
             lastTransitionTime: components["schemas"]["io.k8s.api.core.v1.Time"];
-            /** @description One word for programs. */
+            /** @description Machine-readable reason, in CamelCase. */
             reason: string;
-            /** @description A sentence for the person who must fix it. */
+            /** @description Human-readable details. */
             message: string;
         };
         /**
@@ -175,32 +171,32 @@ export interface components {
             /** @description Kind of the object. */
             kind?: string;
             /**
-             * @description Name, labels, versions.
+             * @description Standard object metadata.
              * @default {}
              */
             metadata: components["schemas"]["io.k8s.api.core.v1.ObjectMeta"];
             /**
-             * @description What is wanted.
+             * @description Desired state.
              * @default {
              *       "type": "ClusterIP",
              *       "sessionAffinity": "None"
              *     }
              */
             spec: components["schemas"]["io.k8s.api.core.v1.ServiceSpec"];
-            /** @description What is. */
+            /** @description Observed state. */
             status?: components["schemas"]["io.k8s.api.core.v1.ServiceStatus"];
         };
         /** @description `spec` of a Service. */
         "io.k8s.api.core.v1.ServiceSpec": {
             /** @description Ports; needed unless the Service is headless or external. */
             ports?: components["schemas"]["io.k8s.api.core.v1.ServicePort"][];
-            /** @description Kept; endpoints come from EndpointSlices. */
+            /** @description Stored only; endpoints come from EndpointSlices. */
             selector?: {
                 [key: string]: string;
             };
-            /** @description Kept; `None` makes the Service headless. */
+            /** @description Stored only; `None` makes the Service headless. */
             clusterIP?: string;
-            /** @description Kept. */
+            /** @description Stored only; has no effect. */
             clusterIPs?: string[];
             /**
              * @description How the Service is exposed; `ExternalName` cannot be a backend.
@@ -210,7 +206,7 @@ export interface components {
             /** @description More addresses at which a Service of type LoadBalancer is served. */
             externalIPs?: string[];
             /**
-             * @description Client-IP affinity at the addresses of a Service of type LoadBalancer. Other routes take theirs from a policy.
+             * @description Client-IP affinity of every route to this Service; `affinity.type: ClientIP` in a BackendTrafficPolicy overrides it.
              * @default None
              */
             sessionAffinity: components["schemas"]["io.k8s.api.core.v1.SessionAffinity"];
@@ -220,14 +216,14 @@ export interface components {
             loadBalancerSourceRanges?: string[];
             /** @description DNS name that stands in for the Service when `type` is `ExternalName`. */
             externalName?: string;
-            /** @description Kept. */
+            /** @description Stored only; has no effect. */
             externalTrafficPolicy?: components["schemas"]["io.k8s.api.core.v1.ExternalTrafficPolicy"];
             /**
              * Format: int32
-             * @description Kept.
+             * @description Stored only; has no effect.
              */
             healthCheckNodePort?: number;
-            /** @description Whether endpoints that are not ready are published as if they were; kept. */
+            /** @description Whether endpoints that are not ready get sessions as if they were. */
             publishNotReadyAddresses?: boolean;
             /** @description The timeout of `sessionAffinity`. */
             sessionAffinityConfig?: components["schemas"]["io.k8s.api.core.v1.SessionAffinityConfig"];
@@ -235,13 +231,13 @@ export interface components {
             ipFamilies?: components["schemas"]["io.k8s.api.core.v1.IpFamily"][];
             /** @description Whether the load balancer gets an address of each family. */
             ipFamilyPolicy?: components["schemas"]["io.k8s.api.core.v1.IpFamilyPolicy"];
-            /** @description Kept. */
+            /** @description Stored only; has no effect. */
             allocateLoadBalancerNodePorts?: boolean;
             /** @description `guideway.dev/load-balancer`, or absent; a Service of another class gets no address. */
             loadBalancerClass?: string;
-            /** @description Kept. */
+            /** @description Stored only; has no effect. */
             internalTrafficPolicy?: components["schemas"]["io.k8s.api.core.v1.InternalTrafficPolicy"];
-            /** @description Kept. */
+            /** @description Stored only; has no effect. */
             trafficDistribution?: string;
         };
         /** @description One port of a Service. */
@@ -253,7 +249,7 @@ export interface components {
              * @default TCP
              */
             protocol: components["schemas"]["io.k8s.api.core.v1.IpProtocol"];
-            /** @description What is spoken on it. */
+            /** @description Application protocol of the port. */
             appProtocol?: string;
             /**
              * Format: int32
@@ -264,7 +260,7 @@ export interface components {
             targetPort?: components["schemas"]["io.k8s.api.core.v1.IntOrString"];
             /**
              * Format: int32
-             * @description Kept.
+             * @description Stored only; has no effect.
              */
             nodePort?: number;
         };
@@ -295,7 +291,7 @@ export interface components {
             /** @description For affinity by client address. */
             clientIP?: components["schemas"]["io.k8s.api.core.v1.ClientIpConfig"];
         };
-        /** @description Figures of affinity by client address. */
+        /** @description Settings of client-IP affinity. */
         "io.k8s.api.core.v1.ClientIpConfig": {
             /**
              * Format: int32
@@ -320,7 +316,7 @@ export interface components {
         "io.k8s.api.core.v1.InternalTrafficPolicy": "Cluster" | "Local";
         /** @description `status` of a Service. */
         "io.k8s.api.core.v1.ServiceStatus": {
-            /** @description Where it can be reached. */
+            /** @description Addresses of the load balancer. */
             loadBalancer?: components["schemas"]["io.k8s.api.core.v1.LoadBalancerStatus"];
             /** @description Conditions. */
             conditions?: components["schemas"]["io.k8s.api.core.v1.Condition"][];
@@ -338,7 +334,7 @@ export interface components {
             hostname?: string;
             /** @description `VIP` or `Proxy`. */
             ipMode?: string;
-            /** @description Ports, with what is wrong with them. */
+            /** @description Status of each port. */
             ports?: components["schemas"]["io.k8s.api.core.v1.LoadBalancerPortStatus"][];
         };
         /** @description One port of an entry point. */
@@ -350,7 +346,7 @@ export interface components {
             port: number;
             /** @description Transport protocol. */
             protocol: components["schemas"]["io.k8s.api.core.v1.IpProtocol"];
-            /** @description What is wrong with it. */
+            /** @description Error of the port, if any. */
             error?: string;
         };
         /** @description core/v1 Secret. */
@@ -360,7 +356,7 @@ export interface components {
             /** @description Kind of the object. */
             kind?: string;
             /**
-             * @description Name, labels, versions.
+             * @description Standard object metadata.
              * @default {}
              */
             metadata: components["schemas"]["io.k8s.api.core.v1.ObjectMeta"];
@@ -368,14 +364,14 @@ export interface components {
             data?: {
                 [key: string]: string;
             };
-            /** @description Text that goes over to `data` when the Secret is written; never shown. */
+            /** @description Write-only text that is merged into `data`. */
             stringData?: {
                 [key: string]: string;
             };
-            /** @description Whether the data cannot change any more. */
+            /** @description Whether the data is immutable. */
             immutable?: boolean;
             /**
-             * @description What the data are; immutable.
+             * @description Type of the Secret; immutable.
              * @default Opaque
              */
             type: string;
@@ -387,7 +383,7 @@ export interface components {
             /** @description Kind of the object. */
             kind?: string;
             /**
-             * @description Name, labels, versions.
+             * @description Standard object metadata.
              * @default {}
              */
             metadata: components["schemas"]["io.k8s.api.core.v1.ObjectMeta"];
@@ -395,162 +391,348 @@ export interface components {
             data?: {
                 [key: string]: string;
             };
-            /** @description Bytes, by key; none of the keys of `data`. */
+            /** @description Binary data, by key; keys must not also be in `data`. */
             binaryData?: {
                 [key: string]: string;
             };
-            /** @description Whether the data cannot change any more. */
+            /** @description Whether the data is immutable. */
             immutable?: boolean;
         };
-        /** @description Something that has happened or that a user did, and that no object shows. Each node keeps the last 1024 of both. */
+        /** @description core/v1 Endpoints. Its endpoints are added to those of the Service's EndpointSlices. */
+        "io.k8s.api.core.v1.Endpoints": {
+            /** @description Group and version of the object's schema. */
+            apiVersion?: string;
+            /** @description Kind of the object. */
+            kind?: string;
+            /**
+             * @description Standard object metadata. The name is that of the Service.
+             * @default {}
+             */
+            metadata: components["schemas"]["io.k8s.api.core.v1.ObjectMeta"];
+            /** @description Groups of addresses that have the same ports. */
+            subsets?: components["schemas"]["io.k8s.api.core.v1.EndpointSubset"][];
+        };
+        /** @description Addresses that have the same ports. */
+        "io.k8s.api.core.v1.EndpointSubset": {
+            /** @description Addresses that take new sessions. */
+            addresses?: components["schemas"]["io.k8s.api.core.v1.EndpointAddress"][];
+            /** @description Addresses that are not ready and take no new sessions. */
+            notReadyAddresses?: components["schemas"]["io.k8s.api.core.v1.EndpointAddress"][];
+            /** @description Ports of each address. */
+            ports?: components["schemas"]["io.k8s.api.core.v1.EndpointPort"][];
+        };
+        /** @description One address of an Endpoints object. */
+        "io.k8s.api.core.v1.EndpointAddress": {
+            /**
+             * Format: ip
+             * @description IPv4 or IPv6 address.
+             */
+            ip: string;
+            /** @description Hostname of the endpoint. */
+            hostname?: string;
+            /** @description Name of the host that runs the endpoint. */
+            nodeName?: string;
+            /** @description The object that the endpoint represents. */
+            targetRef?: components["schemas"]["io.k8s.api.core.v1.ObjectReference"];
+        };
+        /** @description The object that an endpoint represents (core/v1 ObjectReference); informational. */
+        "io.k8s.api.core.v1.ObjectReference": {
+            /** @description Group and version of the referent. */
+            apiVersion?: string;
+            /** @description Part of the referent, such as `spec.containers{name}`. */
+            fieldPath?: string;
+            /** @description Kind of the referent. */
+            kind?: string;
+            /** @description Name of the referent. */
+            name?: string;
+            /** @description Namespace of the referent. */
+            namespace?: string;
+            /** @description `resourceVersion` of the referent. */
+            resourceVersion?: string;
+            /** @description UID of the referent. */
+            uid?: components["schemas"]["io.k8s.api.core.v1.Uid"];
+        };
+        /** @description One port of each endpoint of a slice. */
+        "io.k8s.api.core.v1.EndpointPort": {
+            /**
+             * @description Name of the Service port that it serves; empty for the only one.
+             * @default
+             */
+            name: string;
+            /**
+             * @description Transport protocol.
+             * @default TCP
+             */
+            protocol: components["schemas"]["io.k8s.api.core.v1.IpProtocol"];
+            /**
+             * Format: int32
+             * @description Port number; if absent, the port cannot be used here.
+             */
+            port?: number;
+            /** @description Application protocol of the port. */
+            appProtocol?: string;
+        };
+        /** @description core/v1 ResourceQuota. */
+        "io.k8s.api.core.v1.ResourceQuota": {
+            /** @description Group and version of the object's schema. */
+            apiVersion?: string;
+            /** @description Kind of the object. */
+            kind?: string;
+            /**
+             * @description Standard object metadata.
+             * @default {}
+             */
+            metadata: components["schemas"]["io.k8s.api.core.v1.ObjectMeta"];
+            /**
+             * @description Desired state.
+             * @default {}
+             */
+            spec: components["schemas"]["io.k8s.api.core.v1.ResourceQuotaSpec"];
+            /** @description Observed state. */
+            status?: components["schemas"]["io.k8s.api.core.v1.ResourceQuotaStatus"];
+        };
+        /** @description `spec` of a ResourceQuota. */
+        "io.k8s.api.core.v1.ResourceQuotaSpec": {
+            /**
+             * @description Limits by resource: `count/PLURAL.GROUP`, `services`, `services.loadbalancers`, `secrets`, `configmaps`,
+             *     `guideway.dev/objects`, `guideway.dev/bytes` and `guideway.dev/plan-size`.
+             */
+            hard?: {
+                [key: string]: components["schemas"]["io.k8s.api.core.v1.IntOrString"];
+            };
+        };
+        /** @description `status` of a ResourceQuota. */
+        "io.k8s.api.core.v1.ResourceQuotaStatus": {
+            /** @description The limits that are enforced. */
+            hard?: {
+                [key: string]: string;
+            };
+            /** @description How much of each is in use. */
+            used?: {
+                [key: string]: string;
+            };
+        };
+        /** @description A cluster event or a user action. Each node keeps the last 1024 of each. */
         ".v1.Event": {
             /** @description Group and version of the object's schema. */
             apiVersion?: string;
             /** @description Kind of the object. */
             kind?: string;
-            /** @description Name and identity. */
+            /** @description Standard object metadata. */
             metadata?: Record<string, never>;
-            /** @description What it is about. */
+            /** @description The object that the event is about. */
             involvedObject?: {
-                /** @description Group and version. */
+                /** @description API group and version of the object. */
                 apiVersion?: string;
-                /** @description Kind. */
+                /** @description Kind of the object. */
                 kind?: string;
-                /** @description Namespace; absent where there is none. */
-                namespace?: string;
-                /** @description Name. */
+                /** @description Name of the object. */
                 name?: string;
-                /** @description Identity. */
+                /** @description UID of the object. */
                 uid?: string;
+                /** @description Namespace of the object; absent if it is cluster-scoped. */
+                namespace?: string;
             };
             /**
-             * @description Whether somebody should look at it.
+             * @description Normal, or Warning if the event may need attention.
              * @enum {string}
              */
             type?: "Normal" | "Warning";
-            /** @description What has happened, in one word: docs/api.md lists them, docs/diagnosis.md those of causes of trouble. */
+            /** @description Machine-readable reason. See docs/api.md, and docs/diagnosis.md for the reasons of diagnoses. */
             reason?: string;
-            /** @description The same as a sentence. */
+            /** @description Human-readable description. */
             message?: string;
-            /** @description Who says so. */
+            /** @description The component that reported the event. */
             source?: {
                 /** @description Always guideway. */
                 component?: string;
             };
-            /** @description Who says so, by a longer name. */
+            /** @description Qualified name of the component that reported the event. */
             reportingComponent?: string;
             /** @description Always empty. */
             reportingInstance?: string;
             /**
              * Format: int64
-             * @description How often the user has done it.
+             * @description Number of times the event occurred.
              */
             count?: number;
             /**
              * Format: date-time
-             * @description When it first happened.
+             * @description Time of the first occurrence.
              */
             firstTimestamp?: string;
             /**
              * Format: date-time
-             * @description When it last happened.
+             * @description Time of the last occurrence.
              */
             lastTimestamp?: string;
         };
-        /** @description Who the caller is. */
+        /** @description A read-only description of a stored kind. */
+        "io.k8s.apiextensions.v1.CustomResourceDefinition": {
+            /** @description Group and version of the object's schema. */
+            apiVersion?: string;
+            /** @description Kind of the object. */
+            kind?: string;
+            /** @description Standard object metadata. */
+            metadata?: Record<string, never>;
+            /** @description Names, scope, versions and schemas. */
+            spec?: {
+                /** @description API group. */
+                group?: string;
+                /** @description Names of the resource. */
+                names?: {
+                    /** @description Kind of an object. */
+                    kind?: string;
+                    /** @description Kind of a list. */
+                    listKind?: string;
+                    /** @description Plural name, as in URL paths. */
+                    plural?: string;
+                    /** @description Singular name. */
+                    singular?: string;
+                    /** @description Short names for kubectl. */
+                    shortNames?: string[];
+                };
+                /** @description Namespaced or Cluster. */
+                scope?: string;
+                /** @description Served versions. */
+                versions?: {
+                    /** @description Name of the version. */
+                    name?: string;
+                    /** @description Always true. */
+                    served?: boolean;
+                    /** @description Whether objects are stored in this version. */
+                    storage?: boolean;
+                    /** @description Subresources by name. */
+                    subresources?: Record<string, never>;
+                    /** @description Schema of this version. */
+                    schema?: {
+                        /** @description Structural OpenAPI v3 schema. */
+                        openAPIV3Schema?: Record<string, never>;
+                    };
+                }[];
+            };
+            /** @description Accepted names and stored versions. */
+            status?: {
+                /** @description The same as spec.names. */
+                acceptedNames?: {
+                    /** @description Kind of an object. */
+                    kind?: string;
+                    /** @description Kind of a list. */
+                    listKind?: string;
+                    /** @description Plural name, as in URL paths. */
+                    plural?: string;
+                    /** @description Singular name. */
+                    singular?: string;
+                    /** @description Short names for kubectl. */
+                    shortNames?: string[];
+                };
+                /** @description NamesAccepted and Established. */
+                conditions?: {
+                    /** @description Type of the condition. */
+                    type?: string;
+                    /** @description Always True. */
+                    status?: string;
+                    /** @description Always BuiltIn. */
+                    reason?: string;
+                }[];
+                /** @description The version in which objects are stored. */
+                storedVersions?: string[];
+            };
+        };
+        /** @description Reports the caller's user name and groups. */
         "io.k8s.authentication.v1.SelfSubjectReview": {
             /** @description Group and version of the object's schema. */
             apiVersion?: string;
             /** @description Kind of the object. */
             kind?: string;
-            /** @description Name and identity. */
+            /** @description Standard object metadata. */
             metadata?: Record<string, never>;
-            /** @description The answer. */
+            /** @description The result of authentication. */
             status?: {
-                /** @description Who the caller is. */
+                /** @description The authenticated user. */
                 userInfo?: {
-                    /** @description Name. */
+                    /** @description Name of the user. */
                     username?: string;
-                    /** @description Groups. */
+                    /** @description Groups of the user. */
                     groups?: string[];
                 };
             };
         };
-        /** @description Whether the caller may do something. */
+        /** @description Checks whether the caller may perform an action. */
         "io.k8s.authorization.v1.SelfSubjectAccessReview": {
             /** @description Group and version of the object's schema. */
             apiVersion?: string;
             /** @description Kind of the object. */
             kind?: string;
-            /** @description Name and identity. */
+            /** @description Standard object metadata. */
             metadata?: Record<string, never>;
-            /** @description What is asked. */
+            /** @description The action to check. Exactly one of resourceAttributes and nonResourceAttributes must be set. */
             spec?: {
-                /** @description Something on objects. */
+                /** @description An action on a resource. */
                 resourceAttributes?: {
-                    /** @description Verb such as get; * is every one. */
+                    /** @description Verb such as get; * means all. */
                     verb?: string;
                     /** @description API group. */
                     group?: string;
-                    /** @description Version; of no matter. */
+                    /** @description API version; ignored. */
                     version?: string;
-                    /** @description Plural name. */
+                    /** @description Plural name of the resource. */
                     resource?: string;
-                    /** @description Sub-resource such as status. */
+                    /** @description Subresource such as status. */
                     subresource?: string;
-                    /** @description Namespace; empty for all of them, and for what is in none. */
+                    /** @description Namespace; empty for all namespaces and for cluster-scoped resources. */
                     namespace?: string;
-                    /** @description Name; empty for all. */
+                    /** @description Name of the object; empty for all objects. */
                     name?: string;
                 };
-                /** @description Something on a path. */
+                /** @description An action on a non-resource URL. */
                 nonResourceAttributes?: {
                     /** @description HTTP method in lower case. */
                     verb?: string;
-                    /** @description Path such as /metrics. */
+                    /** @description URL path such as /metrics. */
                     path?: string;
                 };
             };
-            /** @description The answer. */
+            /** @description The authorization decision. */
             status?: {
-                /** @description Whether it may be done. */
+                /** @description Whether the action is allowed. */
                 allowed?: boolean;
-                /** @description What allows it. */
+                /** @description The binding and role that allow it. */
                 reason?: string;
             };
         };
-        /** @description Whether someone may do something. */
+        /** @description Checks whether a user or group may perform an action. */
         "io.k8s.authorization.v1.SubjectAccessReview": {
             /** @description Group and version of the object's schema. */
             apiVersion?: string;
             /** @description Kind of the object. */
             kind?: string;
-            /** @description Name and identity. */
+            /** @description Standard object metadata. */
             metadata?: Record<string, never>;
-            /** @description What is asked, and about whom. */
+            /** @description The action to check, and the user or groups to check it for. */
             spec?: {
-                /** @description Something on objects. */
+                /** @description An action on a resource. */
                 resourceAttributes?: {
-                    /** @description Verb such as get; * is every one. */
+                    /** @description Verb such as get; * means all. */
                     verb?: string;
                     /** @description API group. */
                     group?: string;
-                    /** @description Version; of no matter. */
+                    /** @description API version; ignored. */
                     version?: string;
-                    /** @description Plural name. */
+                    /** @description Plural name of the resource. */
                     resource?: string;
-                    /** @description Sub-resource such as status. */
+                    /** @description Subresource such as status. */
                     subresource?: string;
-                    /** @description Namespace; empty for all of them, and for what is in none. */
+                    /** @description Namespace; empty for all namespaces and for cluster-scoped resources. */
                     namespace?: string;
-                    /** @description Name; empty for all. */
+                    /** @description Name of the object; empty for all objects. */
                     name?: string;
                 };
-                /** @description Something on a path. */
+                /** @description An action on a non-resource URL. */
                 nonResourceAttributes?: {
                     /** @description HTTP method in lower case. */
                     verb?: string;
-                    /** @description Path such as /metrics. */
+                    /** @description URL path such as /metrics. */
                     path?: string;
                 };
                 /** @description Name of the user. */
@@ -558,46 +740,46 @@ export interface components {
                 /** @description Groups of the user. */
                 groups?: string[];
             };
-            /** @description The answer. */
+            /** @description The authorization decision. */
             status?: {
-                /** @description Whether it may be done. */
+                /** @description Whether the action is allowed. */
                 allowed?: boolean;
-                /** @description What allows it. */
+                /** @description The binding and role that allow it. */
                 reason?: string;
             };
         };
-        /** @description Whether someone may do something in one namespace. */
+        /** @description Checks whether a user or group may perform an action in one namespace. */
         "io.k8s.authorization.v1.LocalSubjectAccessReview": {
             /** @description Group and version of the object's schema. */
             apiVersion?: string;
             /** @description Kind of the object. */
             kind?: string;
-            /** @description Name and identity. */
+            /** @description Standard object metadata. */
             metadata?: Record<string, never>;
-            /** @description What is asked, and about whom. */
+            /** @description The action to check, and the user or groups to check it for. */
             spec?: {
-                /** @description Something on objects. */
+                /** @description An action on a resource. */
                 resourceAttributes?: {
-                    /** @description Verb such as get; * is every one. */
+                    /** @description Verb such as get; * means all. */
                     verb?: string;
                     /** @description API group. */
                     group?: string;
-                    /** @description Version; of no matter. */
+                    /** @description API version; ignored. */
                     version?: string;
-                    /** @description Plural name. */
+                    /** @description Plural name of the resource. */
                     resource?: string;
-                    /** @description Sub-resource such as status. */
+                    /** @description Subresource such as status. */
                     subresource?: string;
-                    /** @description Namespace; empty for all of them, and for what is in none. */
+                    /** @description Namespace; empty for all namespaces and for cluster-scoped resources. */
                     namespace?: string;
-                    /** @description Name; empty for all. */
+                    /** @description Name of the object; empty for all objects. */
                     name?: string;
                 };
-                /** @description Something on a path. */
+                /** @description An action on a non-resource URL. */
                 nonResourceAttributes?: {
                     /** @description HTTP method in lower case. */
                     verb?: string;
-                    /** @description Path such as /metrics. */
+                    /** @description URL path such as /metrics. */
                     path?: string;
                 };
                 /** @description Name of the user. */
@@ -605,48 +787,48 @@ export interface components {
                 /** @description Groups of the user. */
                 groups?: string[];
             };
-            /** @description The answer. */
+            /** @description The authorization decision. */
             status?: {
-                /** @description Whether it may be done. */
+                /** @description Whether the action is allowed. */
                 allowed?: boolean;
-                /** @description What allows it. */
+                /** @description The binding and role that allow it. */
                 reason?: string;
             };
         };
-        /** @description All that the caller may do in a namespace. */
+        /** @description Lists the actions that the caller may perform in a namespace. */
         "io.k8s.authorization.v1.SelfSubjectRulesReview": {
             /** @description Group and version of the object's schema. */
             apiVersion?: string;
             /** @description Kind of the object. */
             kind?: string;
-            /** @description Name and identity. */
+            /** @description Standard object metadata. */
             metadata?: Record<string, never>;
-            /** @description Where. */
+            /** @description The namespace to list rules for. */
             spec?: {
                 /** @description Name of the namespace. */
                 namespace?: string;
             };
-            /** @description The rules that the caller holds. */
+            /** @description The RBAC rules that apply to the caller. */
             status?: {
                 /** @description Rules on resources. */
                 resourceRules?: {
-                    /** @description Verbs. */
+                    /** @description Allowed verbs. */
                     verbs?: string[];
                     /** @description API groups. */
                     apiGroups?: string[];
                     /** @description Resources. */
                     resources?: string[];
-                    /** @description Names; none means all. */
+                    /** @description Object names; empty means all. */
                     resourceNames?: string[];
                 }[];
-                /** @description Rules on paths. */
+                /** @description Rules on non-resource URLs. */
                 nonResourceRules?: {
-                    /** @description Methods. */
+                    /** @description Allowed HTTP methods. */
                     verbs?: string[];
-                    /** @description Paths. */
+                    /** @description URL paths. */
                     nonResourceURLs?: string[];
                 }[];
-                /** @description Whether rules are missing; never so here. */
+                /** @description Whether rules are missing; always false. */
                 incomplete?: boolean;
             };
         };
@@ -657,68 +839,64 @@ export interface components {
             /** @description Kind of the object. */
             kind?: string;
             /**
-             * @description Name, labels, versions.
+             * @description Standard object metadata.
              * @default {}
              */
             metadata: components["schemas"]["io.k8s.discovery.v1.ObjectMeta"];
-            /** @description What the addresses are; immutable. */
+            /** @description Type of the addresses; immutable. */
             addressType: components["schemas"]["io.k8s.discovery.v1.AddressType"];
             /**
-             * @description Where connections can go.
+             * @description The endpoints.
              * @default []
              */
             endpoints: components["schemas"]["io.k8s.discovery.v1.SliceEndpoint"][];
             /** @description Ports of each endpoint; empty means none. */
             ports?: components["schemas"]["io.k8s.discovery.v1.EndpointPort"][];
         };
-        /**
-         * @description `metadata` of every object (Kubernetes ObjectMeta, the fields that have meaning here).
-         *
-         *     `selfLink` is in the schema, so that it can be sent, and dropped when it is read.
-         */
+        /** @description Standard object metadata (the fields of Kubernetes ObjectMeta that apply here). `selfLink` is accepted and ignored. */
         "io.k8s.discovery.v1.ObjectMeta": {
-            /** @description Name, unique in its kind and namespace; immutable. Empty only with `generateName`, until the server has made one. */
+            /** @description Name, unique within its kind and namespace; immutable. May be empty only with `generateName`. */
             name?: string;
-            /** @description Prefix for a name made by the server, when `name` is empty. */
+            /** @description Prefix of a name that the server generates when `name` is empty. */
             generateName?: string;
             /** @description Namespace; empty for cluster-scoped kinds. */
             namespace?: string;
-            /** @description Identity; set by the server. */
+            /** @description Unique identifier; set by the server. */
             uid?: components["schemas"]["io.k8s.discovery.v1.Uid"];
-            /** @description Replicated counter of the last change to this object, as a decimal string on the wire; set by the server. */
+            /** @description Version of the object's last change, as a decimal string; set by the server. */
             resourceVersion?: string;
             /**
              * Format: int64
-             * @description Raised with each change of the spec; set by the server.
+             * @description Incremented on each change of the spec; set by the server.
              */
             generation?: number;
-            /** @description Set by the server. */
+            /** @description When the object was created; set by the server. */
             creationTimestamp?: components["schemas"]["io.k8s.discovery.v1.Time"];
-            /** @description Set by the server while finalizers hold a deletion back; dropped when an object is read. */
+            /** @description Accepted and ignored; a delete removes the object at once. */
             deletionTimestamp?: components["schemas"]["io.k8s.discovery.v1.Time"];
             /**
              * Format: int64
-             * @description Dropped when an object is read.
+             * @description Accepted and ignored.
              */
             deletionGracePeriodSeconds?: number;
-            /** @description Selectable. */
+            /** @description Key-value pairs that label selectors match. */
             labels?: {
                 [key: string]: string;
             };
-            /** @description Free text of tools. */
+            /** @description Free-form key-value pairs for tools. */
             annotations?: {
                 [key: string]: string;
             };
-            /** @description Kept, without garbage collection. */
+            /** @description Owners of the object; stored, but there is no garbage collection. */
             ownerReferences?: components["schemas"]["io.k8s.discovery.v1.OwnerReference"][];
-            /** @description Kept, never waited for. */
+            /** @description Stored, but deletion does not wait for them. */
             finalizers?: string[];
-            /** @description Who last set which fields; kept by the API, which is what writes objects. */
+            /** @description Which manager last set which fields, for server-side apply; maintained by the API server. */
             managedFields?: components["schemas"]["io.k8s.discovery.v1.ManagedFieldsEntry"][];
             /** @description Accepted and dropped. */
             selfLink?: string;
         };
-        /** @description Identity of one object for its whole life; made by the proposer, carried in the command. */
+        /** @description Unique identifier of an object for its whole lifetime; set by the server. */
         "io.k8s.discovery.v1.Uid": string;
         /** Format: date-time */
         "io.k8s.discovery.v1.Time": string;
@@ -730,11 +908,11 @@ export interface components {
             kind: string;
             /** @description Name of the owner. */
             name: string;
-            /** @description Identity of the owner. */
+            /** @description UID of the owner. */
             uid: components["schemas"]["io.k8s.discovery.v1.Uid"];
             /** @description Whether this reference is the managing controller. */
             controller?: boolean;
-            /** @description Whether the owner's foreground deletion waits. */
+            /** @description Whether foreground deletion of the owner waits for this object. */
             blockOwnerDeletion?: boolean;
         };
         /**
@@ -778,41 +956,41 @@ export interface components {
         "io.k8s.discovery.v1.FieldsType": "FieldsV1";
         "io.k8s.discovery.v1.FieldsV1": Record<string, never>;
         /**
-         * @description What the addresses of an EndpointSlice are.
+         * @description Type of the addresses of an EndpointSlice.
          * @enum {string}
          */
         "io.k8s.discovery.v1.AddressType": "IPv4" | "IPv6" | "FQDN";
         /** @description One endpoint of an EndpointSlice. */
         "io.k8s.discovery.v1.SliceEndpoint": {
-            /** @description Addresses of the one endpoint, all alike; the first is used. */
+            /** @description Interchangeable addresses of the endpoint; only the first is used. */
             addresses: string[];
-            /** @description Whether it serves. */
+            /** @description Readiness of the endpoint. */
             conditions?: components["schemas"]["io.k8s.discovery.v1.EndpointConditions"];
-            /** @description Its own host name. */
+            /** @description Hostname of the endpoint. */
             hostname?: string;
-            /** @description What it stands for. */
+            /** @description The object that the endpoint represents. */
             targetRef?: components["schemas"]["io.k8s.discovery.v1.ObjectReference"];
-            /** @description The machine it runs on. */
+            /** @description Name of the host that runs the endpoint. */
             nodeName?: string;
-            /** @description Where it is. */
+            /** @description Zone of the endpoint. */
             zone?: string;
-            /** @description Who should use it. */
+            /** @description Topology hints. */
             hints?: components["schemas"]["io.k8s.discovery.v1.EndpointHints"];
-            /** @description Labels of its place, from `v1beta1`. */
+            /** @description Topology labels, from `v1beta1`. */
             deprecatedTopology?: {
                 [key: string]: string;
             };
         };
-        /** @description Whether an endpoint serves; absent means unknown. */
+        /** @description Readiness of an endpoint; absent means unknown. */
         "io.k8s.discovery.v1.EndpointConditions": {
             /** @description Takes new connections; absent means true. */
             ready?: boolean;
-            /** @description Answers, perhaps while it terminates; absent means as `ready`. */
+            /** @description Serves traffic, possibly while terminating; absent means true. */
             serving?: boolean;
             /** @description Is being shut down; absent means false. */
             terminating?: boolean;
         };
-        /** @description What an endpoint stands for (core/v1 ObjectReference); for people and tools. */
+        /** @description The object that an endpoint represents (core/v1 ObjectReference); informational. */
         "io.k8s.discovery.v1.ObjectReference": {
             /** @description Group and version of the referent. */
             apiVersion?: string;
@@ -826,10 +1004,10 @@ export interface components {
             namespace?: string;
             /** @description `resourceVersion` of the referent. */
             resourceVersion?: string;
-            /** @description Identity of the referent. */
+            /** @description UID of the referent. */
             uid?: components["schemas"]["io.k8s.discovery.v1.Uid"];
         };
-        /** @description Who should use an endpoint. */
+        /** @description Topology hints of an endpoint. */
         "io.k8s.discovery.v1.EndpointHints": {
             /** @description Zones that should use it. */
             forZones?: components["schemas"]["io.k8s.discovery.v1.ForZone"][];
@@ -860,10 +1038,10 @@ export interface components {
             protocol: components["schemas"]["io.k8s.discovery.v1.IpProtocol"];
             /**
              * Format: int32
-             * @description Number; absent means that the consumer decides, which leaves nothing to connect to here.
+             * @description Port number; if absent, the port cannot be used here.
              */
             port?: number;
-            /** @description What is spoken on it. */
+            /** @description Application protocol of the port. */
             appProtocol?: string;
         };
         /**
@@ -878,63 +1056,59 @@ export interface components {
             /** @description Kind of the object. */
             kind?: string;
             /**
-             * @description Name, labels, versions.
+             * @description Standard object metadata.
              * @default {}
              */
             metadata: components["schemas"]["io.k8s.networking.gateway.v1.ObjectMeta"];
-            /** @description What is wanted. */
+            /** @description Desired state. */
             spec: components["schemas"]["io.k8s.networking.gateway.v1.GatewayClassSpec"];
-            /** @description What is. */
+            /** @description Observed state. */
             status?: components["schemas"]["io.k8s.networking.gateway.v1.GatewayClassStatus"];
         };
-        /**
-         * @description `metadata` of every object (Kubernetes ObjectMeta, the fields that have meaning here).
-         *
-         *     `selfLink` is in the schema, so that it can be sent, and dropped when it is read.
-         */
+        /** @description Standard object metadata (the fields of Kubernetes ObjectMeta that apply here). `selfLink` is accepted and ignored. */
         "io.k8s.networking.gateway.v1.ObjectMeta": {
-            /** @description Name, unique in its kind and namespace; immutable. Empty only with `generateName`, until the server has made one. */
+            /** @description Name, unique within its kind and namespace; immutable. May be empty only with `generateName`. */
             name?: string;
-            /** @description Prefix for a name made by the server, when `name` is empty. */
+            /** @description Prefix of a name that the server generates when `name` is empty. */
             generateName?: string;
             /** @description Namespace; empty for cluster-scoped kinds. */
             namespace?: string;
-            /** @description Identity; set by the server. */
+            /** @description Unique identifier; set by the server. */
             uid?: components["schemas"]["io.k8s.networking.gateway.v1.Uid"];
-            /** @description Replicated counter of the last change to this object, as a decimal string on the wire; set by the server. */
+            /** @description Version of the object's last change, as a decimal string; set by the server. */
             resourceVersion?: string;
             /**
              * Format: int64
-             * @description Raised with each change of the spec; set by the server.
+             * @description Incremented on each change of the spec; set by the server.
              */
             generation?: number;
-            /** @description Set by the server. */
+            /** @description When the object was created; set by the server. */
             creationTimestamp?: components["schemas"]["io.k8s.networking.gateway.v1.Time"];
-            /** @description Set by the server while finalizers hold a deletion back; dropped when an object is read. */
+            /** @description Accepted and ignored; a delete removes the object at once. */
             deletionTimestamp?: components["schemas"]["io.k8s.networking.gateway.v1.Time"];
             /**
              * Format: int64
-             * @description Dropped when an object is read.
+             * @description Accepted and ignored.
              */
             deletionGracePeriodSeconds?: number;
-            /** @description Selectable. */
+            /** @description Key-value pairs that label selectors match. */
             labels?: {
                 [key: string]: string;
             };
-            /** @description Free text of tools. */
+            /** @description Free-form key-value pairs for tools. */
             annotations?: {
                 [key: string]: string;
             };
-            /** @description Kept, without garbage collection. */
+            /** @description Owners of the object; stored, but there is no garbage collection. */
             ownerReferences?: components["schemas"]["io.k8s.networking.gateway.v1.OwnerReference"][];
-            /** @description Kept, never waited for. */
+            /** @description Stored, but deletion does not wait for them. */
             finalizers?: string[];
-            /** @description Who last set which fields; kept by the API, which is what writes objects. */
+            /** @description Which manager last set which fields, for server-side apply; maintained by the API server. */
             managedFields?: components["schemas"]["io.k8s.networking.gateway.v1.ManagedFieldsEntry"][];
             /** @description Accepted and dropped. */
             selfLink?: string;
         };
-        /** @description Identity of one object for its whole life; made by the proposer, carried in the command. */
+        /** @description Unique identifier of an object for its whole lifetime; set by the server. */
         "io.k8s.networking.gateway.v1.Uid": string;
         /** Format: date-time */
         "io.k8s.networking.gateway.v1.Time": string;
@@ -946,11 +1120,11 @@ export interface components {
             kind: string;
             /** @description Name of the owner. */
             name: string;
-            /** @description Identity of the owner. */
+            /** @description UID of the owner. */
             uid: components["schemas"]["io.k8s.networking.gateway.v1.Uid"];
             /** @description Whether this reference is the managing controller. */
             controller?: boolean;
-            /** @description Whether the owner's foreground deletion waits. */
+            /** @description Whether foreground deletion of the owner waits for this object. */
             blockOwnerDeletion?: boolean;
         };
         /**
@@ -999,10 +1173,10 @@ export interface components {
             controllerName: string;
             /** @description Parameters of the class. */
             parametersRef?: components["schemas"]["io.k8s.networking.gateway.v1.ReferentReference"];
-            /** @description For people. */
+            /** @description Human-readable description. */
             description?: string;
         };
-        /** @description An object of any kind, perhaps in another namespace, such as a bundle of certificate authorities. */
+        /** @description An object of any kind, possibly in another namespace, such as a CA bundle. */
         "io.k8s.networking.gateway.v1.ReferentReference": {
             /** @description Group of the referent; empty for the core group. */
             group: string;
@@ -1024,19 +1198,19 @@ export interface components {
         "io.k8s.networking.gateway.v1.Condition": {
             /** @description Condition type, unique in its list. */
             type: string;
-            /** @description Whether it holds. */
+            /** @description `True`, `False` or `Unknown`. */
             status: components["schemas"]["io.k8s.networking.gateway.v1.ConditionStatus"];
             /**
              * Format: int64
-             * @description `metadata.generation` that was looked at.
+             * @description The `metadata.generation` that the condition is based on.
              * @default 0
              */
             observedGeneration: number;
-            /** @description When `status` last flipped. */
+            /** @description When `status` last changed. */
             lastTransitionTime: components["schemas"]["io.k8s.networking.gateway.v1.Time"];
-            /** @description One word for programs. */
+            /** @description Machine-readable reason, in CamelCase. */
             reason: string;
-            /** @description A sentence for the person who must fix it. */
+            /** @description Human-readable details. */
             message: string;
         };
         /**
@@ -1056,13 +1230,13 @@ export interface components {
             /** @description Kind of the object. */
             kind?: string;
             /**
-             * @description Name, labels, versions.
+             * @description Standard object metadata.
              * @default {}
              */
             metadata: components["schemas"]["io.k8s.networking.gateway.v1.ObjectMeta"];
-            /** @description What is wanted. */
+            /** @description Desired state. */
             spec: components["schemas"]["io.k8s.networking.gateway.v1.GatewaySpec"];
-            /** @description What is. */
+            /** @description Observed state. */
             status?: components["schemas"]["io.k8s.networking.gateway.v1.GatewayStatus"];
         };
         /** @description `spec` of a Gateway. */
@@ -1071,13 +1245,16 @@ export interface components {
             gatewayClassName: string;
             /** @description Listeners, by unique name. */
             listeners: components["schemas"]["io.k8s.networking.gateway.v1.Listener"][];
-            /** @description Addresses that clients dial; none means one from an IPAddressPool with `autoAssign`, or else the data address of each node. */
+            /**
+             * @description Addresses that clients connect to; none means one from an IPAddressPool with `autoAssign`, or else the data address of each
+             *     node.
+             */
             addresses?: components["schemas"]["io.k8s.networking.gateway.v1.GatewayAddress"][];
-            /** @description Labels, annotations and parameters of what an implementation creates. */
+            /** @description Labels, annotations and parameters for the resources that an implementation creates. */
             infrastructure?: components["schemas"]["io.k8s.networking.gateway.v1.GatewayInfrastructure"];
             /** @description Which ListenerSets may attach. */
             allowedListeners?: components["schemas"]["io.k8s.networking.gateway.v1.AllowedListeners"];
-            /** @description TLS toward clients of HTTPS listeners and toward backends. */
+            /** @description TLS toward clients of listeners of mode Terminate and toward backends. */
             tls?: components["schemas"]["io.k8s.networking.gateway.v1.GatewayTls"];
         };
         /** @description A port and protocol on each address of a Gateway. */
@@ -1108,19 +1285,19 @@ export interface components {
         /** @description TLS toward the clients of a listener. */
         "io.k8s.networking.gateway.v1.ListenerTls": {
             /**
-             * @description Where TLS ends.
+             * @description Whether TLS is terminated or passed through.
              * @default Terminate
              */
             mode: components["schemas"]["io.k8s.networking.gateway.v1.TlsMode"];
             /** @description Certificates and keys. */
             certificateRefs?: components["schemas"]["io.k8s.networking.gateway.v1.SecretReference"][];
-            /** @description Options of implementations, keys prefixed by a domain. */
+            /** @description Implementation-specific options, with domain-prefixed keys. */
             options?: {
                 [key: string]: string;
             };
         };
         /**
-         * @description Where TLS ends.
+         * @description Whether TLS is terminated or passed through.
          * @enum {string}
          */
         "io.k8s.networking.gateway.v1.TlsMode": "Terminate" | "Passthrough";
@@ -1144,23 +1321,23 @@ export interface components {
         /** @description Which routes may attach to a listener. */
         "io.k8s.networking.gateway.v1.AllowedRoutes": {
             /**
-             * @description From which namespaces.
+             * @description Namespaces whose routes may attach.
              * @default {
              *       "from": "Same"
              *     }
              */
             namespaces: components["schemas"]["io.k8s.networking.gateway.v1.RouteNamespaces"];
-            /** @description Of which kinds; empty means those that the protocol carries. */
+            /** @description Route kinds that may attach; empty means those that the protocol supports. */
             kinds?: components["schemas"]["io.k8s.networking.gateway.v1.RouteGroupKind"][];
         };
         /** @description Namespaces whose routes may attach. */
         "io.k8s.networking.gateway.v1.RouteNamespaces": {
             /**
-             * @description Which.
+             * @description `All`, `Selector` or `Same`.
              * @default Same
              */
             from: components["schemas"]["io.k8s.networking.gateway.v1.RouteNamespaceScope"];
-            /** @description By labels, when `from` is `Selector`. */
+            /** @description Namespace label selector, when `from` is `Selector`. */
             selector?: components["schemas"]["io.k8s.networking.gateway.v1.LabelSelector"];
         };
         /**
@@ -1196,23 +1373,23 @@ export interface components {
             /** @description The kind. */
             kind: string;
         };
-        /** @description An address that is wanted. */
+        /** @description A requested address. */
         "io.k8s.networking.gateway.v1.GatewayAddress": {
             /**
              * @description `IPAddress`, `Hostname`, `NamedAddress` or `domain/path`.
              * @default IPAddress
              */
             type: string;
-            /** @description The address; absent asks for one to be given. */
+            /** @description The address; if absent, one is assigned. */
             value?: string;
         };
         /** @description `infrastructure` of a Gateway. */
         "io.k8s.networking.gateway.v1.GatewayInfrastructure": {
-            /** @description Labels for what is created. */
+            /** @description Labels for generated resources. */
             labels?: {
                 [key: string]: string;
             };
-            /** @description Annotations for what is created. */
+            /** @description Annotations for generated resources. */
             annotations?: {
                 [key: string]: string;
             };
@@ -1231,7 +1408,7 @@ export interface components {
         /** @description Which ListenerSets may attach to a Gateway. */
         "io.k8s.networking.gateway.v1.AllowedListeners": {
             /**
-             * @description From which namespaces.
+             * @description Namespaces whose ListenerSets may attach.
              * @default {
              *       "from": "None"
              *     }
@@ -1241,11 +1418,11 @@ export interface components {
         /** @description Namespaces whose ListenerSets may attach. */
         "io.k8s.networking.gateway.v1.ListenerNamespaces": {
             /**
-             * @description Which.
+             * @description `All`, `Selector`, `Same` or `None`.
              * @default None
              */
             from: components["schemas"]["io.k8s.networking.gateway.v1.ListenerNamespaceScope"];
-            /** @description By labels, when `from` is `Selector`. */
+            /** @description Namespace label selector, when `from` is `Selector`. */
             selector?: components["schemas"]["io.k8s.networking.gateway.v1.LabelSelector"];
         };
         /**
@@ -1257,19 +1434,19 @@ export interface components {
         "io.k8s.networking.gateway.v1.GatewayTls": {
             /** @description Toward backends. */
             backend?: components["schemas"]["io.k8s.networking.gateway.v1.GatewayBackendTls"];
-            /** @description Toward the clients of HTTPS listeners. */
+            /** @description Toward the clients of listeners of mode Terminate. */
             frontend?: components["schemas"]["io.k8s.networking.gateway.v1.FrontendTls"];
         };
         /** @description TLS toward backends. */
         "io.k8s.networking.gateway.v1.GatewayBackendTls": {
-            /** @description Certificate and key that are shown to backends. */
+            /** @description Client certificate and key that are presented to backends. */
             clientCertificateRef?: components["schemas"]["io.k8s.networking.gateway.v1.SecretReference"];
         };
-        /** @description TLS toward the clients of HTTPS listeners. */
+        /** @description TLS toward the clients of listeners of mode Terminate. */
         "io.k8s.networking.gateway.v1.FrontendTls": {
-            /** @description For ports without their own. */
+            /** @description Default for ports that are not in `perPort`. */
             default: components["schemas"]["io.k8s.networking.gateway.v1.FrontendTlsConfig"];
-            /** @description For single ports. */
+            /** @description Overrides for individual ports. */
             perPort?: components["schemas"]["io.k8s.networking.gateway.v1.PortFrontendTls"][];
         };
         /** @description TLS toward clients. */
@@ -1279,16 +1456,16 @@ export interface components {
         };
         /** @description How client certificates are checked. */
         "io.k8s.networking.gateway.v1.FrontendValidation": {
-            /** @description Certificate authorities. */
+            /** @description Trusted CA certificates. */
             caCertificateRefs: components["schemas"]["io.k8s.networking.gateway.v1.ReferentReference"][];
             /**
-             * @description What becomes of clients without a valid certificate.
+             * @description What happens to clients without a valid certificate.
              * @default AllowValidOnly
              */
             mode: components["schemas"]["io.k8s.networking.gateway.v1.FrontendValidationMode"];
         };
         /**
-         * @description What becomes of clients without a valid certificate.
+         * @description What happens to clients without a valid certificate.
          * @enum {string}
          */
         "io.k8s.networking.gateway.v1.FrontendValidationMode": "AllowValidOnly" | "AllowInsecureFallback";
@@ -1296,10 +1473,10 @@ export interface components {
         "io.k8s.networking.gateway.v1.PortFrontendTls": {
             /**
              * Format: int32
-             * @description The port; each once.
+             * @description The port; must be unique.
              */
             port: number;
-            /** @description Its TLS. */
+            /** @description TLS settings of the port. */
             tls: components["schemas"]["io.k8s.networking.gateway.v1.FrontendTlsConfig"];
         };
         /** @description `status` of a Gateway. */
@@ -1308,7 +1485,7 @@ export interface components {
             addresses?: components["schemas"]["io.k8s.networking.gateway.v1.GatewayStatusAddress"][];
             /** @description `Accepted`, `Programmed`. */
             conditions?: components["schemas"]["io.k8s.networking.gateway.v1.Condition"][];
-            /** @description One for each listener. */
+            /** @description Status of each listener. */
             listeners?: components["schemas"]["io.k8s.networking.gateway.v1.ListenerStatus"][];
             /**
              * Format: int32
@@ -1326,12 +1503,12 @@ export interface components {
             /** @description The address. */
             value: string;
         };
-        /** @description What became of one listener. */
+        /** @description Status of one listener. */
         "io.k8s.networking.gateway.v1.ListenerStatus": {
             /** @description Name of the listener. */
             name: string;
             /**
-             * @description Route kinds that it takes.
+             * @description Route kinds that the listener supports.
              * @default []
              */
             supportedKinds: components["schemas"]["io.k8s.networking.gateway.v1.RouteGroupKind"][];
@@ -1350,13 +1527,13 @@ export interface components {
             /** @description Kind of the object. */
             kind?: string;
             /**
-             * @description Name, labels, versions.
+             * @description Standard object metadata.
              * @default {}
              */
             metadata: components["schemas"]["io.k8s.networking.gateway.v1.ObjectMeta"];
-            /** @description What is wanted. */
+            /** @description Desired state. */
             spec: components["schemas"]["io.k8s.networking.gateway.v1.ListenerSetSpec"];
-            /** @description What is. */
+            /** @description Observed state. */
             status?: components["schemas"]["io.k8s.networking.gateway.v1.ListenerSetStatus"];
         };
         /** @description `spec` of a ListenerSet. */
@@ -1387,7 +1564,7 @@ export interface components {
         "io.k8s.networking.gateway.v1.ListenerSetStatus": {
             /** @description `Accepted`, `Programmed`. */
             conditions?: components["schemas"]["io.k8s.networking.gateway.v1.Condition"][];
-            /** @description One for each listener. */
+            /** @description Status of each listener. */
             listeners?: components["schemas"]["io.k8s.networking.gateway.v1.ListenerStatus"][];
         };
         /** @description gateway.networking.k8s.io/v1 TCPRoute. */
@@ -1397,13 +1574,13 @@ export interface components {
             /** @description Kind of the object. */
             kind?: string;
             /**
-             * @description Name, labels, versions.
+             * @description Standard object metadata.
              * @default {}
              */
             metadata: components["schemas"]["io.k8s.networking.gateway.v1.ObjectMeta"];
-            /** @description What is wanted. */
+            /** @description Desired state. */
             spec: components["schemas"]["io.k8s.networking.gateway.v1.RouteSpec"];
-            /** @description What is. */
+            /** @description Observed state. */
             status?: components["schemas"]["io.k8s.networking.gateway.v1.RouteStatus"];
         };
         /** @description `spec` of a TCPRoute and a UDPRoute; part of that of a TLSRoute. */
@@ -1441,7 +1618,7 @@ export interface components {
         "io.k8s.networking.gateway.v1.RouteRule": {
             /** @description Name of the rule. */
             name?: string;
-            /** @description Where its sessions go. An invalid one keeps its share, which is refused. */
+            /** @description Backends of the rule. An invalid backendRef keeps its share of the sessions, and those sessions are refused. */
             backendRefs: components["schemas"]["io.k8s.networking.gateway.v1.BackendRef"][];
         };
         /** @description Where a rule sends its traffic, with its share. */
@@ -1477,11 +1654,11 @@ export interface components {
             /** @description One entry for each parentRef that belongs to this controller. */
             parents: components["schemas"]["io.k8s.networking.gateway.v1.RouteParentStatus"][];
         };
-        /** @description What became of one parentRef. */
+        /** @description Status of the route for one parentRef. */
         "io.k8s.networking.gateway.v1.RouteParentStatus": {
             /** @description The parentRef, defaults filled in. */
             parentRef: components["schemas"]["io.k8s.networking.gateway.v1.ParentReference"];
-            /** @description Who wrote this entry. */
+            /** @description The controller that wrote this entry. */
             controllerName: string;
             /** @description `Accepted`, `ResolvedRefs`. */
             conditions: components["schemas"]["io.k8s.networking.gateway.v1.Condition"][];
@@ -1493,13 +1670,13 @@ export interface components {
             /** @description Kind of the object. */
             kind?: string;
             /**
-             * @description Name, labels, versions.
+             * @description Standard object metadata.
              * @default {}
              */
             metadata: components["schemas"]["io.k8s.networking.gateway.v1.ObjectMeta"];
-            /** @description What is wanted. */
+            /** @description Desired state. */
             spec: components["schemas"]["io.k8s.networking.gateway.v1.RouteSpec"];
-            /** @description What is. */
+            /** @description Observed state. */
             status?: components["schemas"]["io.k8s.networking.gateway.v1.RouteStatus"];
         };
         /** @description gateway.networking.k8s.io/v1 TLSRoute. */
@@ -1509,13 +1686,13 @@ export interface components {
             /** @description Kind of the object. */
             kind?: string;
             /**
-             * @description Name, labels, versions.
+             * @description Standard object metadata.
              * @default {}
              */
             metadata: components["schemas"]["io.k8s.networking.gateway.v1.ObjectMeta"];
-            /** @description What is wanted. */
+            /** @description Desired state. */
             spec: components["schemas"]["io.k8s.networking.gateway.v1.TlsRouteSpec"];
-            /** @description What is. */
+            /** @description Observed state. */
             status?: components["schemas"]["io.k8s.networking.gateway.v1.RouteStatus"];
         };
         /** @description `spec` of a TLSRoute. */
@@ -1524,10 +1701,7 @@ export interface components {
             parentRefs?: components["schemas"]["io.k8s.networking.gateway.v1.ParentReference"][];
             /** @description Exactly one; up to sixteen in `v1alpha2`, of which the first is served. */
             rules: components["schemas"]["io.k8s.networking.gateway.v1.RouteRule"][];
-            /**
-             * @description Names that clients ask for (SNI), perhaps with a wildcard as first label. Optional only in `v1alpha2`, where none
-             *     means all.
-             */
+            /** @description SNI hostnames, optionally with a wildcard as first label. Optional only in `v1alpha2`, where none means all. */
             hostnames: string[];
         };
         /** @description gateway.networking.k8s.io/v1 ReferenceGrant. It has no status. */
@@ -1537,18 +1711,18 @@ export interface components {
             /** @description Kind of the object. */
             kind?: string;
             /**
-             * @description Name, labels, versions.
+             * @description Standard object metadata.
              * @default {}
              */
             metadata: components["schemas"]["io.k8s.networking.gateway.v1.ObjectMeta"];
-            /** @description What is allowed. */
+            /** @description The references that are allowed. */
             spec: components["schemas"]["io.k8s.networking.gateway.v1.ReferenceGrantSpec"];
         };
         /** @description `spec` of a ReferenceGrant: each of `from` may refer to each of `to`. */
         "io.k8s.networking.gateway.v1.ReferenceGrantSpec": {
-            /** @description Who may refer. */
+            /** @description The objects that may refer. */
             from: components["schemas"]["io.k8s.networking.gateway.v1.ReferenceGrantFrom"][];
-            /** @description To what in the grant's own namespace. */
+            /** @description The objects in the grant's namespace that they may refer to. */
             to: components["schemas"]["io.k8s.networking.gateway.v1.ReferenceGrantTo"][];
         };
         /** @description Objects that may refer: all of a kind in one namespace. */
@@ -1576,22 +1750,22 @@ export interface components {
             /** @description Kind of the object. */
             kind?: string;
             /**
-             * @description Name, labels, versions.
+             * @description Standard object metadata.
              * @default {}
              */
             metadata: components["schemas"]["io.k8s.networking.gateway.v1.ObjectMeta"];
-            /** @description What is wanted. */
+            /** @description Desired state. */
             spec: components["schemas"]["io.k8s.networking.gateway.v1.BackendTlsPolicySpec"];
-            /** @description What is. */
+            /** @description Observed state. */
             status?: components["schemas"]["io.k8s.networking.gateway.v1.PolicyStatus"];
         };
         /** @description `spec` of a BackendTLSPolicy. */
         "io.k8s.networking.gateway.v1.BackendTlsPolicySpec": {
             /** @description Services, or ports of them by `sectionName`. */
             targetRefs: components["schemas"]["io.k8s.networking.gateway.v1.PolicyTarget"][];
-            /** @description How endpoints prove who they are. */
+            /** @description How endpoint certificates are verified. */
             validation: components["schemas"]["io.k8s.networking.gateway.v1.BackendTlsValidation"];
-            /** @description Options of implementations, keys prefixed by a domain. */
+            /** @description Implementation-specific options, with domain-prefixed keys. */
             options?: {
                 [key: string]: string;
             };
@@ -1607,41 +1781,41 @@ export interface components {
             /** @description Part of the target: a listener of a Gateway or ListenerSet, a port of a Service; absent means all of it. */
             sectionName?: string;
         };
-        /** @description How endpoints prove who they are. Either `caCertificateRefs` or `wellKnownCACertificates` is set. */
+        /** @description How endpoint certificates are verified. Either `caCertificateRefs` or `wellKnownCACertificates` is set. */
         "io.k8s.networking.gateway.v1.BackendTlsValidation": {
-            /** @description Bundles of certificate authorities: ConfigMaps or Secrets with the key `ca.crt`. */
+            /** @description CA bundles: ConfigMaps or Secrets with the key `ca.crt`. */
             caCertificateRefs?: components["schemas"]["io.k8s.networking.gateway.v1.LocalObjectReference"][];
-            /** @description `System` for the authorities that the machine trusts. */
+            /** @description `System` to use the node's system trust store. */
             wellKnownCACertificates?: string;
-            /** @description SNI toward endpoints, and the name that their certificate must carry unless `subjectAltNames` says other. */
+            /** @description SNI sent to endpoints. Their certificate must match it unless `subjectAltNames` is set. */
             hostname: string;
-            /** @description Names of which the certificate must carry one. */
+            /** @description Subject alternative names; the certificate must have at least one of them. */
             subjectAltNames?: components["schemas"]["io.k8s.networking.gateway.v1.SubjectAltName"][];
         };
-        /** @description A name in a certificate. */
+        /** @description A subject alternative name (SAN). */
         "io.k8s.networking.gateway.v1.SubjectAltName": {
             /** @description Which of the other two fields is set. */
             type: components["schemas"]["io.k8s.networking.gateway.v1.SubjectAltNameType"];
-            /** @description DNS name, perhaps with a wildcard as first label. */
+            /** @description DNS name, optionally with a wildcard as first label. */
             hostname?: string;
             /** @description URI, such as a SPIFFE identity. */
             uri?: string;
         };
         /**
-         * @description What a name in a certificate is.
+         * @description Type of a subject alternative name.
          * @enum {string}
          */
         "io.k8s.networking.gateway.v1.SubjectAltNameType": "Hostname" | "URI";
         /** @description `status` of a policy. */
         "io.k8s.networking.gateway.v1.PolicyStatus": {
-            /** @description What became of the policy, by ancestor. */
+            /** @description Status of the policy for each ancestor. */
             ancestors: components["schemas"]["io.k8s.networking.gateway.v1.PolicyAncestorStatus"][];
         };
-        /** @description What became of a policy for one ancestor of its targets. */
+        /** @description Status of a policy for one ancestor of its targets. */
         "io.k8s.networking.gateway.v1.PolicyAncestorStatus": {
             /** @description The ancestor, such as a Gateway, defaults filled in. */
             ancestorRef: components["schemas"]["io.k8s.networking.gateway.v1.ParentReference"];
-            /** @description Who wrote this entry. */
+            /** @description The controller that wrote this entry. */
             controllerName: string;
             /** @description `Accepted`, `ResolvedRefs`. */
             conditions: components["schemas"]["io.k8s.networking.gateway.v1.Condition"][];
@@ -1653,63 +1827,59 @@ export interface components {
             /** @description Kind of the object. */
             kind?: string;
             /**
-             * @description Name, labels, versions.
+             * @description Standard object metadata.
              * @default {}
              */
             metadata: components["schemas"]["dev.guideway.v1alpha1.ObjectMeta"];
-            /** @description What is wanted. */
+            /** @description Desired state. */
             spec: components["schemas"]["dev.guideway.v1alpha1.BackendSpec"];
-            /** @description What is. */
+            /** @description Observed state. */
             status?: components["schemas"]["dev.guideway.v1alpha1.BackendStatus"];
         };
-        /**
-         * @description `metadata` of every object (Kubernetes ObjectMeta, the fields that have meaning here).
-         *
-         *     `selfLink` is in the schema, so that it can be sent, and dropped when it is read.
-         */
+        /** @description Standard object metadata (the fields of Kubernetes ObjectMeta that apply here). `selfLink` is accepted and ignored. */
         "dev.guideway.v1alpha1.ObjectMeta": {
-            /** @description Name, unique in its kind and namespace; immutable. Empty only with `generateName`, until the server has made one. */
+            /** @description Name, unique within its kind and namespace; immutable. May be empty only with `generateName`. */
             name?: string;
-            /** @description Prefix for a name made by the server, when `name` is empty. */
+            /** @description Prefix of a name that the server generates when `name` is empty. */
             generateName?: string;
             /** @description Namespace; empty for cluster-scoped kinds. */
             namespace?: string;
-            /** @description Identity; set by the server. */
+            /** @description Unique identifier; set by the server. */
             uid?: components["schemas"]["dev.guideway.v1alpha1.Uid"];
-            /** @description Replicated counter of the last change to this object, as a decimal string on the wire; set by the server. */
+            /** @description Version of the object's last change, as a decimal string; set by the server. */
             resourceVersion?: string;
             /**
              * Format: int64
-             * @description Raised with each change of the spec; set by the server.
+             * @description Incremented on each change of the spec; set by the server.
              */
             generation?: number;
-            /** @description Set by the server. */
+            /** @description When the object was created; set by the server. */
             creationTimestamp?: components["schemas"]["dev.guideway.v1alpha1.Time"];
-            /** @description Set by the server while finalizers hold a deletion back; dropped when an object is read. */
+            /** @description Accepted and ignored; a delete removes the object at once. */
             deletionTimestamp?: components["schemas"]["dev.guideway.v1alpha1.Time"];
             /**
              * Format: int64
-             * @description Dropped when an object is read.
+             * @description Accepted and ignored.
              */
             deletionGracePeriodSeconds?: number;
-            /** @description Selectable. */
+            /** @description Key-value pairs that label selectors match. */
             labels?: {
                 [key: string]: string;
             };
-            /** @description Free text of tools. */
+            /** @description Free-form key-value pairs for tools. */
             annotations?: {
                 [key: string]: string;
             };
-            /** @description Kept, without garbage collection. */
+            /** @description Owners of the object; stored, but there is no garbage collection. */
             ownerReferences?: components["schemas"]["dev.guideway.v1alpha1.OwnerReference"][];
-            /** @description Kept, never waited for. */
+            /** @description Stored, but deletion does not wait for them. */
             finalizers?: string[];
-            /** @description Who last set which fields; kept by the API, which is what writes objects. */
+            /** @description Which manager last set which fields, for server-side apply; maintained by the API server. */
             managedFields?: components["schemas"]["dev.guideway.v1alpha1.ManagedFieldsEntry"][];
             /** @description Accepted and dropped. */
             selfLink?: string;
         };
-        /** @description Identity of one object for its whole life; made by the proposer, carried in the command. */
+        /** @description Unique identifier of an object for its whole lifetime; set by the server. */
         "dev.guideway.v1alpha1.Uid": string;
         /** Format: date-time */
         "dev.guideway.v1alpha1.Time": string;
@@ -1721,11 +1891,11 @@ export interface components {
             kind: string;
             /** @description Name of the owner. */
             name: string;
-            /** @description Identity of the owner. */
+            /** @description UID of the owner. */
             uid: components["schemas"]["dev.guideway.v1alpha1.Uid"];
             /** @description Whether this reference is the managing controller. */
             controller?: boolean;
-            /** @description Whether the owner's foreground deletion waits. */
+            /** @description Whether foreground deletion of the owner waits for this object. */
             blockOwnerDeletion?: boolean;
         };
         /**
@@ -1770,9 +1940,9 @@ export interface components {
         "dev.guideway.v1alpha1.FieldsV1": Record<string, never>;
         /** @description `spec` of a Backend. */
         "dev.guideway.v1alpha1.BackendSpec": {
-            /** @description Where connections can go; each address and port once. */
+            /** @description The endpoints; each address and port must be unique. */
             endpoints: components["schemas"]["dev.guideway.v1alpha1.BackendEndpoint"][];
-            /** @description Whether they are checked; a BackendTrafficPolicy with a health check goes first. */
+            /** @description Health checks of the endpoints; a health check in a BackendTrafficPolicy takes precedence. */
             healthCheck?: components["schemas"]["dev.guideway.v1alpha1.HealthCheck"];
         };
         /** @description One endpoint of a Backend, by `ip` or by `hostname`. */
@@ -1795,67 +1965,70 @@ export interface components {
              * @default 1
              */
             weight: number;
-            /** @description Where it is. */
+            /** @description Zone of the endpoint. */
             zone?: string;
         };
-        /** @description Whether endpoints are checked, and what is done without those that are down. */
+        /** @description Health checks of endpoints, and how unhealthy endpoints are handled. */
         "dev.guideway.v1alpha1.HealthCheck": {
-            /** @description Probes that every node sends to every endpoint; absent means that endpoints are not checked. */
+            /** @description Active health checks: every node probes every endpoint. Absent means off. */
             active?: components["schemas"]["dev.guideway.v1alpha1.ActiveHealthCheck"];
-            /** @description Each node leaves an endpoint out for a while at which its own sessions fail; absent means that it does not. */
+            /**
+             * @description Passive health checks (outlier detection): each node temporarily ejects an endpoint at which its own sessions fail. Absent
+             *     means off.
+             */
             passive?: components["schemas"]["dev.guideway.v1alpha1.PassiveHealthCheck"];
             /**
              * Format: int32
-             * @description With fewer endpoints of a backendRef up than this, in percent, new sessions go to all of them; 0 uses none that is
-             *     down. Default: all are used when none is up.
+             * @description If fewer than this percentage of a backendRef's endpoints are healthy, new sessions go to all of them; 0 never uses an
+             *     unhealthy endpoint. Default: all are used only when none is healthy.
              */
             panicThreshold?: number;
-            /** @description What becomes of TCP sessions whose endpoint is agreed to be down. UDP flows always go elsewhere. */
+            /** @description What happens to TCP sessions when the cluster marks their endpoint down. UDP flows always move to another endpoint. */
             sessionsOnDown?: components["schemas"]["dev.guideway.v1alpha1.SessionsOnDown"];
-            /** @description Whether an endpoint that comes up, or is added to others, takes its weight in steps; absent means at once. */
+            /** @description Ramps up the weight of an endpoint that recovers or is added to others; absent means full weight at once. */
             slowStart?: components["schemas"]["dev.guideway.v1alpha1.SlowStart"];
         };
-        /** @description Probes that every node sends. */
+        /** @description Active health checks, run by every node. */
         "dev.guideway.v1alpha1.ActiveHealthCheck": {
             /**
-             * @description What is asked.
+             * @description Type of the probe.
              * @default TCP
              */
             type: components["schemas"]["dev.guideway.v1alpha1.ActiveHealthCheckType"];
-            /** @description From one probe to the next while nothing changes. Default 500ms. */
+            /** @description Interval between probes while the endpoint's state is stable. Default 500ms. */
             interval?: components["schemas"]["dev.guideway.v1alpha1.Duration"];
-            /** @description How long a probe may take. Default: the interval. */
+            /** @description Timeout of a probe. Default: the interval. */
             timeout?: components["schemas"]["dev.guideway.v1alpha1.Duration"];
             /**
              * Format: int32
-             * @description Probes in a row that must fail until the endpoint is down for a node. Default 3.
+             * @description Consecutive failed probes after which a node considers the endpoint down. Default 3.
              */
             unhealthyThreshold?: number;
             /**
              * Format: int32
-             * @description Probes in a row that must pass until it is up again. Default 2.
+             * @description Consecutive successful probes after which it is up again. Default 2.
              */
             healthyThreshold?: number;
-            /** @description Where probes go, if not to the endpoint itself. */
+            /** @description Another address or port to probe instead of the endpoint's. */
             overrides?: components["schemas"]["dev.guideway.v1alpha1.HealthCheckOverrides"];
-            /** @description With type HTTP. */
+            /** @description Settings for type HTTP. */
             http?: components["schemas"]["dev.guideway.v1alpha1.HttpActiveHealthCheck"];
-            /** @description With type TCP; absent means that a connection is enough. */
+            /** @description Settings for type TCP; absent means that a successful connect is enough. */
             tcp?: components["schemas"]["dev.guideway.v1alpha1.TcpActiveHealthCheck"];
-            /** @description With type UDP. */
+            /** @description Settings for type UDP. */
             udp?: components["schemas"]["dev.guideway.v1alpha1.UdpActiveHealthCheck"];
-            /** @description With type TLS; absent means that any certificate is good. */
+            /** @description Settings for type TLS; absent means that any certificate is accepted. */
             tls?: components["schemas"]["dev.guideway.v1alpha1.TlsActiveHealthCheck"];
-            /** @description With type DNS. */
+            /** @description Settings for type DNS. */
             dns?: components["schemas"]["dev.guideway.v1alpha1.DnsActiveHealthCheck"];
         };
         /**
-         * @description What is asked.
+         * @description Type of a probe.
          * @enum {string}
          */
         "dev.guideway.v1alpha1.ActiveHealthCheckType": "TCP" | "HTTP" | "UDP" | "DNS" | "PostgreSQL" | "Redis" | "MQTT" | "SMTP" | "TLS" | "MySQL";
         "dev.guideway.v1alpha1.Duration": string;
-        /** @description Where probes go, if not to the endpoint itself. */
+        /** @description Another address or port to probe instead of the endpoint's. */
         "dev.guideway.v1alpha1.HealthCheckOverrides": {
             /**
              * Format: int32
@@ -1868,107 +2041,110 @@ export interface components {
              */
             ip?: string;
         };
-        /** @description A request by HTTP/1.1. */
+        /** @description An HTTP/1.1 probe. */
         "dev.guideway.v1alpha1.HttpActiveHealthCheck": {
-            /** @description What is asked for, such as `/primary`. Default `/`. */
+            /** @description Request path, such as `/primary`. Default `/`. */
             path?: string;
-            /** @description Default GET. */
+            /** @description Request method. Default GET. */
             method?: string;
-            /** @description The `Host` header. Default: the address that is asked. */
+            /** @description The `Host` header. Default: the probed address. */
             hostname?: string;
-            /** @description Status codes that are good. Default 200. */
+            /** @description Status codes that count as healthy. Default 200. */
             expectedStatuses?: number[];
-            /** @description What the first 64 KiB of the body must have in them. Default: nothing. */
+            /** @description Payload that the first 64 KiB of the response body must contain. Default: none. */
             expectedResponse?: components["schemas"]["dev.guideway.v1alpha1.HealthCheckPayload"];
         };
-        /** @description Bytes, as text or in base64. */
+        /** @description A payload, as text or in base64. */
         "dev.guideway.v1alpha1.HealthCheckPayload": {
             /**
-             * @description Which of the two it is.
+             * @description Encoding of the payload.
              * @default Text
              */
             type: components["schemas"]["dev.guideway.v1alpha1.HealthCheckPayloadType"];
-            /** @description With type Text. */
+            /** @description The payload, with type Text. */
             text?: string;
             /**
              * Format: byte
-             * @description With type Binary.
+             * @description The payload in base64, with type Binary.
              */
             binary?: string;
         };
         /**
-         * @description How bytes are written down.
+         * @description Encoding of a payload.
          * @enum {string}
          */
         "dev.guideway.v1alpha1.HealthCheckPayloadType": "Text" | "Binary";
-        /** @description What is exchanged on a TCP connection. */
+        /** @description The exchange of a TCP probe. */
         "dev.guideway.v1alpha1.TcpActiveHealthCheck": {
-            /** @description What is sent first. Default: nothing. */
+            /** @description Payload to send after connecting. Default: none. */
             send?: components["schemas"]["dev.guideway.v1alpha1.HealthCheckPayload"];
-            /** @description What the first 64 KiB that come then must have in them. Default: nothing. */
+            /** @description Payload that the first 64 KiB of the response must contain. Default: none. */
             receive?: components["schemas"]["dev.guideway.v1alpha1.HealthCheckPayload"];
         };
-        /** @description A datagram and the answer to it. */
+        /** @description The datagram of a UDP probe and its expected reply. */
         "dev.guideway.v1alpha1.UdpActiveHealthCheck": {
-            /** @description What is sent. */
+            /** @description Payload to send. */
             send?: components["schemas"]["dev.guideway.v1alpha1.HealthCheckPayload"];
-            /** @description What a datagram that comes back must have in it. Default: anything. */
+            /** @description Payload that the reply must contain. Default: any reply passes. */
             receive?: components["schemas"]["dev.guideway.v1alpha1.HealthCheckPayload"];
         };
         /** @description A TLS handshake. */
         "dev.guideway.v1alpha1.TlsActiveHealthCheck": {
-            /** @description The name that is asked for (SNI). Default: none. */
+            /** @description Server name to send (SNI). Default: none. */
             hostname?: string;
             /**
-             * @description Certificates of authorities, in PEM: one of them must have signed the endpoint's, which must be for `hostname`, or
-             *     without one for the address.
+             * @description CA certificates in PEM. One of them must have signed the endpoint's certificate, which must match `hostname`, or without
+             *     one the address.
              */
             caCertificates?: string;
-            /** @description `System`: the authorities that the machine trusts, instead. */
+            /** @description `System` to use the node's system trust store instead. */
             wellKnownCACertificates?: string;
         };
-        /** @description A question to a name server. */
+        /** @description A DNS probe. */
         "dev.guideway.v1alpha1.DnsActiveHealthCheck": {
-            /** @description The name whose start of authority is asked for. Default: the root. */
+            /** @description The name whose SOA record is queried. Default: the root. */
             name?: string;
         };
         /**
-         * @description Sessions themselves tell: an endpoint that refuses or times out, resets before its first byte, or whose UDP port is
-         *     unreachable, is left out by the node that meets it so.
+         * @description Passive health checks (outlier detection): a node ejects an endpoint that refuses connections, times out, resets before its
+         *     first byte, or whose UDP port is unreachable.
          */
         "dev.guideway.v1alpha1.PassiveHealthCheck": {
             /**
              * Format: int32
-             * @description Failures in a row after which the endpoint is left out. Default 5.
+             * @description Consecutive failures after which the endpoint is ejected. Default 5.
              */
             consecutiveLocalOriginFailures?: number;
             /**
              * Format: int32
-             * @description Share of the attempts within an interval, in percent, that fail when it is left out; judged from 20 attempts on.
-             *     Default: not judged.
+             * @description Percentage of failed attempts within an interval at which the endpoint is ejected; needs at least 20 attempts. Default:
+             *     off.
              */
             failurePercentageThreshold?: number;
-            /** @description How long attempts are added up for `failurePercentageThreshold`. Default 3s. */
+            /** @description Interval over which attempts are counted for `failurePercentageThreshold`. Default 3s. */
             interval?: components["schemas"]["dev.guideway.v1alpha1.Duration"];
-            /** @description How long the endpoint is left out the first time; each time that follows soon it is twice as long. Default 30s. */
+            /** @description Duration of the first ejection; it doubles with each ejection that follows soon after. Default 30s. */
             baseEjectionTime?: components["schemas"]["dev.guideway.v1alpha1.Duration"];
-            /** @description How long it is left out at most. Default 300s, or `baseEjectionTime` if that is longer. */
+            /** @description Maximum duration of an ejection. Default 300s, or `baseEjectionTime` if that is longer. */
             maxEjectionTime?: components["schemas"]["dev.guideway.v1alpha1.Duration"];
             /**
              * Format: int32
-             * @description Endpoints of a backendRef that may be out at once, in percent, with those that are agreed to be down; nor may so many
-             *     be that fewer than `panicThreshold` are left. Default 50.
+             * @description Maximum percentage of a backendRef's endpoints that may be ejected at once, counting those that the cluster has marked
+             *     down. Ejection also never leaves fewer than `panicThreshold`. Default 50.
              */
             maxEjectionPercent?: number;
         };
         /**
-         * @description What becomes of TCP sessions whose endpoint is agreed to be down.
+         * @description What happens to TCP sessions when the cluster marks their endpoint down.
          * @enum {string}
          */
         "dev.guideway.v1alpha1.SessionsOnDown": "Keep" | "Close";
-        /** @description How an endpoint takes its weight that comes up, or is added to others. */
+        /** @description Weight ramp of an endpoint that recovers or is added to others. */
         "dev.guideway.v1alpha1.SlowStart": {
-            /** @description How long it takes until the endpoint has all of it: it starts with a quarter, and has another after each third. */
+            /**
+             * @description Duration of the ramp: the endpoint starts at a quarter of its weight, and gains another quarter after each third of the
+             *     window.
+             */
             window: components["schemas"]["dev.guideway.v1alpha1.Duration"];
         };
         /** @description `status` of a Backend. */
@@ -1980,19 +2156,19 @@ export interface components {
         "dev.guideway.v1alpha1.Condition": {
             /** @description Condition type, unique in its list. */
             type: string;
-            /** @description Whether it holds. */
+            /** @description `True`, `False` or `Unknown`. */
             status: components["schemas"]["dev.guideway.v1alpha1.ConditionStatus"];
             /**
              * Format: int64
-             * @description `metadata.generation` that was looked at.
+             * @description The `metadata.generation` that the condition is based on.
              * @default 0
              */
             observedGeneration: number;
-            /** @description When `status` last flipped. */
+            /** @description When `status` last changed. */
             lastTransitionTime: components["schemas"]["dev.guideway.v1alpha1.Time"];
-            /** @description One word for programs. */
+            /** @description Machine-readable reason, in CamelCase. */
             reason: string;
-            /** @description A sentence for the person who must fix it. */
+            /** @description Human-readable details. */
             message: string;
         };
         /**
@@ -2007,37 +2183,39 @@ export interface components {
             /** @description Kind of the object. */
             kind?: string;
             /**
-             * @description Name, labels, versions.
+             * @description Standard object metadata.
              * @default {}
              */
             metadata: components["schemas"]["dev.guideway.v1alpha1.ObjectMeta"];
-            /** @description What is wanted. */
+            /** @description Desired state. */
             spec: components["schemas"]["dev.guideway.v1alpha1.ClientTrafficPolicySpec"];
-            /** @description What is. */
+            /** @description Observed state. */
             status?: components["schemas"]["dev.guideway.v1alpha1.PolicyStatus"];
         };
         /** @description `spec` of a ClientTrafficPolicy. */
         "dev.guideway.v1alpha1.ClientTrafficPolicySpec": {
             /** @description Gateways and ListenerSets in the policy's namespace, or listeners of them by `sectionName`. */
             targetRefs: components["schemas"]["dev.guideway.v1alpha1.PolicyTarget"][];
-            /** @description How long things may take. */
+            /** @description Timeouts toward clients. */
             timeout?: components["schemas"]["dev.guideway.v1alpha1.ClientTimeout"];
-            /** @description Who may connect, by source address; absent means everyone. */
+            /** @description Source address ACL; absent allows every client. */
             authorization?: components["schemas"]["dev.guideway.v1alpha1.Authorization"];
             /** @description What counts as one client for the limits of this policy. */
             client?: components["schemas"]["dev.guideway.v1alpha1.ClientIdentity"];
-            /** @description How clients that this policy refuses learn of it. */
+            /** @description How this policy refuses a client. */
             refusalAction?: components["schemas"]["dev.guideway.v1alpha1.RefusalAction"];
-            /** @description Bounds of connections. */
+            /** @description Connection and rate limits. */
             connection?: components["schemas"]["dev.guideway.v1alpha1.ClientConnection"];
             /** @description TCP keepalive toward clients; absent means off. */
             tcpKeepalive?: components["schemas"]["dev.guideway.v1alpha1.TcpKeepalive"];
-            /** @description Bounds of UDP flows. */
+            /** @description UDP flow and rate limits. */
             udp?: components["schemas"]["dev.guideway.v1alpha1.ClientUdp"];
             /** @description PROXY protocol from load balancers in front of the listener; absent means off. */
             proxyProtocol?: components["schemas"]["dev.guideway.v1alpha1.ClientProxyProtocol"];
-            /** @description Certificates that clients show where their TLS ends; absent means that none is asked for. */
+            /** @description Client certificate authentication (mTLS) where TLS is terminated; absent means that no certificate is requested. */
             clientCertificate?: components["schemas"]["dev.guideway.v1alpha1.ClientCertificate"];
+            /** @description The TLS handshake of listeners of mode Terminate. */
+            tls?: components["schemas"]["dev.guideway.v1alpha1.ClientTls"];
         };
         /** @description An object in the policy's own namespace, or a part of it, that a policy is for. */
         "dev.guideway.v1alpha1.PolicyTarget": {
@@ -2050,7 +2228,7 @@ export interface components {
             /** @description Part of the target: a listener of a Gateway or ListenerSet, a port of a Service; absent means all of it. */
             sectionName?: string;
         };
-        /** @description How long things toward clients may take. */
+        /** @description Timeouts toward clients. */
         "dev.guideway.v1alpha1.ClientTimeout": {
             /** @description TCP and TLS sessions. */
             tcp?: components["schemas"]["dev.guideway.v1alpha1.ClientTcpTimeout"];
@@ -2059,47 +2237,46 @@ export interface components {
         };
         /** @description Timeouts of TCP and TLS sessions. */
         "dev.guideway.v1alpha1.ClientTcpTimeout": {
-            /** @description A session without a byte either way for this long is closed. Default 1h. */
+            /** @description Closes a session that has had no data in either direction for this long. Default 1h. */
             idleTimeout?: components["schemas"]["dev.guideway.v1alpha1.Duration"];
             /** @description How long sent bytes may stay unacknowledged (`TCP_USER_TIMEOUT`, RFC 5482). Default: the kernel's. */
             userTimeout?: components["schemas"]["dev.guideway.v1alpha1.Duration"];
         };
         /** @description Timeouts of listeners of protocol TLS. */
         "dev.guideway.v1alpha1.ClientTlsTimeout": {
-            /** @description Time for a whole ClientHello, and in Terminate mode for the whole handshake. Default 5s. */
+            /** @description Timeout for the complete ClientHello, and in Terminate mode for the whole handshake. Default 5s. */
             handshakeTimeout?: components["schemas"]["dev.guideway.v1alpha1.Duration"];
         };
-        /** @description Who may connect, by source address. */
+        /** @description Source address ACL. */
         "dev.guideway.v1alpha1.Authorization": {
             /**
-             * @description What holds for an address that is in no network of the rules.
+             * @description Action for an address that matches no rule.
              * @default Deny
              */
             defaultAction: components["schemas"]["dev.guideway.v1alpha1.AuthorizationAction"];
             /**
-             * @description Networks, and what holds for their addresses. Where several have an address, the longest prefix decides; at most
-             *     100 000 networks in all rules together.
+             * @description Rules by client CIDR. The longest matching prefix wins; at most 100 000 CIDRs in all rules together.
              * @default []
              */
             rules: components["schemas"]["dev.guideway.v1alpha1.AuthorizationRule"][];
         };
         /**
-         * @description What holds for a client.
+         * @description Whether a client is allowed or denied.
          * @enum {string}
          */
         "dev.guideway.v1alpha1.AuthorizationAction": "Allow" | "Deny";
-        /** @description What holds for the clients of some networks. */
+        /** @description An action for the clients in some CIDRs. */
         "dev.guideway.v1alpha1.AuthorizationRule": {
-            /** @description What it is called, for people. */
+            /** @description Descriptive name of the rule. */
             name?: string;
-            /** @description What holds. */
+            /** @description Whether matching clients are allowed or denied. */
             action: components["schemas"]["dev.guideway.v1alpha1.AuthorizationAction"];
-            /** @description For whom. */
+            /** @description The clients that the rule matches. */
             principal: components["schemas"]["dev.guideway.v1alpha1.AuthorizationPrincipal"];
         };
-        /** @description Clients that a rule is for. */
+        /** @description The clients that a rule matches. */
         "dev.guideway.v1alpha1.AuthorizationPrincipal": {
-            /** @description Their networks; an address alone is a network of one. IPv4-mapped IPv6 addresses are IPv4. */
+            /** @description Client CIDRs or single addresses. IPv4-mapped IPv6 addresses count as IPv4. */
             clientCIDRs: components["schemas"]["dev.guideway.v1alpha1.CIDR"][];
         };
         "dev.guideway.v1alpha1.CIDR": string;
@@ -2107,190 +2284,184 @@ export interface components {
         "dev.guideway.v1alpha1.ClientIdentity": {
             /**
              * Format: int32
-             * @description Bits of an IPv4 address that are the client.
+             * @description Prefix length that identifies an IPv4 client.
              * @default 32
              */
             ipv4PrefixLength: number;
             /**
              * Format: int32
-             * @description Bits of an IPv6 address that are the client. The default, 64, is what one household or host has.
+             * @description Prefix length that identifies an IPv6 client. The default, 64, is the usual allocation of one household or host.
              * @default 64
              */
             ipv6PrefixLength: number;
         };
         /**
-         * @description How clients that are refused learn of it.
+         * @description How a client is refused.
          * @enum {string}
          */
         "dev.guideway.v1alpha1.RefusalAction": "Reset" | "Drop";
-        /** @description Bounds of connections. All of them hold on each node by itself. */
+        /** @description Connection and rate limits. Each node enforces them separately. */
         "dev.guideway.v1alpha1.ClientConnection": {
-            /** @description Limits. */
+            /** @description Limits on concurrent connections. */
             connectionLimit?: components["schemas"]["dev.guideway.v1alpha1.ClientConnectionLimit"];
-            /** @description How many new connections, and new UDP flows, in a time. */
+            /** @description Rate limits on new connections and new UDP flows. */
             rateLimit?: components["schemas"]["dev.guideway.v1alpha1.ClientRateLimit"];
         };
         /**
-         * @description Limits of TCP and TLS connections; those of UDP flows are in `udp`. One that begins beyond a limit is refused with
+         * @description Limits on TCP and TLS connections; those of UDP flows are in `udp`. A connection over a limit is refused with
          *     `connection_limit`.
          */
         "dev.guideway.v1alpha1.ClientConnectionLimit": {
             /**
              * Format: int32
-             * @description Connections at most of a listener, on each node. Default: not limited.
+             * @description Maximum connections per listener, on each node. Default: unlimited.
              */
             value?: number;
             /**
              * Format: int32
-             * @description Connections at most of one client with a listener, on each node. Default: not limited.
+             * @description Maximum connections per client and listener, on each node. Default: unlimited.
              */
             perClient?: number;
             /**
              * Format: int32
-             * @description Connections at most of one route, through whichever listener, on each node. Default: not limited.
+             * @description Maximum connections per route, across all listeners, on each node. Default: unlimited.
              */
             perRoute?: number;
-            /** @description A session is closed this long after it was accepted, whatever it does. Default: never. */
+            /** @description Closes a session this long after it was accepted, even if it is active. Default: never. */
             maxConnectionDuration?: components["schemas"]["dev.guideway.v1alpha1.Duration"];
         };
-        /** @description How many new connections and flows in a time; one beyond it is refused with `rate_limited`. */
+        /** @description Rate limits on new connections and flows; one over a limit is refused with `rate_limited`. */
         "dev.guideway.v1alpha1.ClientRateLimit": {
-            /** @description Of a listener, on each node. Default: not limited. */
+            /** @description Rate limit per listener, on each node. Default: unlimited. */
             listener?: components["schemas"]["dev.guideway.v1alpha1.ConnectionRate"];
-            /** @description Of one client with a listener, on each node. Default: not limited. */
+            /** @description Rate limit per client and listener, on each node. Default: unlimited. */
             client?: components["schemas"]["dev.guideway.v1alpha1.ConnectionRate"];
         };
-        /** @description New connections in a time: a bucket that holds `burst` of them and fills with `connections` in each `unit`. */
+        /** @description A token bucket of size `burst` that refills at `connections` per `unit`. */
         "dev.guideway.v1alpha1.ConnectionRate": {
             /**
              * Format: int32
-             * @description So many.
+             * @description New connections allowed per `unit`.
              */
             connections: number;
             /**
-             * @description In each of these.
+             * @description Time unit of the rate.
              * @default Second
              */
             unit: components["schemas"]["dev.guideway.v1alpha1.RateUnit"];
             /**
              * Format: int32
-             * @description So many at once, after a silence. Default: `connections`.
+             * @description Size of the token bucket. Default: `connections`.
              */
             burst?: number;
         };
         /**
-         * @description The time of a rate.
+         * @description Time unit of a rate.
          * @enum {string}
          */
         "dev.guideway.v1alpha1.RateUnit": "Second" | "Minute" | "Hour";
-        /** @description TCP keepalive; an empty one turns it on with the kernel's values. */
+        /** @description TCP keepalive; an empty object enables it with the kernel's defaults. */
         "dev.guideway.v1alpha1.TcpKeepalive": {
             /**
              * Format: int32
-             * @description Probes without an answer until the connection counts as lost. Default: the kernel's, 9.
+             * @description Unanswered probes after which the connection is dropped. Default: the kernel's, 9.
              */
             probes?: number;
-            /** @description Silence before the first probe, in whole seconds. Default: the kernel's, 2h. */
+            /** @description Idle time before the first probe, in whole seconds. Default: the kernel's, 2h. */
             idleTime?: components["schemas"]["dev.guideway.v1alpha1.Duration"];
             /** @description Time between probes, in whole seconds. Default: the kernel's, 75s. */
             interval?: components["schemas"]["dev.guideway.v1alpha1.Duration"];
         };
-        /** @description Bounds of UDP flows, on each node; beyond `maxFlows` and `maxFlowsPerClient` new flows are not admitted. */
+        /** @description UDP limits, on each node. New flows over `maxFlows` or `maxFlowsPerClient` are refused. */
         "dev.guideway.v1alpha1.ClientUdp": {
             /**
              * Format: int32
-             * @description Flows at most on each listener, on each node.
+             * @description Maximum flows per listener, on each node.
              */
             maxFlows?: number;
             /**
              * Format: int32
-             * @description Flows at most of one client (see `client`) on each listener, on each node.
+             * @description Maximum flows per client (see `client`) and listener, on each node.
              */
             maxFlowsPerClient?: number;
-            /** @description What one client may send. */
+            /** @description Datagram rate limit per client. */
             rateLimit?: components["schemas"]["dev.guideway.v1alpha1.DatagramRateLimit"];
-            /** @description Guards others against answers to questions that they did not ask. Default: off. */
+            /** @description Protection against reflection and amplification attacks. Default: off. */
             amplification?: components["schemas"]["dev.guideway.v1alpha1.AmplificationGuard"];
         };
         /**
-         * @description What one client may send to a listener, through all of its flows together, on each node. A datagram beyond it is dropped
-         *     with `rate_limited`. After a silence a second's worth may come at once.
+         * @description Rate limit per client and listener, across all of the client's flows, on each node. A datagram over it is dropped with
+         *     `rate_limited`. The burst is one second's worth.
          */
         "dev.guideway.v1alpha1.DatagramRateLimit": {
             /**
              * Format: int64
-             * @description Datagrams in a second. Default: not limited.
+             * @description Datagrams per second. Default: unlimited.
              */
             packetsPerSecond?: number;
             /**
              * Format: int64
-             * @description Bytes of their contents in a second; at least one datagram of the greatest length. Default: not limited.
+             * @description Payload bytes per second; at least one datagram of the maximum size. Default: unlimited.
              */
             bytesPerSecond?: number;
         };
-        /**
-         * @description Bounds what is answered to a client that may not be who it says it is. An answer beyond the bound is dropped with
-         *     `amplification`.
-         */
+        /** @description Limits the replies to a client whose source address may be spoofed. A reply over the limit is dropped with `amplification`. */
         "dev.guideway.v1alpha1.AmplificationGuard": {
             /**
              * Format: int32
-             * @description Bytes answered at most for each byte received.
+             * @description Maximum reply bytes for each byte received.
              * @default 3
              */
             ratio: number;
             /**
              * Format: int32
-             * @description Exchanges after which a flow is bounded no more: datagrams of the client that came after an answer to those before. Who
-             *     forges an address sees no answers, but can send on without them, so this is only for endpoints that make sure themselves
-             *     of who asks before they answer at length, as QUIC does. Default: 0, which is never.
+             * @description Number of exchanges after which the limit is lifted from a flow. An exchange is a client datagram that follows a reply. An
+             *     attacker who spoofs an address can keep sending without seeing replies, so use this only with endpoints that validate the
+             *     client's address before they send large replies, as QUIC does. Default 0: never.
              * @default 0
              */
             provedAfterExchanges: number;
         };
         /**
-         * @description PROXY protocol, version 1 and 2, from load balancers in front of a TCP or TLS listener.
+         * @description PROXY protocol, versions 1 and 2, from load balancers in front of a TCP or TLS listener.
          *
-         *     Listeners that share a TLS port share its first bytes: the port follows the strictest of their policies, one that requires
-         *     a header before one that does not, and that before none.
+         *     Listeners that share a TLS port follow the strictest of their policies: a required header takes precedence over an optional
+         *     one, and that over none.
          */
         "dev.guideway.v1alpha1.ClientProxyProtocol": {
             /**
-             * @description Whether connections without a header are taken as well; those of sources that are not trusted are, header or not, and
-             *     theirs is passed on as what it is: bytes. Default: they are closed.
+             * @description Whether connections without a header are also accepted. Connections from untrusted sources are then accepted too, and any
+             *     header that they send is forwarded as ordinary data. Default false: they are closed.
              */
             optional?: boolean;
-            /** @description Who may say for whom it speaks: addresses such as 10.0.0.7 and networks such as 10.0.0.0/8. */
+            /** @description Sources that may send a PROXY header: addresses such as 10.0.0.7 and CIDRs such as 10.0.0.0/8. */
             trustedCIDRs: string[];
-            /** @description Time for a whole header, from accept. Default 5s. */
+            /** @description Timeout for the complete header, counted from accept. Default 5s. */
             timeout?: components["schemas"]["dev.guideway.v1alpha1.Duration"];
             /**
              * Format: int32
-             * @description Bytes of the longest header that is taken. Default 1024.
+             * @description Maximum header size in bytes. Default 1024.
              */
             maxHeaderBytes?: number;
         };
         /**
-         * @description Which certificates clients show to listeners of mode Terminate; others take no notice of it.
+         * @description Client certificate authentication (mTLS) on listeners of mode Terminate. Other listeners cannot verify certificates, and refuse
+         *     clients if one is required.
          *
-         *     Where a reference leads to nothing that can be used, every client is refused: a listener that is to ask for certificates
-         *     does not serve without.
+         *     If a reference is missing or invalid, the listener fails closed and refuses every client.
          */
         "dev.guideway.v1alpha1.ClientCertificate": {
-            /**
-             * @description Whether clients without a certificate are served, too; one that shows a certificate which is not valid never is.
-             *     Default: they are refused.
-             */
+            /** @description Whether clients without a certificate are also served; an invalid certificate is always refused. Default false. */
             optional?: boolean;
-            /** @description Who may have signed them: ConfigMaps or Secrets with the key `ca.crt`; in another namespace with a ReferenceGrant. */
+            /** @description Trusted CAs: ConfigMaps or Secrets with the key `ca.crt`; one in another namespace needs a ReferenceGrant. */
             caCertificateRefs: components["schemas"]["dev.guideway.v1alpha1.ReferentReference"][];
             /**
-             * @description Which of them are revoked: ConfigMaps with the key `ca.crl`, PEM of lists that these authorities signed. An authority
-             *     without a list has revoked nothing.
+             * @description Certificate revocation lists: ConfigMaps with the key `ca.crl`, holding PEM CRLs signed by these CAs. A CA without a CRL
+             *     has revoked nothing.
              */
             crlRefs?: components["schemas"]["dev.guideway.v1alpha1.ReferentReference"][];
         };
-        /** @description An object of any kind, perhaps in another namespace, such as a bundle of certificate authorities. */
+        /** @description An object of any kind, possibly in another namespace, such as a CA bundle. */
         "dev.guideway.v1alpha1.ReferentReference": {
             /** @description Group of the referent; empty for the core group. */
             group: string;
@@ -2301,16 +2472,24 @@ export interface components {
             /** @description Namespace of the referent; absent means that of the referring object. */
             namespace?: string;
         };
+        /** @description The TLS handshake of listeners of mode Terminate. */
+        "dev.guideway.v1alpha1.ClientTls": {
+            /**
+             * @description Application protocols (ALPN), the preferred one first, such as `h2` or `postgresql`. A client that offers none of them is
+             *     served without ALPN. Default: none.
+             */
+            alpnProtocols?: string[];
+        };
         /** @description `status` of a policy. */
         "dev.guideway.v1alpha1.PolicyStatus": {
-            /** @description What became of the policy, by ancestor. */
+            /** @description Status of the policy for each ancestor. */
             ancestors: components["schemas"]["dev.guideway.v1alpha1.PolicyAncestorStatus"][];
         };
-        /** @description What became of a policy for one ancestor of its targets. */
+        /** @description Status of a policy for one ancestor of its targets. */
         "dev.guideway.v1alpha1.PolicyAncestorStatus": {
             /** @description The ancestor, such as a Gateway, defaults filled in. */
             ancestorRef: components["schemas"]["dev.guideway.v1alpha1.ParentReference"];
-            /** @description Who wrote this entry. */
+            /** @description The controller that wrote this entry. */
             controllerName: string;
             /** @description `Accepted`, `ResolvedRefs`. */
             conditions: components["schemas"]["dev.guideway.v1alpha1.Condition"][];
@@ -2346,55 +2525,55 @@ export interface components {
             /** @description Kind of the object. */
             kind?: string;
             /**
-             * @description Name, labels, versions.
+             * @description Standard object metadata.
              * @default {}
              */
             metadata: components["schemas"]["dev.guideway.v1alpha1.ObjectMeta"];
-            /** @description What is wanted. */
+            /** @description Desired state. */
             spec: components["schemas"]["dev.guideway.v1alpha1.BackendTrafficPolicySpec"];
-            /** @description What is. */
+            /** @description Observed state. */
             status?: components["schemas"]["dev.guideway.v1alpha1.PolicyStatus"];
         };
         /** @description `spec` of a BackendTrafficPolicy. */
         "dev.guideway.v1alpha1.BackendTrafficPolicySpec": {
             /** @description Routes, Services (or ports of them by `sectionName`) and Backends in the policy's namespace. */
             targetRefs: components["schemas"]["dev.guideway.v1alpha1.PolicyTarget"][];
-            /** @description How long things may take. */
+            /** @description Timeouts toward endpoints. */
             timeout?: components["schemas"]["dev.guideway.v1alpha1.BackendTimeout"];
             /** @description TCP keepalive toward endpoints; absent means off. */
             tcpKeepalive?: components["schemas"]["dev.guideway.v1alpha1.TcpKeepalive"];
-            /** @description How UDP flows end. */
+            /** @description Lifetime of UDP flows. */
             udp?: components["schemas"]["dev.guideway.v1alpha1.BackendUdp"];
-            /** @description Which endpoint a client's sessions go to. */
+            /** @description Session affinity. */
             affinity?: components["schemas"]["dev.guideway.v1alpha1.BackendAffinity"];
-            /** @description Whether endpoints are checked; absent leaves it to the Backend. */
+            /** @description Health checks of the endpoints; if absent, those of the Backend apply. */
             healthCheck?: components["schemas"]["dev.guideway.v1alpha1.HealthCheck"];
             /** @description PROXY protocol toward endpoints; absent means off. */
             proxyProtocol?: components["schemas"]["dev.guideway.v1alpha1.BackendProxyProtocol"];
-            /** @description How much an endpoint gets at a time; absent means not limited. */
+            /** @description Connection limits per endpoint; absent means unlimited. */
             circuitBreaker?: components["schemas"]["dev.guideway.v1alpha1.CircuitBreaker"];
         };
-        /** @description How long things toward endpoints may take. */
+        /** @description Timeouts toward endpoints. */
         "dev.guideway.v1alpha1.BackendTimeout": {
             /** @description TCP and TLS sessions. */
             tcp?: components["schemas"]["dev.guideway.v1alpha1.BackendTcpTimeout"];
         };
         /** @description Timeouts of TCP and TLS sessions. */
         "dev.guideway.v1alpha1.BackendTcpTimeout": {
-            /** @description How long one endpoint may take to accept a connection, and with BackendTLSPolicy to finish the handshake. */
+            /** @description Timeout for connecting to one endpoint, including the TLS handshake with a BackendTLSPolicy. */
             connectTimeout?: components["schemas"]["dev.guideway.v1alpha1.Duration"];
-            /** @description How long the endpoint may take to its first byte after the first byte was sent to it. Default: not limited. */
+            /** @description Timeout for the endpoint's first byte, counted from the first byte sent to it. Default: none. */
             firstByteTimeout?: components["schemas"]["dev.guideway.v1alpha1.Duration"];
-            /** @description A session without a byte either way for this long is closed. Default: the listener's. */
+            /** @description Closes a session that has had no data in either direction for this long. Default: the listener's. */
             idleTimeout?: components["schemas"]["dev.guideway.v1alpha1.Duration"];
-            /** @description A session is closed that has had bytes queued for a side this long without any of them being taken. Default: off. */
+            /** @description Closes a session whose queued data for one side has made no progress for this long. Default: off. */
             writeStallTimeout?: components["schemas"]["dev.guideway.v1alpha1.Duration"];
             /** @description How long sent bytes may stay unacknowledged (`TCP_USER_TIMEOUT`, RFC 5482). Default: the kernel's. */
             userTimeout?: components["schemas"]["dev.guideway.v1alpha1.Duration"];
         };
-        /** @description How UDP flows end. */
+        /** @description Lifetime of UDP flows. */
         "dev.guideway.v1alpha1.BackendUdp": {
-            /** @description A flow without a datagram either way for this long is closed. Default 60s. */
+            /** @description Closes a flow that has had no datagram in either direction for this long. Default 60s. */
             idleTimeout?: components["schemas"]["dev.guideway.v1alpha1.Duration"];
             /** @description Whether replies are expected. */
             mode?: components["schemas"]["dev.guideway.v1alpha1.UdpMode"];
@@ -2409,58 +2588,55 @@ export interface components {
          * @enum {string}
          */
         "dev.guideway.v1alpha1.UdpMode": "TwoWay" | "OneWay";
-        /** @description Which endpoint a client's sessions go to. */
+        /** @description Session affinity: which sessions go to the same endpoint. */
         "dev.guideway.v1alpha1.BackendAffinity": {
             /**
-             * @description What is kept together.
+             * @description The affinity key.
              * @default FiveTuple
              */
             type: components["schemas"]["dev.guideway.v1alpha1.AffinityType"];
-            /** @description What a client is; only with type ClientIP. */
+            /** @description Prefix lengths and timeout of client-IP affinity; only with type ClientIP. */
             clientIP?: components["schemas"]["dev.guideway.v1alpha1.ClientIpAffinity"];
             /**
-             * @description Which clients' endpoints all nodes know; Always only with type ClientIP.
+             * @description Which affinity entries are replicated to all nodes; Always only with type ClientIP.
              * @default OnChange
              */
             replication: components["schemas"]["dev.guideway.v1alpha1.AffinityReplication"];
         };
         /**
-         * @description What is kept together.
+         * @description The affinity key.
          * @enum {string}
          */
         "dev.guideway.v1alpha1.AffinityType": "FiveTuple" | "ClientIP";
-        /** @description What a client is, and how long it is remembered. */
+        /** @description Prefix lengths and timeout of client-IP affinity. */
         "dev.guideway.v1alpha1.ClientIpAffinity": {
             /**
              * Format: int32
-             * @description Bits of an IPv4 address that are the client.
+             * @description Prefix length that identifies an IPv4 client.
              * @default 32
              */
             ipv4PrefixLength: number;
             /**
              * Format: int32
-             * @description Bits of an IPv6 address that are the client. The default, 64, is what one household or host has.
+             * @description Prefix length that identifies an IPv6 client. The default, 64, is the usual allocation of one household or host.
              * @default 64
              */
             ipv6PrefixLength: number;
-            /** @description How long a client goes to the same endpoint after its last session has ended. Default 3h. */
+            /** @description How long a client keeps its endpoint after its last session has ended. Default 3h. */
             timeout?: components["schemas"]["dev.guideway.v1alpha1.Duration"];
         };
         /**
-         * @description Which clients' endpoints all nodes know.
+         * @description Which affinity entries are replicated to all nodes.
          * @enum {string}
          */
         "dev.guideway.v1alpha1.AffinityReplication": "OnChange" | "Always";
-        /**
-         * @description PROXY protocol toward endpoints: a header before the first byte of a connection, or in a datagram, that says who the
-         *     client is.
-         */
+        /** @description PROXY protocol toward endpoints: a header with the client's address, at the start of a connection or in a datagram. */
         "dev.guideway.v1alpha1.BackendProxyProtocol": {
-            /** @description Which version. UDP knows V2 alone: with V1 datagrams have no header. */
+            /** @description Protocol version. UDP supports only V2; with V1, datagrams have no header. */
             version: components["schemas"]["dev.guideway.v1alpha1.BackendProxyVersion"];
             /** @description Which datagrams of a UDP flow have a header. Default: the first, which may get lost. */
             udp?: components["schemas"]["dev.guideway.v1alpha1.BackendProxyUdp"];
-            /** @description Whether headers of V2 have a CRC32C. Default: they have none. */
+            /** @description Whether V2 headers include a CRC32C checksum. Default false. */
             checksum?: boolean;
         };
         /**
@@ -2473,22 +2649,22 @@ export interface components {
          * @enum {string}
          */
         "dev.guideway.v1alpha1.BackendProxyUdp": "FirstDatagram" | "EachDatagram";
-        /** @description How much an endpoint gets at a time, through one route, from each node. */
+        /** @description Connection limits of an endpoint, counted per route and per node. */
         "dev.guideway.v1alpha1.CircuitBreaker": {
-            /** @description Of each endpoint by itself. */
+            /** @description Limits that apply to each endpoint separately. */
             perEndpoint?: components["schemas"]["dev.guideway.v1alpha1.PerEndpointCircuitBreaker"];
             /**
              * Format: int32
-             * @description TCP and TLS sessions at most that wait for one endpoint which has as many as it may; 0: none. One waits as long as a
-             *     connection may take (`timeout.tcp.connectTimeout`), and then tries the next endpoint. Default 1024.
+             * @description Maximum number of TCP and TLS sessions queued for one endpoint that is at its connection limit; 0 disables queueing. A
+             *     session waits up to `timeout.tcp.connectTimeout`, and then tries the next endpoint. Default 1024.
              */
             maxPendingRequests?: number;
         };
-        /** @description What one endpoint gets. */
+        /** @description Limits of one endpoint. */
         "dev.guideway.v1alpha1.PerEndpointCircuitBreaker": {
             /**
              * Format: int32
-             * @description TCP and TLS sessions at most with one endpoint. Default: not limited.
+             * @description Maximum number of TCP and TLS sessions to one endpoint. Default: unlimited.
              */
             maxConnections?: number;
         };
@@ -2499,28 +2675,31 @@ export interface components {
             /** @description Kind of the object. */
             kind?: string;
             /**
-             * @description Name, labels, versions.
+             * @description Standard object metadata.
              * @default {}
              */
             metadata: components["schemas"]["dev.guideway.v1alpha1.ObjectMeta"];
-            /** @description What is wanted. */
+            /** @description Desired state. */
             spec: components["schemas"]["dev.guideway.v1alpha1.DrainSpec"];
-            /** @description What is. */
+            /** @description Observed state. */
             status?: components["schemas"]["dev.guideway.v1alpha1.DrainStatus"];
         };
         /** @description `spec` of a Drain. */
         "dev.guideway.v1alpha1.DrainSpec": {
-            /** @description What is emptied; immutable. */
+            /** @description What to drain; immutable. */
             target: components["schemas"]["dev.guideway.v1alpha1.DrainTarget"];
-            /** @description How long sessions are waited for, counted from the creation of the Drain. Default: for ever. */
+            /**
+             * @description How long to wait for sessions to end, counted from the creation of the Drain. It closes nothing unless `atDeadline` is
+             *     `Close`. Default: no deadline.
+             */
             deadline?: components["schemas"]["dev.guideway.v1alpha1.Duration"];
             /**
-             * @description What becomes of the sessions that are left at the deadline.
+             * @description What happens to the remaining sessions at the deadline.
              * @default Keep
              */
             atDeadline: components["schemas"]["dev.guideway.v1alpha1.AtDeadline"];
             /**
-             * @description How quickly they are closed.
+             * @description The rate at which remaining sessions are closed.
              * @default {
              *       "sessionsPerSecond": 50,
              *       "jitterPercent": 20
@@ -2528,26 +2707,26 @@ export interface components {
              */
             pace: components["schemas"]["dev.guideway.v1alpha1.DrainPace"];
             /**
-             * @description What becomes of UDP flows.
+             * @description What happens to UDP flows.
              * @default KeepUntilIdle
              */
             udp: components["schemas"]["dev.guideway.v1alpha1.DrainUdp"];
             /** @description Drain even the last healthy endpoint of a route's backendRef, or the last live node. */
             force?: boolean;
         };
-        /** @description What is emptied: exactly one of the fields says so. */
+        /** @description What to drain; set exactly one field. */
         "dev.guideway.v1alpha1.DrainTarget": {
-            /** @description One endpoint, wherever it is named. */
+            /** @description One endpoint, in every Backend and Service that lists it. */
             endpoint?: components["schemas"]["dev.guideway.v1alpha1.DrainEndpoint"];
             /**
-             * @description Every endpoint of a Backend, wherever else they are named too. One that leaves the Backend meanwhile is emptied until the
-             *     Drain is deleted.
+             * @description Every endpoint of a Backend, also where other objects list it. An endpoint that is removed from the Backend stays drained
+             *     until the Drain is deleted.
              */
             backend?: components["schemas"]["dev.guideway.v1alpha1.DrainBackend"];
             /** @description A node of the cluster. */
             node?: components["schemas"]["dev.guideway.v1alpha1.DrainNode"];
         };
-        /** @description An endpoint to empty. */
+        /** @description An endpoint to drain. */
         "dev.guideway.v1alpha1.DrainEndpoint": {
             /**
              * Format: ip
@@ -2560,80 +2739,77 @@ export interface components {
              */
             port: number;
         };
-        /** @description A Backend to empty. */
+        /** @description A Backend to drain. */
         "dev.guideway.v1alpha1.DrainBackend": {
             /** @description Namespace of the Backend. */
             namespace: string;
             /** @description Name of the Backend. */
             name: string;
         };
-        /** @description A node to empty. */
+        /** @description A node to drain. */
         "dev.guideway.v1alpha1.DrainNode": {
             /** @description Name of the node. */
             name: string;
         };
         /**
-         * @description What becomes of the sessions that are left at the deadline.
+         * @description What happens to the remaining sessions at the deadline.
          * @enum {string}
          */
         "dev.guideway.v1alpha1.AtDeadline": "Keep" | "Close";
-        /** @description How quickly sessions are closed. */
+        /** @description The rate at which sessions are closed. */
         "dev.guideway.v1alpha1.DrainPace": {
             /**
              * Format: int32
-             * @description Sessions closed in a second in all of the cluster; the nodes that have some left share it.
+             * @description Sessions closed per second across the cluster; shared by the nodes that still have sessions.
              * @default 50
              */
             sessionsPerSecond: number;
             /**
              * Format: int32
-             * @description By how much of the time between two of them each is put off or brought forward at random, in percent.
+             * @description Random jitter of each close, in percent of the interval between two closes.
              * @default 20
              */
             jitterPercent: number;
         };
         /**
-         * @description What becomes of UDP flows.
+         * @description What happens to UDP flows.
          * @enum {string}
          */
         "dev.guideway.v1alpha1.DrainUdp": "KeepUntilIdle" | "Rechoose";
         /** @description `status` of a Drain. */
         "dev.guideway.v1alpha1.DrainStatus": {
             /**
-             * @description How far it is.
+             * @description Progress of the drain.
              * @default Draining
              */
             phase: components["schemas"]["dev.guideway.v1alpha1.DrainPhase"];
-            /** @description Sessions that are left, by node. */
+            /** @description Remaining sessions, by node. */
             remaining?: components["schemas"]["dev.guideway.v1alpha1.DrainRemaining"][];
-            /** @description Endpoints that have left the Backend since, in the order in which they went: they are emptied, too. */
+            /** @description Endpoints that were removed from the Backend during the drain, in order of removal; they stay drained. */
             departed?: components["schemas"]["dev.guideway.v1alpha1.DrainEndpoint"][];
-            /** @description When it began. */
+            /** @description When the drain started. */
             startedAt?: components["schemas"]["dev.guideway.v1alpha1.Time"];
             /** @description When the deadline passes. */
             deadlineAt?: components["schemas"]["dev.guideway.v1alpha1.Time"];
             /** @description When `remaining` last changed. */
             reportedAt?: components["schemas"]["dev.guideway.v1alpha1.Time"];
-            /**
-             * @description When no session will be left, if it goes on as between the last two reports, or at the pace of closing; not said once
-             *     that has passed.
-             */
+            /** @description Estimated completion time, from the last two reports or from the closing rate; absent once that time has passed. */
             estimatedEnd?: components["schemas"]["dev.guideway.v1alpha1.Time"];
             /** @description `Accepted`, `Drained`. */
             conditions?: components["schemas"]["dev.guideway.v1alpha1.Condition"][];
         };
         /**
-         * @description How far a Drain is.
+         * @description Progress of a Drain.
          * @enum {string}
          */
         "dev.guideway.v1alpha1.DrainPhase": "Draining" | "Closing" | "Drained" | "Kept";
-        /** @description Sessions that are left on one node. */
+        /** @description Remaining sessions on one node. */
         "dev.guideway.v1alpha1.DrainRemaining": {
             /** @description Name of the node. */
             node: string;
             /**
              * Format: int64
-             * @description How many.
+             * @description Number of sessions.
              */
             sessions: number;
         };
@@ -2644,22 +2820,22 @@ export interface components {
             /** @description Kind of the object. */
             kind?: string;
             /**
-             * @description Name, labels, versions.
+             * @description Standard object metadata.
              * @default {}
              */
             metadata: components["schemas"]["dev.guideway.v1alpha1.ObjectMeta"];
-            /** @description Whom the token speaks for; immutable. */
+            /** @description The identity that the token authenticates; immutable. */
             spec: components["schemas"]["dev.guideway.v1alpha1.ApiTokenSpec"];
         };
         /** @description `spec` of an ApiToken. */
         "dev.guideway.v1alpha1.ApiTokenSpec": {
-            /** @description Name of the user that its bearer is. */
+            /** @description User name that the token authenticates as. */
             user: string;
-            /** @description Groups that its bearer is in. */
+            /** @description Groups of that user. */
             groups?: string[];
-            /** @description SHA-256 of the secret part, as 64 hexadecimal digits in lower case. Whoever makes the token keeps the secret. */
+            /** @description SHA-256 of the secret part, as 64 lower-case hexadecimal digits. The secret itself is not stored. */
             secretHash: string;
-            /** @description When it ends. */
+            /** @description When the token expires. */
             expirationTimestamp: components["schemas"]["dev.guideway.v1alpha1.Time"];
         };
         /** @description guideway.dev/v1alpha1 IPAddressPool: floating addresses for Gateways, Services of type LoadBalancer and the API. */
@@ -2669,7 +2845,7 @@ export interface components {
             /** @description Kind of the object. */
             kind?: string;
             /**
-             * @description Name, labels, versions.
+             * @description Standard object metadata.
              * @default {}
              */
             metadata: components["schemas"]["dev.guideway.v1alpha1.ObjectMeta"];
@@ -2761,7 +2937,7 @@ export interface components {
             /** @description Kind of the object. */
             kind?: string;
             /**
-             * @description Name, labels, versions.
+             * @description Standard object metadata.
              * @default {}
              */
             metadata: components["schemas"]["dev.guideway.v1alpha1.ObjectMeta"];
@@ -2813,7 +2989,7 @@ export interface components {
         };
         /** @description An object that uses a floating address. */
         "dev.guideway.v1alpha1.AddressUser": {
-            /** @description Its kind. */
+            /** @description Kind of the object. */
             kind: components["schemas"]["dev.guideway.v1alpha1.AddressUserKind"];
             /** @description Its namespace; absent for the API. */
             namespace?: string;
@@ -2833,7 +3009,7 @@ export interface components {
             from?: string;
             /** @description The new owner. */
             to: string;
-            /** @description Why. */
+            /** @description Why the address moved. */
             reason: components["schemas"]["dev.guideway.v1alpha1.MoveReason"];
         };
         /**
@@ -2841,27 +3017,57 @@ export interface components {
          * @enum {string}
          */
         "dev.guideway.v1alpha1.MoveReason": "Assigned" | "OwnerLost" | "Drained" | "Shutdown" | "Requested" | "OwnerBehind";
-        /** @description One Guideway process of the cluster, as it is at the moment of reading. */
+        /** @description guideway.dev/v1alpha1 ExposurePolicy. A write must satisfy every one in its namespace; what is stored keeps working. */
+        "dev.guideway.v1alpha1.ExposurePolicy": {
+            /** @description Group and version of the object's schema. */
+            apiVersion?: string;
+            /** @description Kind of the object. */
+            kind?: string;
+            /**
+             * @description Standard object metadata.
+             * @default {}
+             */
+            metadata: components["schemas"]["dev.guideway.v1alpha1.ObjectMeta"];
+            /** @description Desired state. */
+            spec: components["schemas"]["dev.guideway.v1alpha1.ExposurePolicySpec"];
+        };
+        /** @description `spec` of an ExposurePolicy. A list that is absent allows everything, and an empty one nothing. */
+        "dev.guideway.v1alpha1.ExposurePolicySpec": {
+            /** @description Ports of listeners and of Services of type LoadBalancer, such as `443` or `"8000-8999"`. */
+            ports?: components["schemas"]["dev.guideway.v1alpha1.IntOrString"][];
+            /**
+             * @description Addresses, ranges and CIDRs that Gateways and Services may name. An IPAddressPool's `namespaceSelector` decides who gets its
+             *     addresses without naming one.
+             */
+            addresses?: components["schemas"]["dev.guideway.v1alpha1.AddressRange"][];
+            /** @description With `addresses`: whether a Gateway may also leave its address open, and so may listen on the nodes' own. Default false. */
+            allowNodeAddresses?: boolean;
+            /** @description Hostnames of TLS listeners and TLSRoutes, such as `db.example.com` or `*.team.example.com`. */
+            hostnames?: string[];
+        };
+        /** Format: int-or-string */
+        "dev.guideway.v1alpha1.IntOrString": number | string;
+        /** @description A member of the cluster, as observed at the time of the request. */
         "dev.guideway.v1alpha1.Node": {
             /** @description Group and version of the object's schema. */
             apiVersion?: string;
             /** @description Kind of the object. */
             kind?: string;
-            /** @description Name and identity. */
+            /** @description Standard object metadata. */
             metadata?: components["schemas"]["dev.guideway.v1alpha1.ObjectMeta"];
-            /** @description What the node is and does. */
+            /** @description Current state of the node. */
             status?: {
                 /**
                  * Format: int64
-                 * @description Number of the member; never used twice.
+                 * @description Node ID; never reused.
                  */
                 id?: number;
                 /**
-                 * @description What the node is in the Raft group, as the asked node sees it.
+                 * @description Raft role, as seen by the node that served the request.
                  * @enum {string}
                  */
                 role?: "leader" | "follower" | "learner";
-                /** @description Whether the cluster agrees that the node is alive. */
+                /** @description Whether the cluster considers the node live. */
                 live?: boolean;
                 /** @description Version of the binary. */
                 version?: string;
@@ -2872,64 +3078,64 @@ export interface components {
                 supportedLevel?: number;
                 /**
                  * Format: int64
-                 * @description Cluster level in force, as the asked node has applied it. `guideway cluster finalize` raises it.
+                 * @description Current cluster level, as applied by the node that served the request. `guideway cluster finalize` raises it.
                  */
                 clusterLevel?: number;
-                /** @description host:port of the transport between nodes. */
+                /** @description host:port for traffic between nodes. */
                 peerAddress?: string;
                 /** @description URL of the node's API. */
                 apiURL?: string;
                 /** @description URL of the node's metrics. */
                 metricsURL?: string;
-                /** @description Address of listeners whose Gateway names none; absent means all addresses. */
+                /** @description Bind address of listeners whose Gateway specifies none; absent means all addresses. */
                 dataAddress?: string;
-                /** @description Addresses at which clients find the node. */
+                /** @description Addresses at which clients reach the node. */
                 addresses?: {
-                    /** @description Data: the node's own. VIP: a Gateway's, on which the node listens. */
+                    /** @description Data for the node's own address, VIP for a Gateway address on which the node listens. */
                     type?: string;
-                    /** @description The address. */
+                    /** @description IP address. */
                     address?: string;
                 }[];
                 /**
                  * Format: int64
-                 * @description Raft term that the node knows of; absent if it gave no answer in time.
+                 * @description Current Raft term of the node; absent if the node did not respond in time.
                  */
                 term?: number;
                 /**
                  * Format: int64
-                 * @description Log index that the node has applied; absent if it gave no answer in time.
+                 * @description Last Raft log index that the node applied; absent if the node did not respond in time.
                  */
                 appliedIndex?: number;
                 /**
                  * Format: int64
-                 * @description Live sessions on the node; absent if it gave no answer in time.
+                 * @description Active sessions on the node; absent if the node did not respond in time.
                  */
                 sessions?: number;
                 /**
                  * Format: int64
-                 * @description Generation of the tables that the node runs; absent if it gave no answer.
+                 * @description Table generation that the node's data plane runs; absent if the node did not respond in time.
                  */
                 planGeneration?: number;
                 /**
                  * Format: int64
-                 * @description Generation of the tables that are active as far as the node has applied the log.
+                 * @description Active table generation, according to the log entries that the node has applied.
                  */
                 activeGeneration?: number;
                 /**
                  * Format: int64
-                 * @description Generation of the tables that are prepared; absent if none are.
+                 * @description Prepared table generation; absent if there is none.
                  */
                 preparedGeneration?: number;
-                /** @description Addresses from which the node connects to endpoints; absent if it gave no answer. */
+                /** @description Source addresses of the node's connections to endpoints; absent if the node did not respond in time. */
                 sourceAddresses?: string[];
-                /** @description What carries the node's sessions; absent if it gave no answer. */
+                /** @description I/O driver of the data plane; absent if the node did not respond in time. */
                 driver?: {
                     /**
-                     * @description What carries datagrams and the messages of sessions.
+                     * @description Name of the driver.
                      * @enum {string}
                      */
                     name?: "io_uring" | "epoll";
-                    /** @description Why that one. */
+                    /** @description Why this driver was selected. */
                     reason?: string;
                 };
                 /** @description The Drain of this node; absent if there is none. */
@@ -2942,15 +3148,15 @@ export interface components {
                      */
                     phase?: "Draining" | "Closing" | "Drained" | "Kept";
                 };
-                /** @description Ready: whether the node is live and answers. */
+                /** @description The Ready condition: whether the node is live and responding. */
                 conditions?: {
-                    /** @description Ready. */
+                    /** @description Always Ready. */
                     type?: string;
                     /** @description True, False or Unknown. */
                     status?: string;
-                    /** @description One word for programs. */
+                    /** @description Machine-readable reason. */
                     reason?: string;
-                    /** @description A sentence for people. */
+                    /** @description Human-readable description. */
                     message?: string;
                     /**
                      * Format: date-time
@@ -2960,306 +3166,306 @@ export interface components {
                 }[];
             };
         };
-        /** @description A line of a node's audit log: who did what, from where, and what came of it. Fields that do not apply are absent. */
+        /** @description An entry in a node's audit log: the user, the action, the source address and the outcome. Fields that do not apply are absent. */
         "dev.guideway.v1alpha1.AuditRecord": {
             /** @description Group and version of the object's schema. */
             apiVersion?: string;
             /** @description Kind of the object. */
             kind?: string;
-            /** @description Name and identity. */
+            /** @description Standard object metadata. */
             metadata?: components["schemas"]["dev.guideway.v1alpha1.ObjectMeta"];
             /**
              * Format: date-time
-             * @description When it was written.
+             * @description When the entry was written.
              */
             time?: string;
-            /** @description Node whose log it is in. */
+            /** @description The node that wrote the entry. */
             node?: string;
             /**
-             * @description What kind of thing has happened.
+             * @description Type of the event.
              * @enum {string}
              */
             event?: "write" | "refused" | "backup" | "membership" | "sign-in" | "sign-out" | "sign-in-failed" | "left-out";
-            /** @description Who. */
+            /** @description Name of the user. */
             user?: string;
-            /** @description Groups that the user is in. */
+            /** @description Groups of the user. */
             groups?: string[];
-            /** @description Who it really was. */
+            /** @description The authenticated user, if the request used impersonation. */
             impersonatedBy?: string;
-            /** @description Id of the API token that was used. */
+            /** @description ID of the API token that was used. */
             token?: string;
             /** @description Address and port of the client. */
             source?: string;
-            /** @description What was done, in the words of RBAC or of the command that asked a node. */
+            /** @description RBAC verb, or the membership operation. */
             verb?: string;
-            /** @description To what: plural and group. */
+            /** @description Plural name and API group of the resource. */
             resource?: string;
-            /** @description Part of the resource. */
+            /** @description Subresource such as status. */
             subresource?: string;
-            /** @description Where it is. */
+            /** @description Namespace of the object. */
             namespace?: string;
-            /** @description Its name. */
+            /** @description Name of the object. */
             name?: string;
-            /** @description What was asked for, where it is no resource. */
+            /** @description URL path of a non-resource request. */
             path?: string;
-            /** @description Id of the token to join with. */
+            /** @description ID of the join token. */
             joinToken?: string;
             /**
              * Format: int64
-             * @description Number of the node that is removed.
+             * @description ID of the removed node.
              */
             number?: number;
             /**
              * Format: int64
-             * @description How many lines about the user from this address were left out.
+             * @description Number of entries for this user and address that the rate limit dropped.
              */
             leftOut?: number;
             /**
              * Format: int64
-             * @description resourceVersion of the object before.
+             * @description resourceVersion of the object before the write.
              */
             before?: number;
             /**
              * Format: int64
-             * @description resourceVersion of the object after.
+             * @description resourceVersion of the object after the write.
              */
             after?: number;
             /**
              * Format: int64
-             * @description Index of the write in the replicated log.
+             * @description Raft log index of the write.
              */
             index?: number;
             /**
-             * @description What came of it; unknown where no answer came in time.
+             * @description Outcome of the request; unknown if it timed out.
              * @enum {string}
              */
             outcome?: "done" | "failed" | "refused" | "unknown";
             /**
              * Format: int64
-             * @description HTTP code of the answer.
+             * @description HTTP status code of the response.
              */
             code?: number;
-            /** @description What the client was told; of a failed sign-in, what it was not told. */
+            /** @description Error message sent to the client. For failed authentication, the cause, which the client is not told. */
             message?: string;
         };
-        /** @description One live session of the cluster: a TCP connection or a UDP flow. Deleting it closes it. */
+        /** @description An active session: a TCP connection or a UDP flow. Deleting the object closes the session. */
         "dev.guideway.v1alpha1.Session": {
             /** @description Group and version of the object's schema. */
             apiVersion?: string;
             /** @description Kind of the object. */
             kind?: string;
-            /** @description Name and identity. */
+            /** @description Standard object metadata. */
             metadata?: components["schemas"]["dev.guideway.v1alpha1.ObjectMeta"];
-            /** @description Who talks to whom, and through what. */
+            /** @description Client, listener, route and endpoint of the session. */
             spec?: {
-                /** @description Name of the node that carries it. */
+                /** @description Name of the node that handles the session. */
                 node?: string;
                 /**
-                 * @description TCP: a connection; UDP: a flow.
+                 * @description TCP for a connection, UDP for a flow.
                  * @enum {string}
                  */
                 protocol?: "TCP" | "UDP";
-                /** @description The listener that accepted it. */
+                /** @description The listener that accepted the session. */
                 listener?: {
                     /** @description Namespace of the Gateway or ListenerSet. */
                     namespace?: string;
-                    /** @description Name of the Gateway; of a ListenerSet with `ListenerSet:` before it. */
+                    /** @description Name of the Gateway, or `ListenerSet:` followed by the name of the ListenerSet. */
                     gateway?: string;
                     /** @description Name of the listener. */
                     name?: string;
                 };
-                /** @description namespace/name of the route; absent while it is not known. */
-                route?: string;
-                /** @description address:port that dialled; behind PROXY protocol, the source that was conveyed. */
+                /** @description address:port of the client. With PROXY protocol, the source address in the header. */
                 client?: string;
-                /** @description address:port that sent the PROXY header which names the client; absent without one. */
+                /** @description namespace/name of the route; absent until a route has matched. */
+                route?: string;
+                /** @description address:port of the proxy that sent the PROXY protocol header; absent if there was none. */
                 peer?: string;
-                /** @description address:port that serves; absent while that is sought. */
+                /** @description address:port of the endpoint; absent until one is selected. */
                 endpoint?: string;
-                /** @description Server name in the ClientHello. */
+                /** @description SNI server name in the ClientHello. */
                 sni?: string;
-                /** @description First protocol that the ClientHello offers. */
+                /** @description First ALPN protocol in the ClientHello. */
                 alpn?: string;
             };
-            /** @description What it does at the moment of reading. */
+            /** @description State and statistics at the time of the request. */
             status?: {
                 /**
-                 * @description What it is doing.
+                 * @description State of the session. Greeting: waiting for the PROXY protocol header or the ClientHello.
                  * @enum {string}
                  */
                 state?: "Greeting" | "Connecting" | "Established" | "HalfClosed" | "Closed";
                 /**
                  * Format: int64
-                 * @description Bytes taken from the client.
+                 * @description Bytes received from the client.
                  */
                 bytesFromClient?: number;
                 /**
                  * Format: int64
-                 * @description Bytes taken from the endpoint.
+                 * @description Bytes received from the endpoint.
                  */
                 bytesFromEndpoint?: number;
                 /**
                  * Format: int64
-                 * @description Datagrams taken from the client; of TCP, segments, and only of a single session.
-                 */
-                packetsFromClient?: number;
-                /**
-                 * Format: int64
-                 * @description Datagrams taken from the endpoint; of TCP, segments, and only of a single session.
-                 */
-                packetsFromEndpoint?: number;
-                /**
-                 * Format: int64
-                 * @description Bytes a second both ways, on average since it was accepted.
+                 * @description Mean throughput of both directions together since the session was accepted.
                  */
                 bytesPerSecond?: number;
-                /** @description Why it was closed; only in the last event of a watch. */
-                closeReason?: string;
                 /**
                  * Format: int64
-                 * @description Time since it was accepted.
+                 * @description Time since the session was accepted.
                  */
                 ageSeconds?: number;
                 /**
                  * Format: int64
-                 * @description Time since a byte or datagram last passed.
+                 * @description Time since data was last transferred.
                  */
                 idleSeconds?: number;
-                /** @description Why the session is at its endpoint. */
+                /**
+                 * Format: int64
+                 * @description UDP datagrams or TCP segments received from the client. For TCP, omitted in lists and watches.
+                 */
+                packetsFromClient?: number;
+                /**
+                 * Format: int64
+                 * @description UDP datagrams or TCP segments received from the endpoint. For TCP, omitted in lists and watches.
+                 */
+                packetsFromEndpoint?: number;
+                /** @description How the endpoint was selected. */
                 choice?: {
                     /**
-                     * @description What decided.
+                     * @description The mechanism that selected the endpoint.
                      * @enum {string}
                      */
                     reason?: "table" | "leaving" | "pin" | "affinity" | "grace" | "redispatch";
-                    /** @description The reason as a sentence. */
+                    /** @description Human-readable description. */
                     message?: string;
                     /**
                      * Format: int64
-                     * @description Active generation by which its endpoint was first chosen; only of a single session.
+                     * @description Table generation that was active when the endpoint was first selected. Omitted in lists and watches.
                      */
                     generation?: number;
                     /**
                      * Format: int64
-                     * @description Row of its key in the table of its pool; only of a single session, where tables decided.
+                     * @description Row of the pool's table, if the table selected the endpoint. Omitted in lists and watches.
                      */
                     row?: number;
-                    /** @description Name of the Pin; only of a single session. */
-                    pin?: string;
-                    /** @description The client's entry in the affinity table of its node, named as its Pin would be. */
-                    affinityEntry?: string;
-                    /** @description The Drain that keeps sessions away from the endpoint which the row names. */
+                    /** @description The Drain that keeps new sessions away from the row's endpoint. */
                     drain?: string;
+                    /** @description Name of the Pin. Omitted in lists and watches. */
+                    pin?: string;
+                    /** @description The client's entry in the node's affinity table, named like a Pin. */
+                    affinityEntry?: string;
                 };
-                /** @description What passes in a second at this moment; only of a single session, which is looked at twice for it. */
+                /** @description Why the session was closed. Only in the DELETED event of a watch. */
+                closeReason?: string;
+                /** @description Current throughput, measured between two samples. Omitted in lists and watches. */
                 rates?: {
                     /**
                      * Format: int64
-                     * @description Bytes a second from the client.
+                     * @description Bytes per second from the client.
                      */
                     bytesFromClient?: number;
                     /**
                      * Format: int64
-                     * @description Bytes a second from the endpoint.
+                     * @description Bytes per second from the endpoint.
                      */
                     bytesFromEndpoint?: number;
                     /**
                      * Format: int64
-                     * @description Datagrams, or segments of TCP, a second from the client.
+                     * @description Measurement interval, in milliseconds.
+                     */
+                    measuredMilliseconds?: number;
+                    /**
+                     * Format: int64
+                     * @description UDP datagrams or TCP segments per second from the client.
                      */
                     packetsFromClient?: number;
                     /**
                      * Format: int64
-                     * @description Datagrams, or segments of TCP, a second from the endpoint.
+                     * @description UDP datagrams or TCP segments per second from the endpoint.
                      */
                     packetsFromEndpoint?: number;
-                    /**
-                     * Format: int64
-                     * @description Time over which it was measured, in milliseconds.
-                     */
-                    measuredMilliseconds?: number;
                 };
-                /** @description The node's address that the client dialled; only of a single session. */
+                /** @description Destination address that the client connected to. Omitted in lists and watches. */
                 dialledAddress?: string;
-                /** @description The node's address toward the endpoint; only of a single session. */
+                /** @description Source address of the node's connection to the endpoint. Omitted in lists and watches. */
                 sourceAddress?: string;
-                /** @description Whom the certificate is for that the client has shown; only of a single session. */
+                /** @description Identity in the client's certificate. Omitted in lists and watches. */
                 clientCertificate?: {
-                    /** @description Its subject, as RFC 4514 writes it. */
+                    /** @description Subject, in RFC 4514 format. */
                     subject?: string;
-                    /** @description Such as DNS:a.test or URI:spiffe://cluster/ns/shop. */
+                    /** @description Subject alternative names, such as DNS:a.test or URI:spiffe://cluster/ns/shop. */
                     alternativeNames?: string[];
                 };
-                /** @description What the kernel says of both connections; only of a single session. */
+                /** @description Kernel TCP statistics of both connections. Omitted in lists and watches. */
                 tcp?: {
-                    /** @description What the kernel says of the connection. */
+                    /** @description The connection from the client. */
                     client?: {
                         /**
                          * Format: int64
-                         * @description Smoothed round-trip time in microseconds.
+                         * @description Smoothed round-trip time, in microseconds.
                          */
                         rttUs?: number;
                         /**
                          * Format: int64
-                         * @description Its mean deviation in microseconds.
+                         * @description Mean deviation of the round-trip time, in microseconds.
                          */
                         rttDeviationUs?: number;
                         /**
                          * Format: int64
-                         * @description Segments sent again since the connection began.
+                         * @description Segments retransmitted since the connection was opened.
                          */
                         retransmits?: number;
                         /**
                          * Format: int64
-                         * @description Congestion window in segments.
+                         * @description Congestion window, in segments.
                          */
                         congestionWindow?: number;
                         /**
                          * Format: int64
-                         * @description Segments sent that are not acknowledged yet.
+                         * @description Segments sent and not yet acknowledged.
                          */
                         unacknowledged?: number;
                     };
-                    /** @description What the kernel says of the connection. */
+                    /** @description The connection to the endpoint. */
                     endpoint?: {
                         /**
                          * Format: int64
-                         * @description Smoothed round-trip time in microseconds.
+                         * @description Smoothed round-trip time, in microseconds.
                          */
                         rttUs?: number;
                         /**
                          * Format: int64
-                         * @description Its mean deviation in microseconds.
+                         * @description Mean deviation of the round-trip time, in microseconds.
                          */
                         rttDeviationUs?: number;
                         /**
                          * Format: int64
-                         * @description Segments sent again since the connection began.
+                         * @description Segments retransmitted since the connection was opened.
                          */
                         retransmits?: number;
                         /**
                          * Format: int64
-                         * @description Congestion window in segments.
+                         * @description Congestion window, in segments.
                          */
                         congestionWindow?: number;
                         /**
                          * Format: int64
-                         * @description Segments sent that are not acknowledged yet.
+                         * @description Segments sent and not yet acknowledged.
                          */
                         unacknowledged?: number;
                     };
                 };
             };
         };
-        /** @description A replicated exception to a table: these sessions go to this endpoint, whatever the table says. Nodes hold pins for sessions that a change of the endpoints would otherwise move. */
+        /** @description A replicated override of a Maglev table that keeps sessions on one endpoint. Nodes hold pins for sessions that an endpoint change would otherwise move. */
         "dev.guideway.v1alpha1.Pin": {
             /** @description Group and version of the object's schema. */
             apiVersion?: string;
             /** @description Kind of the object. */
             kind?: string;
-            /** @description Name and identity. */
+            /** @description Standard object metadata. */
             metadata?: components["schemas"]["dev.guideway.v1alpha1.ObjectMeta"];
-            /** @description What is pinned, and where it goes. */
+            /** @description The pinned sessions and their endpoint. */
             spec?: {
                 /** @description namespace/name of the route. */
                 route?: string;
@@ -3267,7 +3473,7 @@ export interface components {
                 routeKind?: string;
                 /**
                  * Format: int64
-                 * @description Index of the route's rule, from 0.
+                 * @description Zero-based index of the route's rule.
                  */
                 rule?: number;
                 /**
@@ -3280,97 +3486,97 @@ export interface components {
                  * @description Port of the listener.
                  */
                 port?: number;
-                /** @description address:port of the client; under client-IP affinity what the prefix mask leaves of its address. */
+                /** @description address:port of the client. With client-IP affinity, its address masked to the prefix length. */
                 client?: string;
-                /** @description address:port that new sessions of this key go to. */
+                /** @description address:port of the endpoint that receives new matching sessions. */
                 endpoint?: string;
-                /** @description The pin as a sentence. */
+                /** @description Human-readable description. */
                 message?: string;
-                /** @description Nodes that need the pin; it ends with the last. */
+                /** @description Nodes that hold the pin. It is removed when the last one releases it. */
                 holders?: {
                     /** @description Name of the node. */
                     node?: string;
-                    /** @description The start of the node that asked for the pin. */
+                    /** @description Incarnation of the node that requested the pin. */
                     incarnation?: string;
-                    /** @description address:port at which this holder has the session. */
+                    /** @description address:port of the endpoint of this holder's session. */
                     endpoint?: string;
-                    /** @description Whether this start of the node is alive; a pin without a live holder ends after a while. */
+                    /** @description Whether this incarnation is live. A pin without a live holder expires. */
                     live?: boolean;
                 }[];
             };
         };
-        /** @description Live sessions of the cluster, added up by what they have in common; groups through which most passes come first. */
+        /** @description Active sessions aggregated by the fields in `groupBy`. Groups are sorted by throughput, highest first. */
         "dev.guideway.v1alpha1.SessionGroup": {
             /** @description Group and version of the object's schema. */
             apiVersion?: string;
             /** @description Kind of the object. */
             kind?: string;
-            /** @description Name and identity. */
+            /** @description Standard object metadata. */
             metadata?: components["schemas"]["dev.guideway.v1alpha1.ObjectMeta"];
-            /** @description What the sessions have in common: the fields that `groupBy` names, and the namespace. */
+            /** @description The values of the `groupBy` fields. Sessions are also grouped by namespace. */
             spec?: {
-                /** @description Address of the client, without its port. */
+                /** @description IP address of the client. */
                 client?: string;
-                /** @description address:port that serves; absent while it is sought. */
-                endpoint?: string;
-                /** @description namespace/gateway/listener that accepted them. */
+                /** @description namespace/gateway/listener that accepted the sessions. */
                 listener?: string;
-                /** @description Name of the node that carries them. */
+                /** @description Name of the node that handles the sessions. */
                 node?: string;
                 /**
-                 * @description TCP: connections; UDP: flows.
+                 * @description TCP for connections, UDP for flows.
                  * @enum {string}
                  */
                 protocol?: "TCP" | "UDP";
-                /** @description namespace/name of the route; absent while it is not known. */
+                /** @description namespace/name of the route; absent until a route has matched. */
                 route?: string;
+                /** @description address:port of the endpoint; absent until one is selected. */
+                endpoint?: string;
             };
-            /** @description Sums over the sessions that live at the moment of the look. */
+            /** @description Totals of the sessions that were active when the sample was taken. */
             status?: {
                 /**
                  * Format: int64
-                 * @description How many there are.
+                 * @description Number of sessions.
                  */
                 sessions?: number;
                 /**
                  * Format: int64
-                 * @description Bytes taken from clients.
+                 * @description Bytes received from clients.
                  */
                 bytesFromClient?: number;
                 /**
                  * Format: int64
-                 * @description Bytes taken from endpoints.
+                 * @description Bytes received from endpoints.
                  */
                 bytesFromEndpoint?: number;
-                /** @description What passes in a second through the sessions that live. */
+                /** @description Throughput of the active sessions. */
                 rates?: {
                     /**
                      * Format: int64
-                     * @description Bytes a second from clients.
+                     * @description Bytes per second from clients.
                      */
                     bytesFromClient?: number;
                     /**
                      * Format: int64
-                     * @description Bytes a second from endpoints.
+                     * @description Bytes per second from endpoints.
                      */
                     bytesFromEndpoint?: number;
                     /**
                      * Format: int64
-                     * @description Time over which it was measured, in milliseconds; absent at the first look, whose rates are means since each session was accepted, as those of sessions that are new always are.
+                     * @description Measurement interval, in milliseconds; absent in the first sample. A session without an earlier sample counts with its mean throughput since it was accepted.
                      */
                     measuredMilliseconds?: number;
                 };
             };
         };
-        /** @description The weighted endpoints behind one rule of a route, and how many rows of its Maglev table lead to each. */
+        /** @description The weighted endpoints of one rule of a route, and the number of Maglev table rows that each one has. */
         "dev.guideway.v1alpha1.Pool": {
             /** @description Group and version of the object's schema. */
             apiVersion?: string;
             /** @description Kind of the object. */
             kind?: string;
-            /** @description Name and identity. */
+            /** @description Standard object metadata. */
             metadata?: components["schemas"]["dev.guideway.v1alpha1.ObjectMeta"];
-            /** @description Whose endpoints these are. */
+            /** @description The route rule that the pool belongs to. */
             spec?: {
                 /** @description namespace/name of the route. */
                 route?: string;
@@ -3378,26 +3584,63 @@ export interface components {
                 routeKind?: string;
                 /**
                  * Format: int64
-                 * @description Index of the route's rule, from 0.
+                 * @description Zero-based index of the route's rule.
                  */
                 rule?: number;
-                /** @description Listeners that lead to it. */
+                /** @description Listeners that the route is attached to. */
                 listeners?: {
                     /** @description Namespace of the Gateway or ListenerSet. */
                     namespace?: string;
-                    /** @description Name of the Gateway; of a ListenerSet with `ListenerSet:` before it. */
+                    /** @description Name of the Gateway, or `ListenerSet:` followed by the name of the ListenerSet. */
                     gateway?: string;
                     /** @description Name of the listener. */
                     name?: string;
                 }[];
             };
-            /** @description Its table. */
+            /** @description The pool's Maglev table. */
             status?: {
                 /**
                  * Format: int64
-                 * @description Rows of the table.
+                 * @description Number of rows in the table.
                  */
                 rows?: number;
+                /** @description Endpoints, sorted by address. */
+                endpoints?: {
+                    /** @description address:port of the endpoint. */
+                    endpoint?: string;
+                    /** @description The object that defines the endpoint. */
+                    origin?: string;
+                    /**
+                     * @description State of the endpoint. Ready: receives new sessions. Draining: keeps its existing sessions only. Leaving: is being removed from the table. Down: failed its health checks, and receives no new sessions.
+                     * @enum {string}
+                     */
+                    standing?: "Ready" | "Draining" | "Leaving" | "Down";
+                    /**
+                     * Format: int64
+                     * @description Rows in the active table, which determine the endpoint's share of clients.
+                     */
+                    rows?: number;
+                    /**
+                     * Format: int64
+                     * @description Rows in the prepared table; equal to `rows` if no table is prepared.
+                     */
+                    nextRows?: number;
+                }[];
+                /** @description Invalid backendRefs, whose share of new sessions is rejected. */
+                rejected?: {
+                    /** @description The backendRef, and why it is invalid. */
+                    origin?: string;
+                    /**
+                     * Format: int64
+                     * @description Rows in the active table whose sessions are rejected.
+                     */
+                    rows?: number;
+                    /**
+                     * Format: int64
+                     * @description Rows in the prepared table; equal to `rows` if no table is prepared.
+                     */
+                    nextRows?: number;
+                }[];
                 /**
                  * Format: int64
                  * @description Generation of the active table.
@@ -3405,57 +3648,20 @@ export interface components {
                 generation?: number;
                 /**
                  * Format: int64
-                 * @description Generation of the table that is on its way in; absent where none is.
+                 * @description Generation of the prepared table; absent if there is none.
                  */
                 preparedGeneration?: number;
-                /** @description Its endpoints, by address. */
-                endpoints?: {
-                    /** @description address:port that serves. */
-                    endpoint?: string;
-                    /** @description The object that names it. */
-                    origin?: string;
-                    /**
-                     * @description Which sessions it takes: new ones, those it has, none; Down: none that are new, by agreement.
-                     * @enum {string}
-                     */
-                    standing?: "Ready" | "Draining" | "Leaving" | "Down";
-                    /**
-                     * Format: int64
-                     * @description Rows of the active table that lead to it: its share of all clients.
-                     */
-                    rows?: number;
-                    /**
-                     * Format: int64
-                     * @description Rows that it has in the table that is on its way in; the same as `rows` where none is.
-                     */
-                    nextRows?: number;
-                }[];
-                /** @description Invalid backendRefs that have a share. */
-                rejected?: {
-                    /** @description Which ref, and why it is invalid. */
-                    origin?: string;
-                    /**
-                     * Format: int64
-                     * @description Rows of the active table that are refused.
-                     */
-                    rows?: number;
-                    /**
-                     * Format: int64
-                     * @description Rows that it has in the table that is on its way in; the same as `rows` where none is.
-                     */
-                    nextRows?: number;
-                }[];
             };
         };
-        /** @description What is agreed on about one endpoint that a route has checked. It is up until most live nodes find it down. */
+        /** @description The cluster health status of one endpoint of a route with health checks. The endpoint is up until a majority of live nodes report it down. */
         "dev.guideway.v1alpha1.EndpointHealth": {
             /** @description Group and version of the object's schema. */
             apiVersion?: string;
             /** @description Kind of the object. */
             kind?: string;
-            /** @description Name and identity. */
+            /** @description Standard object metadata. */
             metadata?: components["schemas"]["dev.guideway.v1alpha1.ObjectMeta"];
-            /** @description Which endpoint, and who has it checked. */
+            /** @description The endpoint, its route and its health check. */
             spec?: {
                 /** @description namespace/name of the route. */
                 route?: string;
@@ -3463,122 +3669,122 @@ export interface components {
                 routeKind?: string;
                 /** @description address:port of the endpoint. */
                 endpoint?: string;
-                /** @description How it is checked, on every node; of type Passive only by what sessions meet, and the rest is absent. */
+                /** @description The health check that every node runs. A Passive check has only a type. */
                 check?: {
-                    /** @description What is asked. */
+                    /** @description Type of the health check. */
                     type?: string;
-                    /** @description address:port that probes go to. */
+                    /** @description address:port that probes are sent to. */
                     target?: string;
                     /**
                      * Format: int64
-                     * @description From one probe to the next while nothing changes.
+                     * @description Interval between probes while the status is stable, in milliseconds.
                      */
                     intervalMs?: number;
                     /**
                      * Format: int64
-                     * @description How long one may take.
+                     * @description Timeout of a probe, in milliseconds.
                      */
                     timeoutMs?: number;
                     /**
                      * Format: int64
-                     * @description Probes in a row that must fail.
+                     * @description Consecutive failed probes that mark the endpoint down.
                      */
                     unhealthyThreshold?: number;
                     /**
                      * Format: int64
-                     * @description Probes in a row that must pass.
+                     * @description Consecutive successful probes that mark the endpoint up.
                      */
                     healthyThreshold?: number;
                 };
             };
-            /** @description What is agreed on. */
+            /** @description The cluster health status, and the vote of each node. */
             status?: {
                 /**
-                 * @description The verdict of most live nodes.
+                 * @description The status according to a majority of live nodes.
                  * @enum {string}
                  */
                 health?: "Up" | "Down";
-                /** @description Whether new sessions of the route go there: not while it is down, unless too few are up. */
+                /** @description Whether the endpoint receives new sessions of the route. A down endpoint does only if too few are up. */
                 takesSessions?: boolean;
-                /** @description Why it is down, in the words of a node that said so. */
+                /** @description Why the endpoint is down, as reported by one of the nodes. */
                 reason?: string;
                 /**
                  * Format: date-time
-                 * @description When the verdict became so; absent if it was never otherwise.
+                 * @description Time of the last status change; absent if the status never changed.
                  */
                 since?: string;
                 /**
                  * Format: date-time
-                 * @description When it is up again at the earliest, if only its relapses are in the way.
+                 * @description Earliest time at which the endpoint is up again, if only flap damping keeps it down.
                  */
                 returnsAt?: string;
                 /**
                  * Format: int64
-                 * @description How often in a row it went down soon after it had come up.
+                 * @description Flap count: how many times in a row the endpoint went down soon after coming up.
                  */
                 relapses?: number;
-                /** @description What each live node says. */
+                /** @description The vote of each live node. */
                 nodes?: {
                     /** @description Name of the node. */
                     name?: string;
                     /**
-                     * @description NoObjection while the endpoint is up; Unknown while it is down and the node finds neither.
+                     * @description Up or Down if the node has voted. Otherwise NoObjection while the endpoint is up, and Unknown while it is down.
                      * @enum {string}
                      */
                     vote?: "Up" | "Down" | "NoObjection" | "Unknown";
                     /**
                      * Format: date-time
-                     * @description When it said so.
+                     * @description Time of the vote.
                      */
                     since?: string;
-                    /** @description Why. */
+                    /** @description Reason for the vote. */
                     reason?: string;
-                    /** @description What the node's last probe came to; only of a single object, for which each node is asked. */
-                    lastProbe?: {
-                        /** @description Whether the endpoint answered as it should. */
-                        passed?: boolean;
-                        /** @description Why not, or why it could not be asked. */
-                        reason?: string;
-                        /**
-                         * Format: int64
-                         * @description How long it took.
-                         */
-                        tookUs?: number;
-                        /**
-                         * Format: int64
-                         * @description How long it has been over.
-                         */
-                        ageMs?: number;
-                    };
-                    /** @description That new sessions through this node pass the endpoint by for what those before met there; only of a single object. */
+                    /** @description Present while passive health checks on this node have ejected the endpoint. Omitted in lists and watches. */
                     ejected?: {
                         /**
-                         * @description What they met.
+                         * @description The kind of failure that caused the ejection.
                          * @enum {string}
                          */
                         reason?: "NotAccepting" | "Resetting" | "OftenFailing";
                         /**
                          * Format: int64
-                         * @description For how much longer.
+                         * @description Remaining ejection time, in milliseconds.
                          */
                         leftMs?: number;
+                    };
+                    /** @description Result of the node's last probe. Omitted in lists and watches. */
+                    lastProbe?: {
+                        /** @description Whether the probe succeeded. */
+                        passed?: boolean;
+                        /**
+                         * Format: int64
+                         * @description Duration of the probe, in microseconds.
+                         */
+                        tookUs?: number;
+                        /**
+                         * Format: int64
+                         * @description Time since the probe finished, in milliseconds.
+                         */
+                        ageMs?: number;
+                        /** @description Why the probe failed or could not be sent. */
+                        reason?: string;
                     };
                 }[];
             };
         };
-        /** @description Asks which endpoint one client would reach, and why. It is created, answered and not kept. */
+        /** @description Reports which endpoint a client would reach, and why. Create-only; not stored. */
         "dev.guideway.v1alpha1.RouteReview": {
             /** @description Group and version of the object's schema. */
             apiVersion?: string;
             /** @description Kind of the object. */
             kind?: string;
-            /** @description Name and identity. */
+            /** @description Standard object metadata. */
             metadata?: components["schemas"]["dev.guideway.v1alpha1.ObjectMeta"];
-            /** @description Who would dial what. */
+            /** @description The client connection to evaluate. */
             spec?: {
-                /** @description Name of the Gateway in the review's namespace; of a ListenerSet with `ListenerSet:` before it. */
+                /** @description Name of a Gateway in the review's namespace, or `ListenerSet:` followed by the name of a ListenerSet. */
                 gateway?: string;
-                /** @description Name of the listener; or set port and protocol. */
+                /** @description Name of the listener. Set either this, or port and protocol. */
                 listener?: string;
                 /**
                  * Format: int64
@@ -3592,194 +3798,190 @@ export interface components {
                 protocol?: "TCP" | "TLS" | "UDP";
                 /** @description address:port of the client. */
                 client?: string;
-                /** @description Server name in its ClientHello, for listeners of protocol TLS. */
+                /** @description SNI server name in the ClientHello, for TLS listeners. */
                 sni?: string;
-                /** @description Endpoints that are taken for gone, as address:port. */
+                /** @description Endpoints to treat as removed, as address:port. */
                 without?: string[];
-                /** @description A manifest of any stored kind: the answer is as if it had been applied. */
+                /** @description A manifest of any stored kind, evaluated as if it had been applied. */
                 withObject?: Record<string, never>;
             };
-            /** @description The answer. */
+            /** @description The result of the review. */
             status?: {
-                /** @description address:port that the client would reach; absent if it is refused. */
-                endpoint?: string;
-                /**
-                 * @description What decides.
-                 * @enum {string}
-                 */
-                reason?: "table" | "leaving" | "pin" | "affinity" | "grace" | "redispatch";
-                /** @description The listener that takes the session. */
-                listener?: {
-                    /** @description Namespace of the Gateway or ListenerSet. */
-                    namespace?: string;
-                    /** @description Name of the Gateway; of a ListenerSet with `ListenerSet:` before it. */
-                    gateway?: string;
-                    /** @description Name of the listener. */
-                    name?: string;
-                };
-                /** @description namespace/name of the route that would carry it. */
-                route?: string;
-                /**
-                 * Format: int64
-                 * @description Row of the active table; absent if no table was asked.
-                 */
-                row?: number;
                 /**
                  * Format: int64
                  * @description Generation of the active table.
                  */
                 generation?: number;
-                /** @description The version of the state that was looked at. */
-                resourceVersion?: string;
-                /** @description The chain of reasons. */
+                /** @description Human-readable steps of the routing decision. */
                 steps?: string[];
+                /** @description The listener that would accept the session. */
+                listener?: {
+                    /** @description Namespace of the Gateway or ListenerSet. */
+                    namespace?: string;
+                    /** @description Name of the Gateway, or `ListenerSet:` followed by the name of the ListenerSet. */
+                    gateway?: string;
+                    /** @description Name of the listener. */
+                    name?: string;
+                };
+                /** @description namespace/name of the matching route. */
+                route?: string;
+                /** @description address:port of the selected endpoint; absent if the client would be rejected. */
+                endpoint?: string;
+                /**
+                 * @description How the endpoint was selected.
+                 * @enum {string}
+                 */
+                reason?: "table" | "leaving" | "pin" | "affinity" | "grace" | "redispatch";
+                /**
+                 * Format: int64
+                 * @description Row of the active table; absent if no table lookup took place.
+                 */
+                row?: number;
+                /** @description resourceVersion of the state that was evaluated. */
+                resourceVersion?: string;
             };
         };
-        /** @description Asks what an object would do to the tables of a namespace. It is created, answered and not kept. */
+        /** @description Reports how applying an object would change the tables of a namespace. Create-only; not stored. */
         "dev.guideway.v1alpha1.PoolReview": {
             /** @description Group and version of the object's schema. */
             apiVersion?: string;
             /** @description Kind of the object. */
             kind?: string;
-            /** @description Name and identity. */
+            /** @description Standard object metadata. */
             metadata?: components["schemas"]["dev.guideway.v1alpha1.ObjectMeta"];
-            /** @description What is to be thought applied. */
+            /** @description The change to evaluate. */
             spec?: {
-                /** @description A manifest of any stored kind: the answer is what its tables would be, had it been applied. */
+                /** @description A manifest of any stored kind, evaluated as if it had been applied. */
                 withObject?: Record<string, never>;
             };
-            /** @description The answer. */
+            /** @description The result of the review. */
             status?: {
-                /** @description Pools of the review's namespace whose shares would change. */
+                /** @description Pools in the review's namespace whose row counts would change. */
                 pools?: {
                     /** @description Name of the Pool. */
                     pool?: string;
-                    /** @description namespace/name of its route. */
+                    /** @description namespace/name of the route. */
                     route?: string;
                     /**
                      * Format: int64
-                     * @description Rows of its table.
+                     * @description Number of rows in the table.
                      */
                     rows?: number;
                     /**
                      * Format: int64
-                     * @description Rows that would lead to another endpoint, or to none.
+                     * @description Rows that would map to another endpoint, or to none.
                      */
                     movedRows?: number;
-                    /** @description Its endpoints before and after. */
+                    /** @description Row counts of each endpoint before and after the change. */
                     endpoints?: {
-                        /** @description address:port that serves. */
+                        /** @description address:port of the endpoint. */
                         endpoint?: string;
-                        /** @description The object that names it. */
+                        /** @description The object that defines the endpoint. */
                         origin?: string;
                         /**
                          * Format: int64
-                         * @description Rows that lead to it without the object.
+                         * @description Rows before the change.
                          */
                         rowsBefore?: number;
                         /**
                          * Format: int64
-                         * @description Rows that would lead to it.
+                         * @description Rows after the change.
                          */
                         rowsAfter?: number;
                     }[];
                 }[];
-                /** @description The version of the state that was looked at. */
+                /** @description resourceVersion of the state that was evaluated. */
                 resourceVersion?: string;
             };
         };
-        /** @description Applies several objects at one moment: all of them, or none. It is created, answered and not kept. */
+        /** @description Applies several objects atomically. Create-only; not stored. */
         "dev.guideway.v1alpha1.ChangeSet": {
             /** @description Group and version of the object's schema. */
             apiVersion?: string;
             /** @description Kind of the object. */
             kind?: string;
-            /** @description Name and identity. */
+            /** @description Standard object metadata. */
             metadata?: components["schemas"]["dev.guideway.v1alpha1.ObjectMeta"];
-            /** @description What is to be applied. */
+            /** @description The objects to apply. */
             spec?: {
-                /** @description Manifests of any stored kinds, at most 1000. A later one may need an earlier one, such as its namespace. */
+                /** @description Manifests of any stored kinds, at most 1000, each applied as by server-side apply. A manifest may depend on an earlier one, such as its namespace. */
                 objects?: Record<string, never>[];
             };
-            /** @description What has been done. */
+            /** @description The result of the change set. */
             status?: {
-                /** @description The objects, in the order of the manifests. */
+                /** @description One result per manifest, in the same order. */
                 objects?: {
                     /**
-                     * @description What was done.
+                     * @description Whether the object was created, updated or left unchanged.
                      * @enum {string}
                      */
                     result?: "Created" | "Configured" | "Unchanged";
-                    /** @description The object as it is after all of them. */
+                    /** @description The object after the whole change set was applied. */
                     object?: Record<string, never>;
                 }[];
             };
         };
-        /** @description rbac.authorization.k8s.io/v1 Role: what may be done in its namespace. */
+        /** @description rbac.authorization.k8s.io/v1 Role: permissions in its namespace. */
         "io.k8s.authorization.rbac.v1.Role": {
             /** @description Group and version of the object's schema. */
             apiVersion?: string;
             /** @description Kind of the object. */
             kind?: string;
             /**
-             * @description Name, labels, versions.
+             * @description Standard object metadata.
              * @default {}
              */
             metadata: components["schemas"]["io.k8s.authorization.rbac.v1.ObjectMeta"];
             /**
-             * @description What may be done; each rule adds to the others.
+             * @description Permissions; rules are additive.
              * @default []
              */
             rules: components["schemas"]["io.k8s.authorization.rbac.v1.PolicyRule"][];
         };
-        /**
-         * @description `metadata` of every object (Kubernetes ObjectMeta, the fields that have meaning here).
-         *
-         *     `selfLink` is in the schema, so that it can be sent, and dropped when it is read.
-         */
+        /** @description Standard object metadata (the fields of Kubernetes ObjectMeta that apply here). `selfLink` is accepted and ignored. */
         "io.k8s.authorization.rbac.v1.ObjectMeta": {
-            /** @description Name, unique in its kind and namespace; immutable. Empty only with `generateName`, until the server has made one. */
+            /** @description Name, unique within its kind and namespace; immutable. May be empty only with `generateName`. */
             name?: string;
-            /** @description Prefix for a name made by the server, when `name` is empty. */
+            /** @description Prefix of a name that the server generates when `name` is empty. */
             generateName?: string;
             /** @description Namespace; empty for cluster-scoped kinds. */
             namespace?: string;
-            /** @description Identity; set by the server. */
+            /** @description Unique identifier; set by the server. */
             uid?: components["schemas"]["io.k8s.authorization.rbac.v1.Uid"];
-            /** @description Replicated counter of the last change to this object, as a decimal string on the wire; set by the server. */
+            /** @description Version of the object's last change, as a decimal string; set by the server. */
             resourceVersion?: string;
             /**
              * Format: int64
-             * @description Raised with each change of the spec; set by the server.
+             * @description Incremented on each change of the spec; set by the server.
              */
             generation?: number;
-            /** @description Set by the server. */
+            /** @description When the object was created; set by the server. */
             creationTimestamp?: components["schemas"]["io.k8s.authorization.rbac.v1.Time"];
-            /** @description Set by the server while finalizers hold a deletion back; dropped when an object is read. */
+            /** @description Accepted and ignored; a delete removes the object at once. */
             deletionTimestamp?: components["schemas"]["io.k8s.authorization.rbac.v1.Time"];
             /**
              * Format: int64
-             * @description Dropped when an object is read.
+             * @description Accepted and ignored.
              */
             deletionGracePeriodSeconds?: number;
-            /** @description Selectable. */
+            /** @description Key-value pairs that label selectors match. */
             labels?: {
                 [key: string]: string;
             };
-            /** @description Free text of tools. */
+            /** @description Free-form key-value pairs for tools. */
             annotations?: {
                 [key: string]: string;
             };
-            /** @description Kept, without garbage collection. */
+            /** @description Owners of the object; stored, but there is no garbage collection. */
             ownerReferences?: components["schemas"]["io.k8s.authorization.rbac.v1.OwnerReference"][];
-            /** @description Kept, never waited for. */
+            /** @description Stored, but deletion does not wait for them. */
             finalizers?: string[];
-            /** @description Who last set which fields; kept by the API, which is what writes objects. */
+            /** @description Which manager last set which fields, for server-side apply; maintained by the API server. */
             managedFields?: components["schemas"]["io.k8s.authorization.rbac.v1.ManagedFieldsEntry"][];
             /** @description Accepted and dropped. */
             selfLink?: string;
         };
-        /** @description Identity of one object for its whole life; made by the proposer, carried in the command. */
+        /** @description Unique identifier of an object for its whole lifetime; set by the server. */
         "io.k8s.authorization.rbac.v1.Uid": string;
         /** Format: date-time */
         "io.k8s.authorization.rbac.v1.Time": string;
@@ -3791,11 +3993,11 @@ export interface components {
             kind: string;
             /** @description Name of the owner. */
             name: string;
-            /** @description Identity of the owner. */
+            /** @description UID of the owner. */
             uid: components["schemas"]["io.k8s.authorization.rbac.v1.Uid"];
             /** @description Whether this reference is the managing controller. */
             controller?: boolean;
-            /** @description Whether the owner's foreground deletion waits. */
+            /** @description Whether foreground deletion of the owner waits for this object. */
             blockOwnerDeletion?: boolean;
         };
         /**
@@ -3838,9 +4040,9 @@ export interface components {
          */
         "io.k8s.authorization.rbac.v1.FieldsType": "FieldsV1";
         "io.k8s.authorization.rbac.v1.FieldsV1": Record<string, never>;
-        /** @description Some verbs on some resources, or on paths that are no resources. */
+        /** @description Verbs that are allowed on resources or on non-resource URLs. */
         "io.k8s.authorization.rbac.v1.PolicyRule": {
-            /** @description What may be done, such as `get`; `*` is everything. */
+            /** @description Allowed verbs, such as `get`; `*` means all. */
             verbs: string[];
             /** @description Groups of the resources; the empty one is the core group, `*` is every one. */
             apiGroups?: string[];
@@ -3852,14 +4054,14 @@ export interface components {
             /** @description Names of the objects; without any, all of them. */
             resourceNames?: string[];
             /**
-             * @description Paths such as `/metrics`, or `/openapi/*` for all that begin so. Only in a ClusterRole, and only for those whom a
-             *     ClusterRoleBinding names.
+             * @description Non-resource URLs such as `/metrics`, or `/openapi/*` for a prefix. Only in a ClusterRole, and effective only through a
+             *     ClusterRoleBinding.
              */
             nonResourceURLs?: string[];
         };
         /**
-         * @description rbac.authorization.k8s.io/v1 ClusterRole: what may be done in the whole cluster, or, through a RoleBinding, in the
-         *     namespace of that binding.
+         * @description rbac.authorization.k8s.io/v1 ClusterRole: permissions in the whole cluster, or, through a RoleBinding, in the namespace of that
+         *     binding.
          */
         "io.k8s.authorization.rbac.v1.ClusterRole": {
             /** @description Group and version of the object's schema. */
@@ -3867,37 +4069,37 @@ export interface components {
             /** @description Kind of the object. */
             kind?: string;
             /**
-             * @description Name, labels, versions.
+             * @description Standard object metadata.
              * @default {}
              */
             metadata: components["schemas"]["io.k8s.authorization.rbac.v1.ObjectMeta"];
             /**
-             * @description What may be done; each rule adds to the others.
+             * @description Permissions; rules are additive.
              * @default []
              */
             rules: components["schemas"]["io.k8s.authorization.rbac.v1.PolicyRule"][];
         };
-        /** @description rbac.authorization.k8s.io/v1 RoleBinding: subjects may do in its namespace what a role says. */
+        /** @description rbac.authorization.k8s.io/v1 RoleBinding: grants a role to subjects in its namespace. */
         "io.k8s.authorization.rbac.v1.RoleBinding": {
             /** @description Group and version of the object's schema. */
             apiVersion?: string;
             /** @description Kind of the object. */
             kind?: string;
             /**
-             * @description Name, labels, versions.
+             * @description Standard object metadata.
              * @default {}
              */
             metadata: components["schemas"]["io.k8s.authorization.rbac.v1.ObjectMeta"];
-            /** @description Who. */
+            /** @description The users, groups and service accounts that get the role. */
             subjects?: components["schemas"]["io.k8s.authorization.rbac.v1.Subject"][];
             /** @description A Role of the same namespace, or a ClusterRole; immutable. */
             roleRef: components["schemas"]["io.k8s.authorization.rbac.v1.RoleRef"];
         };
-        /** @description Someone whom a binding names. They need not be known here: a user is a name in a certificate or a token. */
+        /** @description A user, group or service account. It need not exist as an object: a user is a name in a certificate or a token. */
         "io.k8s.authorization.rbac.v1.Subject": {
-            /** @description What the name is of. */
+            /** @description `User`, `Group` or `ServiceAccount`. */
             kind: components["schemas"]["io.k8s.authorization.rbac.v1.SubjectKind"];
-            /** @description API group of `kind`; filled in. */
+            /** @description API group of `kind`; defaulted. */
             apiGroup?: string;
             /** @description Name of the user, the group or the service account. */
             name: string;
@@ -3905,39 +4107,39 @@ export interface components {
             namespace?: string;
         };
         /**
-         * @description What a subject's name is of.
+         * @description Kind of a subject.
          * @enum {string}
          */
         "io.k8s.authorization.rbac.v1.SubjectKind": "User" | "Group" | "ServiceAccount";
-        /** @description The role that a binding gives. */
+        /** @description The role that a binding grants. */
         "io.k8s.authorization.rbac.v1.RoleRef": {
             /**
-             * @description API group of `kind`; filled in.
+             * @description API group of `kind`; defaulted.
              * @default
              */
             apiGroup: string;
-            /** @description Whose name it is. */
+            /** @description `Role` or `ClusterRole`. */
             kind: components["schemas"]["io.k8s.authorization.rbac.v1.RoleKind"];
-            /** @description Name of the role. It need not be there yet. */
+            /** @description Name of the role. It need not exist yet. */
             name: string;
         };
         /**
-         * @description Which kind of role.
+         * @description Kind of a role.
          * @enum {string}
          */
         "io.k8s.authorization.rbac.v1.RoleKind": "Role" | "ClusterRole";
-        /** @description rbac.authorization.k8s.io/v1 ClusterRoleBinding: subjects may do in the whole cluster what a ClusterRole says. */
+        /** @description rbac.authorization.k8s.io/v1 ClusterRoleBinding: grants a ClusterRole to subjects in the whole cluster. */
         "io.k8s.authorization.rbac.v1.ClusterRoleBinding": {
             /** @description Group and version of the object's schema. */
             apiVersion?: string;
             /** @description Kind of the object. */
             kind?: string;
             /**
-             * @description Name, labels, versions.
+             * @description Standard object metadata.
              * @default {}
              */
             metadata: components["schemas"]["io.k8s.authorization.rbac.v1.ObjectMeta"];
-            /** @description Who. */
+            /** @description The users, groups and service accounts that get the role. */
             subjects?: components["schemas"]["io.k8s.authorization.rbac.v1.Subject"][];
             /** @description A ClusterRole; immutable. */
             roleRef: components["schemas"]["io.k8s.authorization.rbac.v1.RoleRef"];

@@ -105,7 +105,8 @@ fn gateways_with_other_addresses_do_not_meet() {
 
 #[test]
 fn a_listener_that_loses_one_address_serves_none_and_its_claims_still_count() {
-    let mut world = World::new();
+    // From level 7 it is held back and claims nothing.
+    let mut world = World::at_level(6);
     world.create(with_addresses("first", json!([tcp("pg", 1)]), &["10.0.0.1"]));
     world.create(with_addresses(
         "second",

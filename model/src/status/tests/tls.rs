@@ -38,7 +38,7 @@ fn each_protocol_carries_its_kind() {
         ("end", "TLSRoute"),
     ] {
         let status = world.listener("g", name);
-        assert_eq!(status.supported_kinds.len(), 1);
+        assert_eq!(status.supported_kinds.len(), if name == "end" { 2 } else { 1 });
         assert_eq!(status.supported_kinds[0].kind, kind);
         assert_eq!(
             summary(&status.conditions),

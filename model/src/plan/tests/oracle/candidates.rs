@@ -127,6 +127,13 @@ impl Candidate<'_> {
                     .any(|kind| kind.kind == carried || (kind.kind == "TCPRoute" && self.terminates())))
     }
 
+    /// Whether it is to ask for client certificates and cannot. Which policy applies to a listener is tested elsewhere.
+    pub(super) fn fails_closed(&self, state: &State) -> bool {
+        let key = crate::fixture::key(self.kind, &self.metadata.namespace, &self.metadata.name);
+        let owner = crate::status::owner::Owner::of(state, &key).expect("it is ours");
+        crate::status::gateway_tls::refusal(state, &owner, self.listener).is_some()
+    }
+
     pub(super) fn terminates(&self) -> bool {
         self.by_name()
             && self
@@ -207,7 +214,11 @@ impl Candidate<'_> {
                     .as_ref()
                     .is_none_or(|name| *name == self.listener.name)
                 && parent.port.is_none_or(|port| port == self.listener.port)
-                && (route.kind == carried || parent.section_name.is_some() || parent.port.is_some())
+                && (route.kind == carried
+                    || parent.section_name.is_some()
+                    || parent.port.is_some()
+                    || !self.listener.allowed_routes.kinds.is_empty()
+                    || self.siblings.iter().all(|other| other.protocol != "TCP"))
         });
         let kinds = &self.listener.allowed_routes.kinds;
         let is_allowed = kinds.is_empty() || kinds.iter().any(|kind| kind.kind == route.kind.info().name);

@@ -39,7 +39,7 @@ pub(super) fn attached<'a>(state: &'a State, candidate: &Candidate<'_>) -> Vec<(
 
 /// What a listener does with `asked`: the namespace and name of the route, or none.
 pub(super) fn carrier<'a>(state: &'a State, candidate: &Candidate<'_>, asked: Option<&str>) -> Option<AnyRoute<'a>> {
-    if !candidate.has_certificate(state) {
+    if !candidate.has_certificate(state) || candidate.fails_closed(state) {
         return None;
     }
     let routes = attached(state, candidate);

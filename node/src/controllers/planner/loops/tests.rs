@@ -131,11 +131,12 @@ fn tls_ports_that_lead_to_each_other_for_different_names_are_no_loop() {
 #[test]
 fn a_floating_address_leads_to_its_gateway_and_to_wildcard_listeners() {
     let mut state = cluster();
+    // Before the pool, from which it would take an address.
+    add(&mut state, "wildcard", ("UDP", 54), &["203.0.113.100:54"], &json!({}));
     let pool = json!({"addresses": ["203.0.113.100/32"], "announce": "Layer2"});
     fixture::create(&mut state, Kind::IpAddressPool, "pool", &pool);
     let floating = json!({"addresses": [{"value": "203.0.113.100"}]});
     add(&mut state, "floating", ("UDP", 53), &["203.0.113.100:53"], &floating);
-    add(&mut state, "wildcard", ("UDP", 54), &["203.0.113.100:54"], &json!({}));
     assert_eq!(
         broken(&state),
         ["floating 203.0.113.100:53", "wildcard 203.0.113.100:54"]
