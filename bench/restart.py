@@ -43,6 +43,8 @@ def measure(binary: str, routes: int, rounds: int) -> dict[str, float]:
     node = cluster.Node(binary, ADDRESS, 1)  # type: ignore[no-untyped-call]
     with node as facts:
         cluster.add_routes(cluster.Api(facts["api"]), FIRST_PORT, routes)  # type: ignore[no-untyped-call]
+        # A node takes a snapshot after a bulk load; a restart before that replays the log.
+        time.sleep(5)
         seconds = []
         process = node.running
         if process is None:

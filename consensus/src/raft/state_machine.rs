@@ -13,6 +13,7 @@ use guideway_model::{Outcome, State, wire};
 use openraft::storage::{ApplyResponder, EntryResponder, RaftStateMachine};
 use openraft::{OptionalSend, RaftSnapshotBuilder};
 use tokio::sync::{Notify, watch};
+use tokio::time::timeout;
 
 use crate::config::{Entries, as_written};
 use crate::runtime::metrics;
@@ -20,6 +21,13 @@ use crate::runtime::raft_types::{Entry, EntryPayload, LogId, Payload, SnapshotMe
 use crate::store::{Snapshots, StoredSnapshot};
 
 type Snapshot = openraft::type_config::alias::SnapshotOf<Types, StoredSnapshot>;
+
+/// Object changes after which a snapshot is due, however few bytes they take. A start replays them before any listener opens, which is
+/// much slower than restoring the objects.
+const REPLAYED_CHANGES: u64 = 512;
+/// Such a snapshot waits for a pause this long, so that a bulk load causes one and not many.
+const PAUSE: Duration = Duration::from_secs(1);
+const LONGEST_WAIT_FOR_PAUSE: Duration = Duration::from_secs(60);
 
 /// How long a snapshot is worked at before others may have the processor. A relay thread that wakes on it may otherwise wait for
 /// the scheduler's next tick, which is milliseconds away; nobody waits for a snapshot.
@@ -37,6 +45,8 @@ pub(crate) struct Machine {
     published: Arc<watch::Sender<Applied>>,
     pressure: Arc<SnapshotPressure>,
     bytes_since_snapshot: u64,
+    /// The state's revision in the last snapshot.
+    snapshot_revision: u64,
     entries: Entries,
 }
 
@@ -45,6 +55,8 @@ pub(crate) struct Machine {
 pub(crate) struct SnapshotPressure {
     limit: u64,
     due: Notify,
+    /// Object changes that a start would replay.
+    changes: watch::Sender<u64>,
 }
 
 /// What a snapshot is made of: the state at one index, shared with the one that goes on.
@@ -60,12 +72,29 @@ impl SnapshotPressure {
         Arc::new(SnapshotPressure {
             limit,
             due: Notify::new(),
+            changes: watch::Sender::new(0),
         })
     }
 
     /// Waits until a snapshot is due.
     pub(crate) async fn due(&self) {
-        self.due.notified().await;
+        tokio::select! {
+            () = self.due.notified() => {}
+            () = self.many_changes() => {}
+        }
+        self.changes.send_replace(0);
+    }
+
+    /// Waits until many objects have changed, and then for a pause in the changes.
+    async fn many_changes(&self) {
+        let mut changes = self.changes.subscribe();
+        changes
+            .wait_for(|changes| *changes >= REPLAYED_CHANGES)
+            .await
+            .map(drop)
+            .ok();
+        let pause = async { while timeout(PAUSE, changes.changed()).await.is_ok() {} };
+        timeout(LONGEST_WAIT_FOR_PAUSE, pause).await.ok();
     }
 }
 
@@ -84,6 +113,7 @@ impl Machine {
             published,
             pressure,
             bytes_since_snapshot: 0,
+            snapshot_revision: 0,
             entries: as_written(),
         }
     }
@@ -129,6 +159,14 @@ impl Machine {
         for (responder, outcome) in answers.drain(..) {
             responder.send(outcome);
         }
+        let changes = self.state.revision().saturating_sub(self.snapshot_revision);
+        // A large state is not worth writing for few changes.
+        let changes = if changes.saturating_mul(20) >= self.state.object_count() as u64 {
+            changes
+        } else {
+            0
+        };
+        (self.pressure.changes).send_if_modified(|known| std::mem::replace(known, changes) != changes);
         if self.bytes_since_snapshot >= self.pressure.limit {
             self.bytes_since_snapshot = 0;
             self.pressure.due.notify_one();
@@ -165,6 +203,8 @@ impl RaftStateMachine<Types> for Machine {
     }
 
     async fn get_snapshot_builder(&mut self) -> SnapshotBuilder {
+        self.snapshot_revision = self.state.revision();
+        self.pressure.changes.send_replace(0);
         SnapshotBuilder {
             state: self.state.clone(),
             meta: SnapshotMeta {
@@ -188,6 +228,7 @@ impl RaftStateMachine<Types> for Machine {
         self.applied = meta.last_log_id;
         self.membership = meta.last_membership.clone();
         self.bytes_since_snapshot = 0;
+        self.snapshot_revision = self.state.revision();
         self.publish(&mut Vec::new());
         Ok(())
     }

@@ -36,6 +36,24 @@ async fn write_past_snapshots(cluster: &Cluster, mark: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn many_small_changes_cause_a_snapshot() {
+    let tuning = Tuning {
+        entries_kept: 5,
+        ..Tuning::default()
+    };
+    let cluster = Cluster::start(1, tuning).await;
+    let node = cluster.members[0].node();
+    let mut longest = 0;
+    for number in 0..600 {
+        node.propose(write(&format!("small-{number}"), 1))
+            .await
+            .expect("committed");
+        longest = longest.max(node.status().log_bytes);
+    }
+    eventually("the log is cut", || async { node.status().log_bytes < longest / 2 }).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_node_that_is_far_behind_gets_the_snapshot() {
     let mut cluster = Cluster::start(3, tuning()).await;
     cluster.members[2].crash();

@@ -320,7 +320,7 @@ pub(crate) const SNAPSHOT_LOG_BYTES: Key = Key {
     name: "store.snapshot_log_bytes",
     default: Some("\"64MiB\""),
     rule: "a size such as \"64MiB\", from 1MiB to 16GiB",
-    meaning: "Size of the Raft log at which a snapshot is written and the log is compacted.",
+    meaning: "Size of the Raft log at which a snapshot is written and the log is compacted. Hundreds of object changes also cause one, so that a restart does not replay them.",
 };
 
 pub(crate) const FREE_SPACE_MARK: Key = Key {
