@@ -11,6 +11,7 @@ pub(crate) mod watchdog;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
+use std::ops::Bound::{Excluded, Unbounded};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::thread::JoinHandle;
@@ -214,14 +215,10 @@ impl Control {
 
     /// Tries to open a group; if it fails, it is tried again after `pause`.
     fn open(&mut self, key: SocketKey, pause: Duration) -> BindResult {
-        let held = self.groups.iter().flat_map(|(other, group)| match group {
-            Group::Open(addresses) if other.protocol == key.protocol => addresses.as_slice(),
-            Group::Open(_) | Group::Failed { .. } => &[],
-        });
         let ports = &self.shared.udp.ports;
         let newest = self.awaited.as_deref().or(self.current.as_deref());
         let tuning = newest.map_or(Tuning::default(), |plan| Tuning::of_listener(plan, key));
-        match group::open(key, &self.shared.config, tuning, &held.copied().collect(), ports) {
+        match group::open(key, &self.shared.config, tuning, &self.held_on_port(key), ports) {
             Ok(opened) => {
                 for (seat, sockets) in self.shared.seats.iter().zip(opened.sockets) {
                     seat.order(WorkerCommand::Listen(key, sockets));
@@ -235,6 +232,33 @@ impl Control {
                 BindResult::Failed(failure)
             }
         }
+    }
+
+    /// The addresses that are open with the protocol and port of `key`. Keys sort by protocol, address and port, so this takes one
+    /// lookup per address, however many ports there are.
+    fn held_on_port(&self, key: SocketKey) -> BTreeSet<SocketAddr> {
+        let next_address = |other: &SocketKey| {
+            let last = SocketKey {
+                port: u16::MAX,
+                ..*other
+            };
+            self.groups
+                .range((Excluded(last), Unbounded))
+                .next()
+                .map(|(next, _)| *next)
+        };
+        let firsts = std::iter::successors(self.groups.keys().next().copied(), next_address);
+        let groups = firsts.filter_map(|first| {
+            self.groups.get(&SocketKey {
+                address: first.address,
+                ..key
+            })
+        });
+        let addresses = groups.flat_map(|group| match group {
+            Group::Open(addresses) => addresses.as_slice(),
+            Group::Failed { .. } => &[],
+        });
+        addresses.copied().collect()
     }
 
     fn publish(&self, results: BTreeMap<SocketKey, BindResult>) {

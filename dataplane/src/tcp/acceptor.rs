@@ -34,6 +34,8 @@ pub(crate) struct Acceptors {
     plan: Option<Arc<Plan>>,
     /// A place keeps its number while its socket is open.
     places: Vec<Option<Acceptor>>,
+    /// No slot before this one is free.
+    first_free: usize,
     /// Places left alone until a time, the earliest first.
     paused: Vec<(u32, Micros)>,
     /// Places that have a rush.
@@ -101,6 +103,7 @@ impl Acceptors {
             epoll,
             plan: None,
             places: Vec::new(),
+            first_free: 0,
             paused: Vec::new(),
             rushed: Vec::new(),
             round: 0,
@@ -186,11 +189,13 @@ impl Acceptors {
             return;
         };
         for socket in sockets {
-            let free = self
+            let taken = self
                 .places
                 .iter()
-                .position(Option::is_none)
-                .unwrap_or(self.places.len());
+                .skip(self.first_free)
+                .take_while(|place| place.is_some());
+            let free = self.first_free + taken.count();
+            self.first_free = free;
             let Ok(place) = u32::try_from(free) else { return };
             let token = Token::Listener(place).encode();
             if let Err(errno) = epoll::add(&*self.epoll, &socket, EventData::new_u64(token), EventFlags::IN) {
@@ -224,6 +229,7 @@ impl Acceptors {
 
     /// Takes what clients have already connected, then closes the socket. It has been [recalled](Acceptors::recall).
     fn close(&mut self, place: usize, sessions: &mut Sessions) {
+        self.first_free = self.first_free.min(place);
         let Some(mut acceptor) = self.places.get_mut(place).and_then(Option::take) else {
             return;
         };
