@@ -218,6 +218,8 @@ class Guideway(Proxy):
             return self.founding(s)
         # A UDP peer is not waited for but given 0.8 s, in which a busy machine founds no cluster. So that is done before, and
         # what is started are nodes that have their routes.
+        # io_uring closes the sockets of the previous peer some time after its process has ended.
+        wait("the port is free", lambda: not any(is_bound(address, s.routes[-1].listen) for address in self.addresses()))
         founded = subprocess.Popen(self.founding(s), stdout=subprocess.DEVNULL, start_new_session=True)
         try:
             wait("the routes are served", lambda: all(is_bound(address, s.routes[-1].listen) for address in self.addresses()))
