@@ -38,11 +38,11 @@ pub(crate) struct Server {
     pub(crate) audit: AuditLog,
     /// Failed sign-ins.
     pub(crate) sign_ins: LoginThrottle,
-    /// What the dashboard's cookies are signed with.
+    /// The signing key of dashboard cookies.
     pub(crate) cookie_key: CookieKey,
-    /// What all nodes carried when they were last asked for groups of sessions.
+    /// The cached snapshot of all nodes' sessions, for session groups.
     pub(crate) census: SessionCache,
-    /// What is computed and followed.
+    /// Pollers of the computed resources that are being watched.
     pub(crate) looks: Pollers,
     /// Text of `/metrics`.
     pub(crate) metrics: MetricsText,
@@ -173,7 +173,7 @@ impl Server {
     }
 }
 
-/// What the composition root decides about the API.
+/// The API server's options.
 #[derive(Clone)]
 pub struct Options {
     /// Version of the binary, such as `0.1.0`.
@@ -182,7 +182,7 @@ pub struct Options {
     pub limits: Limits,
     /// Where writes, closes, drains, failed sign-ins and refusals are written down.
     pub audit: AuditLog,
-    /// What the dashboard's cookies are signed with: the same on every node.
+    /// The signing key of dashboard cookies; the same on every node.
     pub cookie_key: CookieKey,
     /// Text of `/metrics`, in the exposition format of Prometheus.
     pub metrics: MetricsText,

@@ -151,7 +151,7 @@ impl Tuning {
             max_payload_entries: 1024,
             max_append_entries: Some(1024),
             replication_lag_threshold: u64::MAX,
-            // Snapshots are triggered by the bytes of log that were applied.
+            // `SnapshotPressure` triggers snapshots.
             snapshot_policy: openraft::SnapshotPolicy::Never,
             max_in_snapshot_log_to_keep: self.entries_kept,
             purge_batch_size: 1,

@@ -12,7 +12,7 @@ pub(crate) const MAX_DEPTH: usize = 100;
 /// Most fields named in one answer about fields that are there twice.
 const MAX_DUPLICATES_NAMED: usize = 20;
 
-/// What to do with a body that has more than one object.
+/// The error message for a body with more than one object.
 pub(crate) const SEVERAL_DOCUMENTS: &str = "the request body must contain one object, but has several; send each in its own request, use `guideway apply \
      -f` or `kubectl apply -f`, or POST them as spec.objects of a ChangeSet";
 

@@ -25,10 +25,10 @@ pub(crate) fn uid(id: NodeId) -> Uid {
     Uid(format!("node-{id}"))
 }
 
-/// What it means for a list that a node did not answer.
+/// The end of the warning for a session list that lacks a node.
 pub(crate) const MISSING: &str = "their sessions are missing";
 
-/// What a list says of nodes that did not answer.
+/// The warning that names the nodes that did not respond.
 pub(crate) fn not_answered(state: &State, nodes: &[NodeId], consequence: &str) -> Option<String> {
     let names: Vec<String> = nodes.iter().map(|node| node_name(state, *node)).collect();
     (!names.is_empty()).then(|| format!("no response from {}: {consequence}", names.join(", ")))
