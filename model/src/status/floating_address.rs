@@ -3,7 +3,7 @@
 use std::net::IpAddr;
 
 use super::condition::{ANNOUNCED, Derived, FAILOVER_READY, Moment, enumerate, merge};
-use crate::floating::{Assignment, ProblemKind};
+use crate::floating::{Assignment, MoveReason, ProblemKind};
 use crate::node::NodeId;
 use crate::resource::{AddressMove, Announce, FloatingAddress, IpAddressPool, IpAddressPoolStatus};
 use crate::state::State;
@@ -41,7 +41,12 @@ pub(crate) fn derive(state: &State, stored: &FloatingAddress, mut moment: Moment
         has_moved = from.as_ref() != Some(&to);
         status.epoch = status.epoch.max(owner.epoch);
         if has_moved {
-            let (time, reason) = (moment.now, owner.reason);
+            // A node that starts cold may not know that the address had an owner before.
+            let reason = match owner.reason {
+                MoveReason::Assigned if from.is_some() => MoveReason::OwnerLost,
+                reason => reason,
+            };
+            let time = moment.now;
             status.last_move = Some(AddressMove { time, from, to, reason });
         }
     }
