@@ -18,11 +18,40 @@ pub struct JoinTokenRecord {
     pub secret: Digest,
     /// From then on it opens nothing.
     pub expires: UnixMillis,
-    /// Who joined with it; no one else can.
+    /// The node that joined with it last.
     pub used_by: Option<NodeId>,
+    /// How many nodes may join with it; `None` for a single-use token.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub nodes: Option<u8>,
+    /// The nodes that joined before `used_by`. Always empty for a single-use token.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub used_before: Vec<NodeId>,
+}
+
+impl JoinTokenRecord {
+    fn users(&self) -> impl Iterator<Item = NodeId> {
+        self.used_before.iter().copied().chain(self.used_by)
+    }
+
+    fn is_used_up(&self) -> bool {
+        self.users().count() >= usize::from(self.nodes.unwrap_or(1))
+    }
+
+    fn record_use(&mut self, node: NodeId) {
+        if self.users().any(|user| user == node) {
+            return;
+        }
+        if self.nodes.is_some() {
+            self.used_before.extend(self.used_by);
+        }
+        self.used_by = Some(node);
+    }
 }
 
 impl State {
+    /// The level that introduced join tokens for several nodes.
+    pub const MULTI_USE_JOIN_TOKENS: u32 = 7;
+
     /// Tokens that are kept at most, those that have ended left out; one more is refused with `TooMany`.
     pub const JOIN_TOKENS_KEPT: usize = 64;
 
@@ -46,9 +75,28 @@ impl State {
     pub fn check_join_token(&self, id: &str, secret: &Digest, key: &Digest, now: UnixMillis) -> Result<(), TokenFault> {
         let token = self.join_tokens.get(id).filter(|token| token.secret == *secret);
         let token = token.ok_or(TokenFault::Unknown)?;
-        match token.used_by {
-            Some(node) if !self.is_trying_again(node, key) => Err(TokenFault::Used),
-            _ if token.expires <= now => Err(TokenFault::Expired),
+        if token.is_used_up() && !token.users().any(|node| self.is_trying_again(node, key)) {
+            Err(TokenFault::Used)
+        } else if token.expires <= now {
+            Err(TokenFault::Expired)
+        } else {
+            Ok(())
+        }
+    }
+
+    /// With a multi-use token, a retry must have the name and the key of the first attempt. Otherwise a command that was copied
+    /// to a second host would replace a node that has not started yet, and a retry could exceed the token's limit.
+    fn check_retry(&self, id: &str, name: &str, key: &Digest) -> Result<(), Refusal> {
+        let Some(token) = self.join_tokens.get(id).filter(|token| token.nodes.is_some()) else {
+            return Ok(());
+        };
+        let named = self.node_named(name);
+        match token.users().find(|node| Some(*node) == named) {
+            Some(node) if !self.is_trying_again(node, key) => Err(Refusal::NodeNameTaken(name.to_owned())),
+            None if token.is_used_up() => Err(Refusal::JoinToken {
+                id: id.to_owned(),
+                fault: TokenFault::Used,
+            }),
             _ => Ok(()),
         }
     }
@@ -59,7 +107,13 @@ impl State {
         record.is_some_and(|record| record.incarnation.is_none() && record.keys == [*key])
     }
 
-    pub(super) fn create_join_token(&mut self, id: String, secret: Digest, expires: UnixMillis) -> Result<(), Refusal> {
+    pub(super) fn create_join_token(
+        &mut self,
+        id: String,
+        secret: Digest,
+        expires: UnixMillis,
+        nodes: Option<u8>,
+    ) -> Result<(), Refusal> {
         let ended: Vec<String> = self
             .join_tokens
             .iter()
@@ -79,6 +133,8 @@ impl State {
             secret,
             expires,
             used_by: None,
+            nodes,
+            used_before: Vec::new(),
         };
         self.join_tokens.insert(id, token);
         Ok(())
@@ -95,7 +151,7 @@ impl State {
         }
     }
 
-    /// Gives a place to the node that shows a token, and ends the token.
+    /// Gives a place to the node that shows a token, and counts the use.
     pub(super) fn admit(
         &mut self,
         facts: NodeFacts,
@@ -107,12 +163,13 @@ impl State {
         if let Err(fault) = self.check_join_token(&id, secret, &key, self.time) {
             return Err(Refusal::JoinToken { id, fault });
         }
+        self.check_retry(&id, &facts.name, &key)?;
         let node = self.join_node(facts)?;
         if let Some(record) = self.nodes.get_mut(&node) {
             record.keys = vec![key];
         }
         if let Some(token) = self.join_tokens.get_mut(&id) {
-            token.used_by = Some(node);
+            token.record_use(node);
         }
         events.members = true;
         Ok(node)
