@@ -1,19 +1,107 @@
 //! Embeds the dashboard: writes a table of the files that `make ui` has left in `web-ui/dist`.
 //!
-//! Without them the table is empty, and the server shows a page that says how to get them: neither Node nor npm is needed
-//! to build Guideway. The folder itself is always there (`.gitkeep`), so that Cargo can see it change.
+//! Without those files, a release build or `cargo install --git` builds the dashboard with npm, and fails if it cannot. Any other
+//! build warns and embeds a page that says how to get it. `web-ui/dist` always exists (`.gitkeep`), so that Cargo sees it change.
 
 use std::fmt::Write;
 use std::path::{Path, PathBuf};
+use std::process::{Command, ExitCode};
 use std::{env, fs, io};
 
 /// Ends the name of what is compressed beside each file that is worth it.
 const COMPRESSED: &str = "gz";
 
-fn main() -> io::Result<()> {
-    let root = PathBuf::from(variable("CARGO_MANIFEST_DIR")?).join("../web-ui/dist");
-    println!("cargo:rerun-if-changed={}", root.display());
+/// Set to 1 to allow a binary without the dashboard.
+const OPT_OUT: &str = "GUIDEWAY_NO_DASHBOARD";
+
+/// Entries of `web-ui` that are not sources.
+const OUTPUTS: [&str; 3] = ["dist", "node_modules", "test-results"];
+
+fn main() -> ExitCode {
+    match embed() {
+        Ok(()) => ExitCode::SUCCESS,
+        Err(error) => {
+            for line in error.to_string().lines() {
+                println!("cargo::error={line}");
+            }
+            ExitCode::FAILURE
+        }
+    }
+}
+
+/// The directory with the dashboard's files, built if necessary. It has none if this build may go without.
+fn dashboard(out: &Path) -> io::Result<PathBuf> {
+    let repository = PathBuf::from(variable("CARGO_MANIFEST_DIR")?).join("..");
+    let dist = repository.join("web-ui/dist");
+    println!("cargo:rerun-if-changed={}", dist.display());
+    println!("cargo:rerun-if-env-changed={OPT_OUT}");
+    if dist.join("index.html").is_file() || env::var(OPT_OUT).is_ok_and(|value| value == "1") {
+        return Ok(dist);
+    }
+    // Cargo marks its own git checkouts with this file.
+    if variable("PROFILE")? != "release" && !repository.join(".cargo-ok").exists() {
+        println!("cargo:warning=this build has no dashboard; run `make ui` to include it");
+        return Ok(dist);
+    }
+    build_dashboard(&repository.join("web-ui"), &out.join("web-ui")).map_err(|error| {
+        io::Error::other(format!(
+            "failed to build the dashboard: {error}\n\
+             It needs Node 20 or newer and npm. Set {OPT_OUT}=1 to build Guideway without it."
+        ))
+    })
+}
+
+/// Builds in a copy of the sources, because a build script may write only to `OUT_DIR`.
+fn build_dashboard(sources: &Path, work: &Path) -> io::Result<PathBuf> {
+    if work.exists() {
+        fs::remove_dir_all(work)?;
+    }
+    fs::create_dir_all(work.join("dist"))?;
+    for entry in fs::read_dir(sources)? {
+        let entry = entry?;
+        if !OUTPUTS.iter().any(|name| entry.file_name() == *name) {
+            println!("cargo:rerun-if-changed={}", entry.path().display());
+            copy_tree(&entry.path(), &work.join(entry.file_name()))?;
+        }
+    }
+    npm(work, &["ci", "--include=dev", "--no-audit", "--no-fund"])?;
+    npm(work, &["run", "build"])?;
+    fs::remove_dir_all(work.join("node_modules"))?;
+    if !work.join("dist/index.html").is_file() {
+        return Err(io::Error::other("`npm run build` wrote no index.html"));
+    }
+    Ok(work.join("dist"))
+}
+
+fn copy_tree(from: &Path, to: &Path) -> io::Result<()> {
+    if !from.is_dir() {
+        return fs::copy(from, to).map(drop);
+    }
+    fs::create_dir(to)?;
+    for entry in fs::read_dir(from)? {
+        let entry = entry?;
+        copy_tree(&entry.path(), &to.join(entry.file_name()))?;
+    }
+    Ok(())
+}
+
+fn npm(directory: &Path, arguments: &[&str]) -> io::Result<()> {
+    let output = Command::new("npm").args(arguments).current_dir(directory).output();
+    let output = output.map_err(|error| io::Error::other(format!("cannot run npm: {error}")))?;
+    if output.status.success() {
+        return Ok(());
+    }
+    Err(io::Error::other(format!(
+        "`npm {}` failed ({}):\n{}",
+        arguments.join(" "),
+        output.status,
+        String::from_utf8_lossy(&output.stderr).trim_end()
+    )))
+}
+
+fn embed() -> io::Result<()> {
     let out = PathBuf::from(variable("OUT_DIR")?);
+    let root = dashboard(&out)?;
     let copies = out.join("dashboard");
     if copies.exists() {
         fs::remove_dir_all(&copies)?;
