@@ -31,16 +31,22 @@ pub fn calls(group: &str) -> BTreeSet<String> {
         .collect()
 }
 
-/// Builds the filter in `folder`, and returns the shell words that run a program as `nobody` under it with these capabilities.
-pub fn sandbox(folder: &Path, capabilities: &str) -> String {
+/// The system calls that the unit's filter allows. A later line overrides an earlier one.
+pub fn allowed_calls() -> BTreeSet<String> {
     let mut allowed = BTreeSet::new();
     for filter in setting("SystemCallFilter") {
         allowed = match filter.strip_prefix('~') {
             Some(group) => &allowed - &calls(group),
-            None => &allowed | &calls(&filter),
+            None if filter.starts_with('@') => &allowed | &calls(&filter),
+            None => &allowed | &filter.split(' ').map(str::to_owned).collect::<BTreeSet<_>>(),
         };
     }
-    let header: String = allowed
+    allowed
+}
+
+/// Builds the filter in `folder`, and returns the shell words that run a program as `nobody` under it with these capabilities.
+pub fn sandbox(folder: &Path, capabilities: &str) -> String {
+    let header: String = allowed_calls()
         .iter()
         .map(|call| format!("#ifdef __NR_{call}\nALLOW(__NR_{call}),\n#endif\n"))
         .collect();

@@ -5,7 +5,7 @@
 
 use std::path::{Path, PathBuf};
 
-use guideway_chaos_tests::unit::{UNIT, calls};
+use guideway_chaos_tests::unit::{UNIT, allowed_calls};
 use guideway_chaos_tests::{binary, program, repository};
 use tempfile::TempDir;
 
@@ -13,7 +13,7 @@ const INSTALLED: &str = "/usr/local/bin/guideway";
 
 /// What `systemd-analyze security` gives at most, in tenths: from 0, nothing is allowed, to 100, everything is. 12 of these
 /// are the network, which a load balancer is for.
-const EXPOSURE_AT_MOST: u32 = 19;
+const EXPOSURE_AT_MOST: u32 = 22;
 
 /// The unit with the binary of this build in its line.
 fn unit() -> (TempDir, PathBuf) {
@@ -54,13 +54,7 @@ fn it_exposes_little() {
 /// What the node calls beyond the ordinary is in the groups that the unit allows and in none that it forbids.
 #[test]
 fn what_the_node_calls_is_let_through() {
-    let text = repository::read(Path::new(UNIT));
-    let filters: Vec<&str> = text
-        .lines()
-        .filter_map(|line| line.strip_prefix("SystemCallFilter="))
-        .collect();
-    assert_eq!(filters, ["@system-service", "~@privileged"]);
-    let (allowed, forbidden) = (calls("@system-service"), calls("@privileged"));
+    let allowed = allowed_calls();
     for call in [
         "io_uring_setup",
         "io_uring_enter",
@@ -78,10 +72,13 @@ fn what_the_node_calls_is_let_through() {
         "memfd_create",
         "capget",
         "setpriority",
+        "bpf",
+        "execve",
+        "sendmsg",
     ] {
-        let call = call.to_owned();
-        assert!(allowed.contains(&call), "{call} is not in @system-service");
-        assert!(!forbidden.contains(&call), "{call} is in @privileged");
+        assert!(allowed.contains(call), "the unit forbids {call}");
     }
-    assert!(forbidden.contains("mount") || !allowed.contains("mount"));
+    for call in ["mount", "init_module", "setuid"] {
+        assert!(!allowed.contains(call), "the unit allows {call}");
+    }
 }

@@ -1,6 +1,9 @@
 //! Promise: a stranger who follows docs/install.md has a cluster of three boxes that carries a real PostgreSQL at one address,
 //! and goes on when the box with that address loses power.
 //!
+//! The boxes share this machine's file system and have no systemd, so the test runs the unit's command itself and leaves the
+//! installation of the package to `package.rs`.
+//!
 //! Needs root, which makes network namespaces, and PostgreSQL, and the tools: ip.
 
 use std::net::SocketAddr;
@@ -9,43 +12,56 @@ use std::path::Path;
 use guideway_chaos_tests::boxes::Boxes;
 use guideway_chaos_tests::postgres::Postgres;
 use guideway_chaos_tests::process::Process;
-use guideway_chaos_tests::{page, visits, wait};
+use guideway_chaos_tests::{page, unit, visits, wait};
 use rustix::process::Signal;
 
 const RUN: &str = "guideway run --config /etc/guideway/guideway.toml";
 const STATUS: &str = "guideway status --config /etc/guideway/guideway.toml";
 const INVITE: &str = "guideway invite --config /etc/guideway/guideway.toml";
+const START: &str = "systemctl enable --now guideway\n";
 /// Nothing else listens in a box.
 const PORT: u16 = 5432;
 
 #[test]
-fn the_page_makes_a_cluster_of_three_boxes() {
-    // The fourth is the machine of the database, and of its clients.
-    let boxes = Boxes::make(4);
-    let postgres = Postgres::start_inside(boxes.inside(4), Boxes::address(4), PORT);
-    let mut running: Vec<Process> = Vec::new();
-    let mut owner = 0;
-    let mut token = String::new();
-    let mut ran = 0;
+fn the_cluster_takes_at_most_ten_commands() {
+    let blocks = page::blocks(Path::new("docs/install.md"));
+    let steps = blocks.iter().filter(|block| block.language.starts_with("bash "));
+    let commands: usize = steps
+        .take_while(|block| !block.language.ends_with(" check"))
+        .map(|block| block.text.lines().count() * if block.language == "bash each" { 3 } else { 1 })
+        .sum();
+    assert!((1..=10).contains(&commands), "{commands} commands");
+}
+
+/// Runs commands of the page with the box's own data directory in place of the default one.
+fn run_on(boxes: &Boxes, number: u8, lines: &str, token: &str) -> Result<String, String> {
+    let lines = lines.replace(" --address ", " --data-dir /var/lib/guideway --address ");
+    let lines = format!("export KUBECONFIG=/var/lib/guideway/admin.kubeconfig\n{lines}");
+    boxes.run(number, &lines, &[("TOKEN", token)])
+}
+
+/// Follows the page. Returns the nodes' processes, and the box that owns the floating address.
+fn follow_the_page(boxes: &Boxes) -> (Vec<Process>, u8) {
+    assert_eq!(unit::setting("ExecStart"), [format!("/usr/local/bin/{RUN}")]);
+    let (mut running, mut owner, mut token) = (Vec::new(), 0, String::new());
     for block in page::blocks(Path::new("docs/install.md")) {
         let place = format!("docs/install.md:{}", block.line);
         let mut words = block.language.split(' ');
-        if words.next() != Some("bash") {
+        if words.next() != Some("bash") || block.language == "bash each" {
             continue;
         }
         let number = words.next().and_then(|name| name.strip_prefix("box-")?.parse().ok());
         let number = number.unwrap_or_else(|| panic!("{place}: on which box?"));
-        ran += 1;
-        let run = || boxes.run(number, &block.text, &[("TOKEN", &token)]);
+        let lines = block.text.strip_suffix(START).unwrap_or(&block.text);
+        assert!(!lines.contains("systemctl"), "{place}: that would act on this machine");
+        let run = || run_on(boxes, number, lines, &token);
         match words.next() {
             None => {
                 run().unwrap_or_else(|failure| panic!("{place}: {failure}"));
             }
-            Some("stays") => running.push(boxes.start(number, &block.text)),
             Some("token") => {
-                let mut printed = wait::until(&format!("{place}: the node answers"), run);
-                printed.truncate(printed.trim_end().len());
-                token = printed.lines().last().expect("a token").to_owned();
+                let printed = wait::until(&format!("{place}: the node answers"), run);
+                token = printed.trim_end().lines().last().expect("a token").to_owned();
             }
             Some("check") => {
                 wait::until(&format!("{place}: three voters"), || three_voters(&run()?));
@@ -53,8 +69,32 @@ fn the_page_makes_a_cluster_of_three_boxes() {
             Some("owner") => owner = wait::until(&format!("{place}: an owner"), || owner_in(&run()?)),
             Some(other) => panic!("{place}: what is {other:?}?"),
         }
+        if block.text.ends_with(START) {
+            running.push(boxes.start(number, RUN));
+            wait::until(&format!("{place}: the node answers"), || boxes.run(number, STATUS, &[]));
+        }
     }
-    assert_eq!(ran, 13, "every block was run");
+    let third = run_on(
+        boxes,
+        4,
+        "guideway join --name box-4 --address 192.0.2.4 --token $TOKEN",
+        &token,
+    );
+    let refusal = third.expect_err("the token admits two nodes");
+    assert!(refusal.contains("has been used"), "{refusal}");
+    assert!(
+        !boxes.folder(4).join("guideway.toml").exists(),
+        "a failed join writes no configuration"
+    );
+    (running, owner)
+}
+
+#[test]
+fn the_page_makes_a_cluster_of_three_boxes() {
+    // The fourth is the machine of the database, and of its clients.
+    let boxes = Boxes::make(4);
+    let postgres = Postgres::start_inside(boxes.inside(4), Boxes::address(4), PORT);
+    let (mut running, owner) = follow_the_page(&boxes);
     assert_eq!(running.len(), 3);
 
     let kubeconfig = boxes.run(1, "cat /var/lib/guideway/admin.kubeconfig", &[]);

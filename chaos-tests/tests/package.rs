@@ -1,0 +1,63 @@
+//! Promise: the Debian package passes lintian, installs into a fresh Debian system and serves a route there; the tarball is complete.
+//!
+//! Needs root, and the packaging programs, and the tools: ip.
+
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use guideway_chaos_tests::{binary, program, repository};
+
+/// Runs a script on the binary of this build. Not `program::command`: apt may need a proxy, and the first download takes long.
+fn script(path: &str) -> Command {
+    let mut command = Command::new(repository::root().join(path));
+    command.env("GUIDEWAY_BINARY", binary::guideway());
+    command
+}
+
+/// Builds the package and the tarball in `directory`.
+fn package(directory: &Path) -> (PathBuf, PathBuf) {
+    let mut command = script("scripts/package.sh");
+    let paths = program::must(command.env("PACKAGE_DIR", directory).env("PACKAGE_GZIP_LEVEL", "1"));
+    let (deb, tarball) = paths.trim().split_once('\n').expect("two paths");
+    (deb.into(), tarball.into())
+}
+
+#[test]
+fn the_package_serves_a_route_in_a_fresh_debian_root() {
+    let output = program::must(script("scripts/package/test.sh").arg("chroot"));
+    assert!(output.ends_with("passed\n"), "{output}");
+}
+
+#[test]
+fn lintian_reports_no_error() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let (deb, _) = package(directory.path());
+    program::must(Command::new("lintian").args(["--fail-on", "error"]).arg(deb));
+}
+
+#[test]
+fn the_tarball_unpacks_into_a_prefix() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let (_, tarball) = package(directory.path());
+    let prefix = directory.path().join("prefix");
+    std::fs::create_dir(&prefix).expect("a directory");
+    let mut tar = program::command("tar");
+    program::must(
+        tar.current_dir(&prefix)
+            .args(["--strip-components=1", "-xf"])
+            .arg(tarball),
+    );
+    for file in [
+        "lib/systemd/system/guideway.service",
+        "lib/sysctl.d/50-guideway.conf",
+        "share/bash-completion/completions/guideway",
+        "share/doc/guideway/LICENSE",
+    ] {
+        assert!(prefix.join(file).is_file(), "{file} is missing");
+    }
+    let page = program::must(program::command("zcat").arg(prefix.join("share/man/man1/guideway-join.1.gz")));
+    assert!(page.contains(".SH OPTIONS") && page.contains("token"), "{page}");
+    let mut guideway = Command::new(prefix.join("bin/guideway"));
+    let example = prefix.join("share/doc/guideway/examples/guideway.toml");
+    program::must(guideway.args(["check-config", "--config"]).arg(example));
+}

@@ -1,0 +1,114 @@
+#!/usr/bin/env bash
+# Builds a Debian package and a tarball, and prints their paths. Needs dpkg-dev, and no root.
+#   GUIDEWAY_BINARY        package this binary instead of building a release
+#   PACKAGE_DIR            output directory; default: target/package
+#   PACKAGE_REVISION       Debian revision; default: 1
+#   PACKAGE_GZIP_LEVEL     default: 9
+#   DEBFULLNAME, DEBEMAIL  the package's maintainer
+set -euo pipefail
+umask 022
+
+fail() {
+  echo "package: $*" >&2
+  exit 1
+}
+
+binary=${GUIDEWAY_BINARY:+$(realpath "$GUIDEWAY_BINARY")}
+out=${PACKAGE_DIR:+$(realpath --canonicalize-missing "$PACKAGE_DIR")}
+cd "$(dirname "$0")/.."
+target=$(realpath --canonicalize-missing "${CARGO_TARGET_DIR:-target}")
+out=${out:-$target/package}
+level=${PACKAGE_GZIP_LEVEL:-9}
+maintainer="${DEBFULLNAME:-Guideway maintainers} <${DEBEMAIL:-maintainers@guideway.invalid}>"
+
+command -v dpkg-shlibdeps >/dev/null || fail 'dpkg-dev is needed: apt-get install -y --no-install-recommends dpkg-dev'
+if [[ -z $binary ]]; then
+  scripts/prerequisites.sh
+  scripts/ui.sh >&2
+  cargo build --release --locked --package guideway-node --bin guideway
+  binary=$target/release/guideway
+fi
+version=$("$binary" --version) || fail "$binary does not run on this machine"
+[[ $version == 'guideway '* ]] || fail "$binary is not Guideway: its --version is '$version'"
+version=${version#guideway }
+# Only the dashboard's index.html has this text.
+grep --quiet --text --fixed-strings 'src="/ui/assets/' "$binary" || fail "$binary has no dashboard: run 'make ui' and build it again"
+# Debian sorts 1.0.0~rc1 before 1.0.0.
+deb_version=${version//-/\~}-${PACKAGE_REVISION:-1}
+SOURCE_DATE_EPOCH=${SOURCE_DATE_EPOCH:-$(git log -1 --format=%ct 2>/dev/null || date +%s)}
+export SOURCE_DATE_EPOCH
+
+work=$(mktemp --directory)
+trap 'rm -rf "$work"' EXIT
+mkdir -p "$out"
+
+# shared_files DIRECTORY: man pages, completions, the manual and the example configuration.
+shared_files() {
+  local share=$1 doc=$1/doc/guideway
+  mkdir -p "$share"/{man/man1,bash-completion/completions,zsh/site-functions,fish/vendor_completions.d} "$doc/examples"
+  "$binary" man-pages "$share/man/man1"
+  gzip -9n "$share"/man/man1/*
+  "$binary" completions bash >"$share/bash-completion/completions/guideway"
+  "$binary" completions zsh >"$share/zsh/site-functions/_guideway"
+  "$binary" completions fish >"$share/fish/vendor_completions.d/guideway.fish"
+  "$binary" check-config --explain | sed 's#^to = "stdout"$#to = "/var/log/guideway/access.log"#' >"$doc/examples/guideway.toml"
+  cp --recursive --no-preserve=mode docs/*.md docs/protocols "$doc"
+  gzip -9n <CHANGELOG.md >"$doc/changelog.gz"
+}
+
+# Laid out like /usr/local.
+tarball() {
+  local name root
+  name=guideway-$version-linux-$(uname -m)
+  root=$work/$name
+  install -D "$binary" "$root/bin/guideway"
+  cp --recursive "$work/share" "$root"
+  install -D -m 644 -t "$root/lib/systemd/system" deploy/systemd/guideway.service
+  install -D -m 644 -t "$root/lib/sysctl.d" deploy/sysctl/50-guideway.conf
+  install -m 644 deploy/logrotate/guideway "$root/share/doc/guideway/examples/logrotate"
+  install -m 644 LICENSE "$root/share/doc/guideway"
+  tar -C "$work" --sort=name --owner=0 --group=0 --numeric-owner --mtime="@$SOURCE_DATE_EPOCH" -cf - "$name" |
+    gzip "-${level}n" >"$out/$name.tar.gz"
+  echo "$out/$name.tar.gz"
+}
+
+deb_files() {
+  local root=$1 doc=$1/usr/share/doc/guideway
+  mkdir -p "$root"/{usr/bin,lib/systemd/system}
+  strip --remove-section=.comment -o "$root/usr/bin/guideway" "$binary"
+  chmod 755 "$root/usr/bin/guideway"
+  cp --recursive "$work/share" "$root/usr"
+  mv "$root"/usr/share/zsh/{site-functions,vendor-completions}
+  sed 's#/usr/local/bin/#/usr/bin/#g' deploy/systemd/guideway.service >"$root/lib/systemd/system/guideway.service"
+  install -D -m 644 -t "$root/usr/lib/sysctl.d" deploy/sysctl/50-guideway.conf
+  install -D -m 644 -t "$root/etc/logrotate.d" deploy/logrotate/guideway
+  install -m 644 deploy/debian/copyright "$doc"
+  printf 'guideway (%s) unstable; urgency=medium\n\n  * Guideway %s; see changelog.gz.\n\n -- %s  %s\n' \
+    "$deb_version" "$version" "$maintainer" "$(date --utc --rfc-email --date="@$SOURCE_DATE_EPOCH")" |
+    gzip -9n >"$doc/changelog.Debian.gz"
+}
+
+deb() {
+  local root=$work/deb architecture depends control file
+  deb_files "$root"
+  architecture=$(dpkg --print-architecture)
+  control=$(<deploy/debian/control)
+  control=${control/@SIZE@/"$(du --summarize --apparent-size --block-size=1K "$root" | cut -f1)"}
+  install -D -t "$root/DEBIAN" deploy/debian/{postinst,prerm,postrm}
+  # dpkg-shlibdeps insists on a source package's control file.
+  install -D -m 644 /dev/null "$work/debian/control"
+  depends=$(cd "$work" && dpkg-shlibdeps -O "$root/usr/bin/guideway")
+  control=${control/@DEPENDS@/"${depends#shlibs:Depends=}"}
+  control=${control/@VERSION@/"$deb_version"}
+  control=${control/@ARCHITECTURE@/"$architecture"}
+  echo "${control/@MAINTAINER@/"$maintainer"}" >"$root/DEBIAN/control"
+  echo /etc/logrotate.d/guideway >"$root/DEBIAN/conffiles"
+  (cd "$root" && find lib usr -type f -print0 | sort --zero-terminated | xargs --null md5sum >DEBIAN/md5sums)
+  file=$out/guideway_${deb_version}_$architecture.deb
+  dpkg-deb --root-owner-group -Zgzip "-z$level" --build "$root" "$file" >/dev/null
+  echo "$file"
+}
+
+shared_files "$work/share"
+deb
+tarball
