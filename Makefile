@@ -1,6 +1,6 @@
 # Start with `make demo` or `make test`. The targets are implemented in scripts/.
 
-.PHONY: demo demo-lab ui check test test-upgrade soak chaos simulate bench bench-micro bench-failover conformance generate deny
+.PHONY: demo demo-lab ui package check test test-upgrade soak chaos simulate bench bench-micro bench-failover conformance generate deny
 
 demo: ## Build, then start three nodes on 127.0.0.1-3 with demo endpoints, traffic and the dashboard
 	@scripts/demo.sh
@@ -10,6 +10,9 @@ demo-lab: ## As root: three nodes in network namespaces with a floating address,
 
 ui: ## Build the dashboard into web-ui/dist; the next cargo build embeds it
 	@scripts/ui.sh
+
+package: ## Build a Debian package and a tarball in target/package (deploy/README.md)
+	@scripts/package.sh
 
 check: ## Format, lints and unit tests: the quick check before a commit
 	@scripts/check.sh

@@ -17,6 +17,9 @@ GUIDEWAY_SOAK_ENTRIES=1000000 cargo test --package guideway-consensus --lib --lo
 GUIDEWAY_SOAK=1 cargo test --release --package guideway-node --lib --locked pins::flood -- --nocapture
 # Every reader of bytes from outside, ten minutes each, all at once.
 GUIDEWAY_SOAK=1 cargo test --package guideway-fuzz --locked --test replay
+# The package under a real systemd, and an installation by Cargo.
+scripts/package/test.sh systemd
+scripts/package/test-cargo-install.sh
 # Clusters of the pure cores.
 GUIDEWAY_SOAK=1 cargo test --package guideway-simulation --locked
 # The consensus on a simulated network.

@@ -42,6 +42,7 @@ mod names;
 mod no_redispatch;
 mod node_loss;
 mod openssl_certificates;
+mod package;
 mod postgres;
 mod power_cuts;
 mod proxy_protocol;

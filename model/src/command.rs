@@ -81,7 +81,7 @@ pub enum Command {
         /// What the node says of itself.
         node: NodeFacts,
     },
-    /// Makes a token with which one node can join.
+    /// Creates a join token.
     CreateJoinToken {
         /// What it is called.
         id: String,
@@ -89,6 +89,9 @@ pub enum Command {
         secret: Digest,
         /// From then on it opens nothing.
         expires: UnixMillis,
+        /// How many nodes may join with it; `None` for a single-use token.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        nodes: Option<u8>,
     },
     /// Forgets such a token.
     RevokeJoinToken {

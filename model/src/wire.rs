@@ -268,6 +268,7 @@ mod tests {
                 id: "t".to_owned(),
                 secret: Digest([1; 32]),
                 expires: UnixMillis(1_700_000_000_000),
+                nodes: None,
             },
             Command::RevokeJoinToken { id: "t".to_owned() },
             Command::Admit {

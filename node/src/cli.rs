@@ -13,6 +13,7 @@ mod markdown;
 mod output;
 mod recover;
 mod sessions;
+mod setup;
 pub(crate) mod status;
 mod tokens;
 
@@ -29,6 +30,7 @@ use guideway_model::NodeId;
 
 use self::exit::Failure;
 use self::output::print;
+use self::setup::SetupArgs;
 use crate::cli::check_host::CheckHostArgs;
 use crate::client::{self, Access};
 use crate::config::{self, Config, LoadError};
@@ -65,10 +67,10 @@ enum Command {
     /// Run this node until SIGTERM or SIGINT
     Run(RunArgs),
     /// Create a new cluster with this node as its first member
-    Init(ConfigArg),
+    Init(SetupArgs),
     /// Join an existing cluster with a token from `guideway invite`
     Join(JoinArgs),
-    /// Create a single-use join token; run it on the host of a running member
+    /// Create a join token; run it on the host of a running member
     Invite(InviteArgs),
     /// Remove a member permanently; run it on the host of another running member
     Remove(RemoveArgs),
@@ -108,6 +110,12 @@ enum Command {
     /// Print every OpenAPI document, as JSON
     #[command(hide = true)]
     OpenapiReference,
+    /// Write a man page for each command
+    #[command(hide = true)]
+    ManPages {
+        /// Existing directory for the pages
+        directory: PathBuf,
+    },
     /// Print a shell completion script
     Completions {
         /// Shell to generate the script for
@@ -134,7 +142,7 @@ struct RunArgs {
 #[derive(Debug, Args)]
 struct JoinArgs {
     #[command(flatten)]
-    config: ConfigArg,
+    setup: SetupArgs,
     /// Join token printed by `guideway invite`
     #[arg(long, value_name = "TOKEN", env = "GUIDEWAY_JOIN_TOKEN", hide_env_values = true)]
     token: String,
@@ -150,6 +158,9 @@ struct InviteArgs {
     /// Lifetime of the token, in minutes
     #[arg(long, value_name = "MINUTES", default_value_t = 60, value_parser = clap::value_parser!(u32).range(1..=7 * 24 * 60))]
     minutes: u32,
+    /// Number of nodes that can join with the token
+    #[arg(long, value_name = "COUNT", default_value_t = 1, value_parser = clap::value_parser!(u8).range(1..=64))]
+    nodes: u8,
 }
 
 #[derive(Debug, Args)]
@@ -286,21 +297,12 @@ pub fn main_with(parts: Arc<dyn Parts>) -> ExitCode {
 async fn execute(command: Command, parts: Arc<dyn Parts>) -> Result<(), Failure> {
     match command {
         Command::Run(args) => Ok(run::run(load(&args.config.config)?, args.stop_with, parts).await?),
-        Command::Init(args) => {
-            let config = load(&args.config)?;
-            let node = handed_over(&config, membership::init(&config).await)?;
-            print(&output::initialised(&config, &args.config, node))
-        }
-        Command::Join(args) => {
-            let config = load(&args.config.config)?;
-            let token = JoinToken::parse(&args.token).map_err(Failure::Token)?;
-            let node = handed_over(&config, membership::join(&config, &token, args.member.as_deref()).await)?;
-            print(&output::joined(&config, &args.config.config, node))
-        }
+        Command::Init(args) => init(args).await,
+        Command::Join(args) => join(args).await,
         Command::Invite(args) => {
             let life = Duration::from_secs(u64::from(args.minutes) * 60);
-            let token = membership::invite(&load(&args.config.config)?, life).await?;
-            print(&output::invited(&token, args.minutes))
+            let token = membership::invite(&load(&args.config.config)?, life, args.nodes).await?;
+            print(&output::invited(&token, args.minutes, args.nodes))
         }
         Command::Remove(args) => remove(args).await,
         Command::Upkeep(task) => maintenance::execute(task).await,
@@ -336,6 +338,7 @@ async fn execute(command: Command, parts: Arc<dyn Parts>) -> Result<(), Failure>
             Ok(report.result()?)
         }
         Command::CliReference => print(&markdown::page(CommandLine::command())),
+        Command::ManPages { directory } => man_pages(directory),
         Command::MetricsReference => print(&reference::metrics_page()),
         Command::OpenapiReference => print(&guideway_api::openapi_documents()),
         Command::Completions { shell } => {
@@ -344,6 +347,27 @@ async fn execute(command: Command, parts: Arc<dyn Parts>) -> Result<(), Failure>
             print(&String::from_utf8_lossy(&script))
         }
     }
+}
+
+async fn init(args: SetupArgs) -> Result<(), Failure> {
+    let mut setup = args.prepare()?;
+    let node = handed_over(&setup.config, membership::init(&setup.config).await)?;
+    print(&setup.commit()?)?;
+    print(&output::initialised(&setup.config, &setup.path, node))
+}
+
+async fn join(args: JoinArgs) -> Result<(), Failure> {
+    let mut setup = args.setup.prepare()?;
+    let token = JoinToken::parse(&args.token).map_err(Failure::Token)?;
+    let joined = membership::join(&setup.config, &token, args.member.as_deref()).await;
+    let node = handed_over(&setup.config, joined)?;
+    print(&setup.commit()?)?;
+    print(&output::joined(&setup.config, &setup.path, node))
+}
+
+fn man_pages(directory: PathBuf) -> Result<(), Failure> {
+    let written = clap_mangen::generate_to(CommandLine::command(), &directory);
+    written.map_err(|source| Failure::ManPages { directory, source })
 }
 
 /// Removes a member. An ID needs only the peer transport; a name is looked up through the local node's API.

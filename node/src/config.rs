@@ -4,6 +4,7 @@
 //! is written before a whole file is valid.
 
 mod effective;
+mod environment;
 mod error;
 pub(crate) mod keys;
 mod raft;

@@ -291,7 +291,7 @@ async fn first_entries(store: &Store, commands: Vec<Command>, peer_address: &str
 /// What a node needs that joins.
 #[derive(Clone, Debug)]
 pub struct Joining {
-    /// Opens the door once.
+    /// The join token.
     pub token: JoinToken,
     /// `host:port` of a member to ask, instead of those in the token.
     pub member: Option<String>,

@@ -22,6 +22,14 @@ pub enum InviteError {
     /// The cluster does not take it.
     #[error("failed to create a join token: {}; revoke unused tokens, or wait until they expire", describe_refusal(.0))]
     Refused(Box<Refusal>),
+    /// The cluster level has no tokens for several nodes.
+    #[error(
+        "a join token for several nodes needs cluster level {needed}; run `guideway cluster finalize`, or create a token for each node"
+    )]
+    LevelTooLow {
+        /// The level that has them.
+        needed: u32,
+    },
     /// The cluster was not told.
     #[error(transparent)]
     Propose(#[from] ProposeError),
@@ -37,7 +45,7 @@ impl Consensus {
     /// The cluster was not told of it, or refused.
     pub async fn invite(&self, address: &str, life: Duration) -> Result<JoinToken, InviteError> {
         let authority = self.credentials().keyring().active().fingerprint();
-        let (token, command) = invitation(authority, address, life)?;
+        let (token, command) = invitation(authority, address, life, 1)?;
         let committed = self.propose(command).await?;
         taken(&committed)?;
         // The node that joins asks this one.
@@ -52,13 +60,21 @@ impl Beside {
     /// # Errors
     /// The node does not answer, or the cluster refused.
     pub async fn invite(&self, address: &str, life: Duration) -> Result<JoinToken, InviteError> {
-        let (token, command) = invitation(self.authority(), address, life)?;
+        self.invite_nodes(address, life, 1).await
+    }
+
+    /// Like [`Beside::invite`], for up to `nodes` nodes, and at least one.
+    ///
+    /// # Errors
+    /// The node does not answer, or the cluster refused.
+    pub async fn invite_nodes(&self, address: &str, life: Duration, nodes: u8) -> Result<JoinToken, InviteError> {
+        let (token, command) = invitation(self.authority(), address, life, nodes)?;
         taken(&self.propose(command).await?)?;
         Ok(token)
     }
 }
 
-fn invitation(authority: Digest, address: &str, life: Duration) -> Result<(JoinToken, Command), TokenError> {
+fn invitation(authority: Digest, address: &str, life: Duration, nodes: u8) -> Result<(JoinToken, Command), TokenError> {
     let now = UnixTime::now().as_secs();
     let expires = Duration::from_secs(now.saturating_add(life.as_secs()));
     let token = JoinToken::create(authority, vec![address.to_owned()], UnixTime::since_unix_epoch(expires))?;
@@ -66,12 +82,14 @@ fn invitation(authority: Digest, address: &str, life: Duration) -> Result<(JoinT
         id: token.id().to_owned(),
         secret: digest::Digest(token.digest().0),
         expires: UnixMillis(expires.as_secs().saturating_mul(1000)),
+        nodes: (nodes > 1).then_some(nodes),
     };
     Ok((token, command))
 }
 
 fn taken(committed: &Committed) -> Result<(), InviteError> {
     match &committed.outcome {
+        Outcome::Refused(Refusal::LevelTooLow { needed, .. }) => Err(InviteError::LevelTooLow { needed: *needed }),
         Outcome::Refused(refusal) => Err(InviteError::Refused(Box::new(refusal.clone()))),
         _ => Ok(()),
     }

@@ -155,6 +155,7 @@ impl Command {
     fn level(&self) -> u32 {
         match self {
             Command::Finalize { level } => *level,
+            Command::CreateJoinToken { nodes: Some(_), .. } => State::MULTI_USE_JOIN_TOKENS,
             Command::SetClusterKeys(_) => State::KEY_ROTATION,
             Command::ReportNonlocal { .. } => State::NONLOCAL_ADDRESSES,
             Command::ReportFindings { findings, .. } => {
@@ -169,7 +170,7 @@ impl Command {
             Command::Together(commands) => commands.iter().map(Command::level).fold(State::OLDEST_LEVEL, u32::max),
             Command::InitCluster { .. }
             | Command::JoinNode { .. }
-            | Command::CreateJoinToken { .. }
+            | Command::CreateJoinToken { nodes: None, .. }
             | Command::RevokeJoinToken { .. }
             | Command::Admit { .. }
             | Command::SetNodeKeys { .. }

@@ -14,6 +14,7 @@ use crate::cli::check_host::HostError;
 use crate::cli::egress_policy::PolicyError;
 use crate::cli::recover::RecoverCommandError;
 use crate::cli::sessions::SessionsError;
+use crate::cli::setup::SetupError;
 use crate::cli::status::StatusError;
 use crate::cli::tokens::TokensError;
 use crate::client::AccessError;
@@ -75,6 +76,13 @@ pub(super) enum Failure {
     Owner(#[from] OwnerError),
     #[error("no node named {0:?}; `guideway status` lists the members")]
     UnknownNode(String),
+    #[error(transparent)]
+    Setup(#[from] SetupError),
+    #[error("cannot write the man pages to {directory:?}: {source}")]
+    ManPages {
+        directory: std::path::PathBuf,
+        source: io::Error,
+    },
     #[error("--token: {0}")]
     Token(TokenError),
     #[error(transparent)]
@@ -129,6 +137,10 @@ impl Failure {
             Failure::Kubeconfig(KubeconfigError::Admin(_)) => FAILED,
             Failure::Owner(_) => DATA_FOLDER,
             Failure::UnknownNode(_) => CLUSTER,
+            Failure::Setup(SetupError::Invalid { .. }) => USAGE,
+            Failure::Setup(SetupError::NotLocal { .. }) => ADDRESS,
+            Failure::Setup(SetupError::Conflict { .. } | SetupError::Write { .. }) => CONFIGURATION,
+            Failure::ManPages { .. } => FAILED,
             Failure::Token(_) => USAGE,
             Failure::Beside(BesideError::NoNode(_) | BesideError::Credentials(_))
             | Failure::Invite(InviteError::Beside(BesideError::NoNode(_) | BesideError::Credentials(_))) => DATA_FOLDER,

@@ -21,9 +21,10 @@ pub(super) fn print(text: &str) -> Result<(), Failure> {
 pub(super) fn initialised(config: &Config, file: &Path, node: NodeId) -> String {
     format!(
         "Created a cluster in {dir}; {name} is node {node}, its first member.\n\
-         Start it:    guideway run --config {file}\n\
+         Start it:    {unit}guideway run --config {file}\n\
          Add a node:  guideway invite --config {file}\n\
          Use the API: export KUBECONFIG={admin}\n",
+        unit = unit_hint(file),
         dir = config.data_dir.display(),
         name = config.name,
         file = shell::word(&file.display().to_string()),
@@ -38,10 +39,11 @@ pub(super) fn initialised(config: &Config, file: &Path, node: NodeId) -> String 
 }
 
 /// The token is the only line on standard output that is not a comment, so that a script can take it.
-pub(super) fn invited(token: &JoinToken, minutes: u32) -> String {
+pub(super) fn invited(token: &JoinToken, minutes: u32, nodes: u8) -> String {
+    let nodes = if nodes == 1 { "one node".to_owned() } else { format!("{nodes} nodes") };
     format!(
-        "# Single-use join token, valid for {minutes} minutes. Run this on the new node's host:\n\
-         #   guideway join --config FILE --token TOKEN\n\
+        "# Join token for {nodes}, valid for {minutes} minutes. Run this on a new node's host:\n\
+         #   guideway join --name NAME --address IP --token TOKEN\n\
          {}\n",
         token.text()
     )
@@ -114,11 +116,21 @@ pub(super) fn shown(shown: &ShownIdentity) -> String {
 pub(super) fn joined(config: &Config, file: &Path, node: NodeId) -> String {
     format!(
         "Joined the cluster: {name} is node {node}, with its data in {dir}.\n\
-         Start it:    guideway run --config {file}\n",
+         Start it:    {unit}guideway run --config {file}\n",
+        unit = unit_hint(file),
         dir = config.data_dir.display(),
         name = config.name,
         file = shell::word(&file.display().to_string()),
     )
+}
+
+/// The systemd unit reads only the default configuration file.
+fn unit_hint(file: &Path) -> &'static str {
+    if file == Path::new(super::DEFAULT_CONFIG) {
+        "systemctl enable --now guideway\n         or: "
+    } else {
+        ""
+    }
 }
 
 #[cfg(test)]

@@ -277,7 +277,8 @@ pub(crate) const ACCESS_LOG_TO: Key = Key {
     name: "access_log.to",
     default: Some("\"stdout\""),
     rule: "\"off\", \"stdout\" or the absolute path of a file",
-    meaning: "Destination of the access log: one JSON line for each closed session.",
+    meaning: "Destination of the access log: one JSON line for each closed session. GUIDEWAY_DEFAULT_ACCESS_LOG \
+        replaces the default; the systemd unit sets it to /var/log/guideway/access.log.",
 };
 
 pub(crate) const ACCESS_LOG_OPEN_LINES: Key = Key {

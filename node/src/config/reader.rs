@@ -7,6 +7,7 @@ use toml::Spanned;
 use toml::de::{DeTable, DeValue};
 
 use super::effective::Effective;
+use super::environment;
 use super::error::{Fault, Faults};
 use super::keys::{self, Key};
 
@@ -56,7 +57,8 @@ impl<'a> Reader<'a> {
             }
             return converted;
         }
-        let Some(default) = key.default else {
+        let default = environment::default_of(key);
+        let Some(default) = default.as_deref() else {
             self.push(0, Some(key.name), format!("missing; must be {}", key.rule));
             return None;
         };

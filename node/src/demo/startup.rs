@@ -93,7 +93,7 @@ async fn make_cluster(layout: &Layout, children: &mut Children, waiting: &Waitin
         .until(children, layout, first, "/readyz to succeed", || is_ready(&at_first))
         .await?;
     for node in others {
-        let token = membership::invite(&load(first)?, JOIN_LIFE).await?;
+        let token = membership::invite(&load(first)?, JOIN_LIFE, 1).await?;
         let joined = membership::join(&load(node)?, &token, None).await;
         joined.map_err(|source| DemoError::Join {
             node: node.name.clone(),

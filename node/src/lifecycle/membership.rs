@@ -61,8 +61,8 @@ pub(crate) enum JoinError {
     },
     /// A node of this name is a member already.
     #[error(
-        "join through {member} failed: the cluster has a node named {name} already; set another `name` in the \
-         configuration, or remove the old node first"
+        "join through {member} failed: the cluster has a node named {name} already; choose another --name, set \
+         another `name` in the configuration, or remove the old node first"
     )]
     NameTaken {
         /// Who was asked.
@@ -118,10 +118,10 @@ pub(crate) fn founding(config: &Config) -> Founding {
     }
 }
 
-/// Makes a token with which one node can join within `life`, through the node that runs with this configuration.
-pub(crate) async fn invite(config: &Config, life: Duration) -> Result<JoinToken, InviteError> {
+/// Makes a token with which `nodes` nodes can join within `life`, through the node that runs with this configuration.
+pub(crate) async fn invite(config: &Config, life: Duration, nodes: u8) -> Result<JoinToken, InviteError> {
     let address = config.peer_listen.to_string();
-    beside(config)?.invite(&address, life).await
+    beside(config)?.invite_nodes(&address, life, nodes).await
 }
 
 /// The node that runs with this configuration.

@@ -12,5 +12,6 @@ mod one_node;
 mod pins;
 mod process;
 mod sessions;
+mod setup;
 mod two_nodes;
 mod wait;

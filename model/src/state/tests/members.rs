@@ -100,6 +100,7 @@ fn token(world: &mut World, id: &str, seconds: u64) -> Outcome {
         id: id.to_owned(),
         secret: SECRET,
         expires,
+        nodes: None,
     })
 }
 
@@ -158,6 +159,29 @@ fn a_token_opens_once_and_to_whom_has_its_secret() {
         "it was removed"
     );
     assert_eq!(world.state.highest_node(), NodeId(2));
+}
+
+#[test]
+fn a_multi_use_token_admits_its_number_of_nodes() {
+    let mut world = World::new();
+    let create = Command::CreateJoinToken {
+        id: "t".to_owned(),
+        secret: SECRET,
+        expires: UnixMillis(world.state.time().0 + 3_600_000),
+        nodes: Some(2),
+    };
+    let mut released = world.state.clone();
+    released.level = State::OLDEST_LEVEL;
+    assert!(matches!(released.check_level(&create), Err(Refusal::LevelTooLow { needed: 7, .. })));
+    assert_eq!(world.apply(create), Outcome::Done);
+    let mut join = |name, key| admit(&mut world, name, Digest([key; 32]), "t", SECRET);
+    assert_eq!(join("b", 1), Outcome::NodeId(NodeId(2)));
+    assert_eq!(join("b", 1), Outcome::NodeId(NodeId(2)), "a retry does not count");
+    assert_eq!(refused(join("b", 2)), Refusal::NodeNameTaken("b".to_owned()));
+    assert_eq!(join("c", 2), Outcome::NodeId(NodeId(3)));
+    assert_eq!(join("b", 1), Outcome::NodeId(NodeId(2)), "an earlier node can still retry");
+    assert_eq!(fault(join("d", 3)), TokenFault::Used);
+    assert_eq!(fault(join("d", 1)), TokenFault::Used, "a retry under another name");
 }
 
 #[test]

@@ -278,6 +278,7 @@ fn node_command() -> impl Strategy<Value = Command> {
             id: "t".to_owned(),
             secret: Digest([8; 32]),
             expires: UnixMillis(expires * 1_000_000_000_000),
+            nodes: None,
         }),
         3 => (node.clone(), incarnation.clone(), name).prop_map(|(node, incarnation, name)| Command::NodeUp {
             node,
