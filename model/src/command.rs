@@ -9,11 +9,13 @@ use crate::diagnosis::{Finding, Subject};
 use crate::digest::Digest;
 use crate::floating::AddressReport;
 use crate::health::{Opinion, Watched};
+use crate::history::Author;
 use crate::meta::{Uid, UnixMillis};
 use crate::naming::NameReport;
 use crate::node::{BindResult, Incarnation, NodeFacts, NodeId, SocketKey};
 use crate::object::{Object, ObjectKey};
 use crate::pin::PinBatch;
+use crate::resource::Blob;
 
 /// A command with the time the leader stamped on it when it proposed it.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -225,6 +227,24 @@ pub enum Command {
     ///
     /// What a command expects of versions is about the state before all of them.
     Together(Vec<Command>),
+    /// A user's write. If it changes the configuration, it is recorded as a revision. Needs cluster level 7.
+    Authored {
+        /// Who made it.
+        author: Author,
+        /// The revision that it restores, if it is a rollback.
+        rollback_to: Option<u64>,
+        /// The write; its outcome is that of this command.
+        command: Box<Command>,
+    },
+    /// Replaces the ciphertext of an earlier version of a Secret, after a key rotation. Needs cluster level 7.
+    ResealRevision {
+        /// The revision that holds it; one that is no longer kept is ignored.
+        revision: u64,
+        /// The Secret.
+        key: ObjectKey,
+        /// The same contents, encrypted with the active key.
+        envelope: Blob,
+    },
     /// Raises the cluster level after an upgrade. From then on no node can go back to a binary that lacks this level.
     Finalize {
         /// The new level; one that is not higher than the current level changes nothing.

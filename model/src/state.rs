@@ -7,6 +7,7 @@ use std::sync::Arc;
 use guideway_maglev::Seed;
 use imbl::{OrdMap, OrdSet};
 
+use crate::history::History;
 use crate::kind::Kind;
 use crate::meta::{Uid, UnixMillis};
 use crate::node::{NodeId, NodeRecord};
@@ -29,6 +30,7 @@ mod findings;
 mod generations;
 mod graces;
 mod health;
+mod history;
 mod holds;
 pub(crate) mod host;
 mod incumbents;
@@ -87,6 +89,7 @@ pub struct State {
     generations: Generations,
     health: Health,
     pins: Pins,
+    history: History,
     changes: ChangeRing,
     events: EventRing,
     index: Index,

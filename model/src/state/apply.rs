@@ -68,10 +68,19 @@ impl State {
     pub fn apply(&mut self, proposal: Proposal) -> Outcome {
         self.time = self.time.max(proposal.time);
         let mut batch = Batch::default();
+        let authorship = match &proposal.command {
+            Command::Authored {
+                author, rollback_to, ..
+            } => Some((author.clone(), *rollback_to)),
+            _ => None,
+        };
         let effect = match self.carry_out(proposal.command, &mut batch) {
             Ok(effect) => effect,
             Err(refusal) => return Outcome::Refused(refusal),
         };
+        if let Some((author, rollback_to)) = authorship {
+            self.record_revision(&batch, author, rollback_to);
+        }
         self.advance();
         let mut wanted = BTreeSet::new();
         effect.wants(&mut wanted);
@@ -215,6 +224,15 @@ impl State {
                 Ok(Effect::Nothing)
             }
             Command::Together(commands) => self.carry_out_together(commands, batch),
+            Command::Authored { command, .. } => self.execute(*command, batch, events),
+            Command::ResealRevision {
+                revision,
+                key,
+                envelope,
+            } => {
+                self.history.reseal(revision, &key, envelope);
+                Ok(Effect::Nothing)
+            }
             Command::ReportNonlocal {
                 node,
                 incarnation,

@@ -26,6 +26,11 @@ impl Batch {
         self.order.iter().skip(self.settled).map(with_before).collect()
     }
 
+    /// Every touched object with what it was before the command, in key order.
+    pub(super) fn originals(&self) -> impl Iterator<Item = (&ObjectKey, Option<&Object>)> {
+        self.before.iter().map(|(key, before)| (key, before.as_ref()))
+    }
+
     /// Adds what another command of the same moment has touched, everything being in step with it.
     pub(super) fn absorb(&mut self, mut other: Batch) {
         for key in other.order {

@@ -3,6 +3,7 @@
 use std::io;
 
 use imbl::Vector;
+use serde::Serialize;
 
 use super::State;
 use crate::object::Object;
@@ -101,7 +102,7 @@ impl ChangeRing {
 }
 
 /// Length of an object as JSON: less than the memory it takes, by a factor of two or three.
-fn json_bytes(object: &Object) -> usize {
+pub(super) fn json_bytes(object: &impl Serialize) -> usize {
     let mut counter = Counter(0);
     // Counting cannot fail, and what cannot be written has no length.
     match serde_json::to_writer(&mut counter, object) {

@@ -2,7 +2,7 @@
 //!
 //! Records come in this order: header, nodes, binds, tokens to join with, resolved names and what is said of them,
 //! objects in key order, those of them that get an address automatically, listeners that are held back, generations, pools, pins,
-//! verdicts about the health of endpoints.
+//! verdicts about the health of endpoints, revisions.
 //! Each is JSON behind one byte that says whether the next record goes on with it, so that no record passes
 //! [`RECORD_BYTES`].
 
@@ -14,6 +14,7 @@ use serde::{Deserialize, Serialize};
 use super::changes::ChangeRing;
 use super::incumbents::HeldBack;
 use super::{Cluster, JoinTokenRecord, State};
+use crate::history::Revision;
 use crate::meta::{Uid, UnixMillis};
 use crate::node::{BindResult, NodeId, NodeRecord, SocketKey};
 use crate::object::{Object, ObjectKey};
@@ -61,6 +62,7 @@ enum Record {
     Verdict(health::VerdictRecord),
     AutoAssigned(Vec<ObjectKey>),
     HeldBack(HeldBack),
+    Revision(Arc<Revision>),
 }
 
 #[derive(Serialize, Deserialize)]
@@ -89,6 +91,8 @@ struct Header {
     auto_assigned: usize,
     #[serde(default, skip_serializing_if = "is_none")]
     held_back: usize,
+    #[serde(default, skip_serializing_if = "is_none")]
+    revisions: usize,
     phases: phases::Counts,
     health: health::HealthHeader,
 }
@@ -112,6 +116,7 @@ impl State {
     /// The state as records for a snapshot: each is at most 256 KiB and one byte, in a fixed order, versioned and
     /// self-contained. The ring of changes is not in it. Encodes lazily from a shared copy of the state.
     pub fn snapshot_records(&self) -> impl Iterator<Item = Vec<u8>> + Send + use<> {
+        let revisions: Vec<Arc<Revision>> = self.history.revisions().cloned().collect();
         let header = Header {
             version: if self.level > State::OLDEST_LEVEL {
                 VERSION
@@ -133,6 +138,7 @@ impl State {
             objects: self.objects.len(),
             auto_assigned: self.auto_assigned.len(),
             held_back: self.held_back.len(),
+            revisions: revisions.len(),
             phases: phases::counts(self),
             health: health::header(self),
         };
@@ -170,6 +176,7 @@ impl State {
             .chain(self.held_back.clone().into_iter().map(Record::HeldBack))
             .chain(phases::records(self))
             .chain(health::records(self))
+            .chain(revisions.into_iter().map(Record::Revision))
             .flat_map(|record| encode(&record))
     }
 
@@ -282,6 +289,13 @@ impl Reader {
             Record::HeldBack(listener) => {
                 self.state.held_back.insert(listener);
             }
+            Record::Revision(revision) => {
+                let latest = self.state.history.latest();
+                if latest != 0 && latest.checked_add(1) != Some(revision.number) {
+                    return Err(format!("revision {} follows revision {latest}", revision.number));
+                }
+                self.state.history.push(revision);
+            }
             Record::Phases(record) => self.phases.phases(record)?,
             Record::Pool(record) => self.phases.pool(record),
             Record::Holds(record) => self.phases.holds(record),
@@ -302,6 +316,7 @@ impl Reader {
             ("resolved names", header.resolved, state.resolved.len()),
             ("DNS name records", header.names, self.names.len()),
             ("listeners that are held back", header.held_back, state.held_back.len()),
+            ("revisions", header.revisions, state.history.revisions().count()),
             ("objects", header.objects, state.objects.len()),
             (
                 "objects with automatic addresses",

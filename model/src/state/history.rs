@@ -1,0 +1,61 @@
+//! Records users' writes as revisions.
+
+use std::sync::Arc;
+
+use super::batch::Batch;
+use super::changes::json_bytes;
+use super::{State, subresources};
+use crate::history::{Action, Author, History, ObjectChange, Revision, is_recorded};
+
+/// Objects that a truncated revision names.
+const TRUNCATED_CHANGES: usize = 1000;
+
+impl State {
+    /// The cluster level that introduced the configuration history.
+    pub const HISTORY: u32 = 7;
+
+    /// The configuration history; empty below [`State::HISTORY`].
+    pub fn history(&self) -> &History {
+        &self.history
+    }
+
+    /// Adds a revision if a command has changed the configuration.
+    pub(super) fn record_revision(&mut self, batch: &Batch, author: Author, rollback_to: Option<u64>) {
+        let changes = batch.originals().filter_map(|(key, before)| {
+            let after = self.objects.get(key);
+            if !before.into_iter().chain(after).all(is_recorded) {
+                return None;
+            }
+            Some(ObjectChange {
+                action: Action::between(before, after)?,
+                key: key.clone(),
+                before: before.cloned().map(subresources::with_fresh_status),
+            })
+        });
+        let changes: Vec<ObjectChange> = changes.collect();
+        if changes.is_empty() {
+            return;
+        }
+        let mut revision = Revision {
+            number: self.history.latest() + 1,
+            time: self.time,
+            author,
+            rollback_to,
+            changes,
+            truncated: false,
+            bytes: 0,
+        };
+        revision.bytes = json_bytes(&revision);
+        if revision.bytes > History::BYTES_KEPT {
+            revision.truncated = true;
+            revision.changes.truncate(TRUNCATED_CHANGES);
+            revision.changes.shrink_to_fit();
+            revision.changes.iter_mut().for_each(|change| change.before = None);
+            revision.bytes = json_bytes(&revision);
+        }
+        self.history.push(Arc::new(revision));
+    }
+}
+
+#[cfg(test)]
+mod tests;
