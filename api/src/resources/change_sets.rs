@@ -27,7 +27,7 @@ use crate::rest::apply::Request;
 use crate::rest::decode;
 use crate::rest::dry_run::DryRun;
 use crate::rest::patch::TRIES;
-use crate::rest::write::{Planned, stored};
+use crate::rest::write::{Planned, authored, stored};
 
 /// Objects in one set; a longer one is refused with 422. Each is worked on by every node while other writes wait.
 const OBJECTS: usize = 1000;
@@ -51,9 +51,9 @@ struct Write {
 }
 
 /// What a set gave: its objects in their order.
-struct Written {
+pub(super) struct Written {
     objects: Vec<Object>,
-    warnings: Vec<String>,
+    pub(super) warnings: Vec<String>,
 }
 
 /// Answers `POST`: what has become of each object is in the status.
@@ -276,7 +276,8 @@ async fn apply(
             unchanged(&state, items)?
         } else {
             let commands = writes.into_iter().map(|write| write.command).collect();
-            match submit(server, &state, items, commands, dry_run).await {
+            let targets: Vec<(&str, &Target)> = items.iter().map(|item| (item.place.as_str(), &item.target)).collect();
+            match submit(server, &state, &targets, commands, dry_run, None).await {
                 Err(status) if status.is_conflict() || status.is_already_exists() => continue,
                 result => result?,
             }
@@ -310,15 +311,16 @@ fn unchanged(state: &State, items: &[Item]) -> Result<Written, Status> {
 }
 
 /// Has the cluster do all writes at one moment, or tries them on a copy of the present state. What comes of each is in the
-/// audit log when this returns.
-async fn submit(
+/// audit log when this returns. `items` has each command's name in error messages, and its target.
+pub(super) async fn submit(
     server: &Server,
     state: &State,
-    items: &[Item],
+    items: &[(&str, &Target)],
     commands: Vec<Command>,
     dry_run: bool,
+    rollback_to: Option<u64>,
 ) -> Result<Written, Status> {
-    let caller = items.first().map(|item| &item.target.caller);
+    let caller = items.first().map(|(_, target)| &target.caller);
     let set_audited = || caller.into_iter().for_each(|caller| caller.set_audited());
     if dry_run {
         set_audited();
@@ -332,11 +334,13 @@ async fn submit(
     }
     let mut slot = server.audit.admit().await?;
     let planned: Vec<Planned> = commands.iter().map(|command| Planned::of(command, state)).collect();
+    let mut command = Command::Together(commands);
     if let Some(caller) = caller {
+        command = authored(server, caller, command, rollback_to);
         let lines = planned.iter().zip(items);
-        slot.begin(caller, lines.map(|(planned, item)| planned.begun(&item.target)));
+        slot.begin(caller, lines.map(|(planned, (_, target))| planned.begun(target)));
     }
-    let result = match server.cluster.propose(Command::Together(commands)).await {
+    let result = match server.cluster.propose(command).await {
         Ok(committed) => objects_of(committed.outcome, items).map(|objects| (objects, committed.index)),
         Err(failure) => Err(not_committed(&failure)),
     };
@@ -344,13 +348,13 @@ async fn submit(
     match &result {
         Ok((objects, index)) => {
             let lines = lines.zip(objects);
-            slot.write_all(lines.map(|((planned, item), object)| planned.done(server, &item.target, object, *index)));
+            slot.write_all(lines.map(|((planned, (_, target)), object)| planned.done(server, target, object, *index)));
             set_audited();
         }
         // A set that is tried again with newer versions has not failed.
         Err(status) if status.is_conflict() || status.is_already_exists() => slot.give_back(),
         Err(status) => {
-            slot.write_all(lines.map(|(planned, item)| planned.failed(&item.target, status)));
+            slot.write_all(lines.map(|(planned, (_, target))| planned.failed(target, status)));
             set_audited();
         }
     }
@@ -361,11 +365,11 @@ async fn submit(
 }
 
 /// The objects in an outcome; a refusal names the item that was refused.
-fn objects_of(outcome: Outcome, items: &[Item]) -> Result<Vec<Object>, Status> {
+fn objects_of(outcome: Outcome, items: &[(&str, &Target)]) -> Result<Vec<Object>, Status> {
     match outcome {
         Outcome::Together(outcomes) => outcomes.into_iter().map(object_of).collect(),
         Outcome::Refused(Refusal::Together { place, refusal }) => {
-            let place = items.get(place).map_or("spec.objects", |item| item.place.as_str());
+            let place = items.get(place).map_or("spec.objects", |(place, _)| *place);
             Err(refused(*refusal).within(place))
         }
         other => object_of(other).map(|object| vec![object]),

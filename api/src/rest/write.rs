@@ -5,6 +5,7 @@ use std::sync::Arc;
 use axum::body::Body;
 use axum::http::{Response, StatusCode};
 use guideway_model::command::Part;
+use guideway_model::history::Author;
 use guideway_model::meta::{ObjectMeta, Uid};
 use guideway_model::object::ObjectKey;
 use guideway_model::{Command, Kind, Object, State};
@@ -20,6 +21,7 @@ use crate::http::errors::{not_committed, object_of};
 use crate::http::query::{Freshness, WriteParameters};
 use crate::http::response;
 use crate::http::status::Status;
+use crate::request::caller::Caller;
 use crate::request::target::Target;
 use crate::rest::decode::{self, Preconditions, metadata_text};
 use crate::rest::dry_run::DryRun;
@@ -179,6 +181,7 @@ pub(crate) async fn submit(
     let mut slot = server.audit.admit().await?;
     let planned = Planned::of(&command, &server.cluster.watch().borrow().state);
     slot.begin(&target.caller, [planned.begun(target)]);
+    let command = authored(server, &target.caller, command, None);
     let committed = server.cluster.propose(command).await;
     let result = match committed {
         Ok(committed) => object_of(committed.outcome).map(|object| (object, committed.index)),
@@ -202,6 +205,21 @@ pub(crate) async fn submit(
         },
         warnings,
     })
+}
+
+/// A write with its author, so that it is recorded as a revision; unchanged at a cluster level without a history.
+pub(crate) fn authored(server: &Server, caller: &Caller, command: Command, rollback_to: Option<u64>) -> Command {
+    if server.cluster.watch().borrow().state.level() < State::HISTORY {
+        return command;
+    }
+    Command::Authored {
+        author: Author {
+            user: caller.user.name.clone(),
+            impersonator: caller.impersonator.clone(),
+        },
+        rollback_to,
+        command: Box::new(command),
+    }
 }
 
 /// What a command is about to do, for the audit log.

@@ -1,0 +1,101 @@
+//! Which changes in the history a user may see: those of the objects that they may get.
+
+use std::collections::BTreeMap;
+
+use guideway_model::history::{Action, ObjectChange, Revision};
+use guideway_model::rbac::{Attributes, ResourceAttributes, User, authorize, held};
+use guideway_model::{Kind, ObjectKey, State};
+
+/// Filters one state's history for one user.
+pub(crate) struct Visibility<'a> {
+    state: &'a State,
+    user: &'a User,
+    /// The last revision that deleted each namespace.
+    deleted: BTreeMap<&'a str, u64>,
+    /// Cached by kind and namespace, because authorizing scans the bindings.
+    access: BTreeMap<(Kind, &'a str), Access>,
+}
+
+#[derive(Clone, Copy)]
+enum Access {
+    All,
+    /// Some rule has `resourceNames`.
+    ByName,
+    Denied,
+}
+
+impl<'a> Visibility<'a> {
+    pub(crate) fn new(state: &'a State, user: &'a User) -> Visibility<'a> {
+        let mut deleted = BTreeMap::new();
+        for revision in state.history().revisions() {
+            for change in &revision.changes {
+                if (change.key.kind, change.action) == (Kind::Namespace, Action::Deleted) {
+                    deleted.insert(change.key.name.as_str(), revision.number);
+                }
+            }
+        }
+        Visibility {
+            state,
+            user,
+            deleted,
+            access: BTreeMap::new(),
+        }
+    }
+
+    /// The visible changes of a revision.
+    pub(crate) fn changes(&mut self, revision: &'a Revision) -> Vec<&'a ObjectChange> {
+        let changes = revision.changes.iter();
+        changes
+            .filter(|change| self.allows(revision.number, &change.key))
+            .collect()
+    }
+
+    /// Number of the newest revision with a visible change.
+    pub(crate) fn latest(&mut self) -> Option<u64> {
+        let state = self.state;
+        for revision in state.history().revisions().rev() {
+            if !self.changes(revision).is_empty() {
+                return Some(revision.number);
+            }
+        }
+        None
+    }
+
+    fn allows(&mut self, number: u64, key: &'a ObjectKey) -> bool {
+        let mut namespace = match key.kind {
+            Kind::Namespace => key.name.as_str(),
+            _ => key.namespace.as_str(),
+        };
+        // A role in a new namespace gives no access to what a deleted one of the same name contained.
+        if self.deleted.get(namespace).is_some_and(|deleted| number <= *deleted) {
+            namespace = "";
+        }
+        let (state, user, info) = (self.state, self.user, key.kind.info());
+        let may_get = |name: &str| {
+            let on = ResourceAttributes {
+                group: info.group,
+                resource: info.plural,
+                subresource: "",
+                namespace,
+                name,
+            };
+            authorize(state, user, &Attributes::resource("get", on)).allowed
+        };
+        let access = self.access.entry((key.kind, namespace)).or_insert_with(|| {
+            let grants = held(state, user, namespace);
+            let has_names = grants
+                .iter()
+                .any(|grant| grant.rules.iter().any(|rule| !rule.resource_names.is_empty()));
+            match (may_get(""), has_names) {
+                (true, _) => Access::All,
+                (false, true) => Access::ByName,
+                (false, false) => Access::Denied,
+            }
+        });
+        match *access {
+            Access::All => true,
+            Access::ByName => may_get(&key.name),
+            Access::Denied => false,
+        }
+    }
+}

@@ -1,0 +1,169 @@
+//! `Rollback` of `guideway.dev/v1alpha1`: restores the configuration of an earlier revision. Create-only, and not stored.
+//!
+//! A rollback consists of ordinary creates, replaces and deletes, which are authorized, audited and committed like those of a
+//! `ChangeSet`.
+
+mod order;
+mod plan;
+
+use std::sync::Arc;
+
+use axum::body::Body;
+use axum::http::{Response, StatusCode};
+use guideway_model::object::FieldValidation;
+use guideway_model::outcome::{Cause, CauseReason};
+use guideway_model::{Command, Object, ObjectKey, Refusal, State};
+use serde_json::Value;
+
+use self::plan::{Plan, Request, Step};
+use crate::auth::authorization;
+use crate::catalog::{Resource, Verb};
+use crate::context::Server;
+use crate::http::blocking::blocking;
+use crate::http::body::Payload;
+use crate::http::errors::refused;
+use crate::http::query::{Freshness, WriteParameters};
+use crate::http::response;
+use crate::http::status::Status;
+use crate::request::target::Target;
+use crate::resources::change_sets;
+use crate::resources::reviews::{Received, complete, received};
+use crate::resources::types::revision::{RollbackSpec, RollbackStatus};
+use crate::resources::types::{field_names, from_json, to_json};
+use crate::rest::patch::TRIES;
+
+/// Answers `POST`.
+pub(crate) async fn create(
+    server: &Server,
+    target: &Target,
+    parameters: &WriteParameters,
+    payload: &Payload,
+) -> Result<Response<Body>, Status> {
+    // Ignoring a misspelt field would restore the wrong revision.
+    let strict = WriteParameters {
+        fields: FieldValidation::Strict,
+        ..parameters.clone()
+    };
+    let Received { mut body, name, .. } = received(target, &strict, payload, &field_names::<RollbackSpec>())?;
+    let request = read(&body["spec"]).map_err(|cause| Status::invalid(&target.resource, &name, vec![cause]))?;
+    for _ in 0..TRIES {
+        let state = server.state(Freshness::Linearizable).await?;
+        if state.level() < State::HISTORY {
+            let (needed, level) = (State::HISTORY, state.level());
+            return Err(refused(Refusal::LevelTooLow { needed, level }));
+        }
+        let planned = {
+            let (state, target, name) = (Arc::clone(&state), target.clone(), name.clone());
+            let cluster = Arc::clone(&server.cluster);
+            blocking(move || plan::plan(&state, (&target, name.as_str()), request, cluster.sealer()))
+        };
+        let Plan { steps, status } = planned.await??;
+        let warnings = match execute(server, &state, target, steps, (&status, parameters.dry_run)).await {
+            Err(status) if status.is_conflict() || status.is_already_exists() => continue,
+            result => result?,
+        };
+        complete(&mut body, to_json(status));
+        let mut response = response::json(StatusCode::CREATED, &target.view.one(target, body));
+        response::warn(&mut response, &warnings);
+        return Ok(response);
+    }
+    Err(Status::too_many_requests(format!(
+        "some of the objects were modified concurrently {TRIES} times during the rollback; nothing was written, try again"
+    )))
+}
+
+fn read(spec: &Value) -> Result<Request, Cause> {
+    let wrong_type = |field: &str, message: String| Cause {
+        field: field.to_owned(),
+        reason: CauseReason::FieldValueTypeInvalid,
+        message,
+    };
+    if !(spec.is_object() || spec.is_null()) {
+        return Err(wrong_type("spec", "must be an object".to_owned()));
+    }
+    let number = |field: &str, value: &Value| match value.as_u64() {
+        None if !value.is_null() => Err(wrong_type(field, format!("{value}: must be a revision number"))),
+        number => Ok(number),
+    };
+    let spec: RollbackSpec = from_json(spec);
+    Ok(Request {
+        to: number("spec.toRevision", &spec.to_revision)?,
+        from: number("spec.fromRevision", &spec.from_revision)?,
+    })
+}
+
+/// Authorizes the steps, then commits or dry-runs them. Returns the warnings.
+async fn execute(
+    server: &Server,
+    state: &Arc<State>,
+    rollback: &Target,
+    steps: Vec<Step>,
+    (status, dry_run): (&RollbackStatus, bool),
+) -> Result<Vec<String>, Status> {
+    if steps.is_empty() {
+        if dry_run {
+            rollback.caller.set_audited();
+        }
+        return Ok(Vec::new());
+    }
+    let mut authorized = Vec::with_capacity(steps.len());
+    for Step { key, command } in steps {
+        authorize(server, state, &target_of(rollback, &key), &command)?;
+        let command = server.sealed(command, state)?;
+        authorized.push(Step { key, command });
+    }
+    let (mut warnings, steps) = {
+        let _turn = server.rehearsal_turn(&rollback.caller).await;
+        let state = Arc::clone(state);
+        blocking(move || {
+            (
+                admission_warnings(&state, &authorized),
+                order::admissible(&state, authorized),
+            )
+        })
+        .await?
+    };
+    let place = format!("rollback to revision {}", status.to_revision);
+    let targets: Vec<Target> = steps.iter().map(|step| target_of(rollback, &step.key)).collect();
+    let items: Vec<(&str, &Target)> = targets.iter().map(|target| (place.as_str(), target)).collect();
+    let commands = steps.into_iter().map(|step| step.command).collect();
+    let written = change_sets::submit(server, state, &items, commands, dry_run, Some(status.to_revision)).await?;
+    warnings.extend(written.warnings);
+    Ok(warnings)
+}
+
+/// The warnings that applying the restored objects would give.
+fn admission_warnings(state: &State, steps: &[Step]) -> Vec<String> {
+    let objects = steps.iter().filter_map(|step| match &step.command {
+        Command::Create { object, .. } | Command::Replace { object, .. } => Some(object),
+        _ => None,
+    });
+    let objects: Vec<&Object> = objects.collect();
+    let mut warnings = Vec::new();
+    for object in &objects {
+        let texts = state.warnings_for(object, &objects).into_iter();
+        warnings.extend(texts.map(|text| format!("{}: {text}", object.key())));
+    }
+    warnings
+}
+
+fn authorize(server: &Server, state: &State, target: &Target, command: &Command) -> Result<(), Status> {
+    let (verb, name, object) = match command {
+        Command::Create { object, .. } => (Verb::Create, "", Some(object)),
+        Command::Replace { object, .. } => (Verb::Update, target.name(), Some(object)),
+        _ => (Verb::Delete, target.name(), None),
+    };
+    authorization::check_verb(server, target, verb.as_str(), name)?;
+    object.map_or(Ok(()), |object| authorization::check_grant(state, target, object))
+}
+
+fn target_of(rollback: &Target, key: &ObjectKey) -> Target {
+    let resource = Resource::stored(key.kind);
+    Target {
+        resource,
+        version: resource.version,
+        namespace: resource.namespaced.then(|| key.namespace.clone()),
+        name: Some(key.name.clone()),
+        ..rollback.clone()
+    }
+}

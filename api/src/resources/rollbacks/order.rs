@@ -1,0 +1,45 @@
+//! Orders the writes of a rollback. Each is admitted against the state that the earlier ones leave, so a pool can be deleted only
+//! after its Gateways, and a quota may have to be raised first.
+
+use guideway_model::{Command, Kind, Outcome, Proposal, State};
+
+use super::plan::Step;
+
+/// Passes over the refused steps. What is still refused then goes last, and fails the rollback with its own message.
+const PASSES: usize = 4;
+
+/// The steps in an order that the state admits, found by applying them to a copy and deferring those that it refuses.
+pub(super) fn admissible(state: &State, mut pending: Vec<Step>) -> Vec<Step> {
+    pending.sort_by_key(rank);
+    let mut copy = state.clone();
+    let mut ordered = Vec::with_capacity(pending.len());
+    for _ in 0..PASSES {
+        for step in std::mem::take(&mut pending) {
+            let mut command = step.command.clone();
+            // Applied one by one, the steps raise each other's versions; applied together, they do not.
+            if let Command::Replace { expected, .. } | Command::Delete { expected, .. } = &mut command {
+                *expected = None;
+            }
+            let time = copy.time();
+            match copy.apply(Proposal { time, command }) {
+                Outcome::Refused(_) => pending.push(step),
+                _ => ordered.push(step),
+            }
+        }
+    }
+    ordered.append(&mut pending);
+    ordered
+}
+
+/// Deletes come early, because they free ports, addresses and quota. Restrictions come late, because objects may predate them.
+fn rank(step: &Step) -> u8 {
+    let deletes = matches!(step.command, Command::Delete { .. });
+    match (step.key.kind, deletes) {
+        (Kind::Namespace, true) => 5,
+        (Kind::IpAddressPool, true) => 1,
+        (_, true) => 0,
+        (Kind::Namespace | Kind::IpAddressPool, false) => 2,
+        (Kind::ResourceQuota | Kind::ExposurePolicy | Kind::Drain, false) => 4,
+        (_, false) => 3,
+    }
+}

@@ -1,0 +1,218 @@
+//! Computes the writes that restore a revision, and what they leave alone.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use guideway_model::command::Part;
+use guideway_model::history::{Action, is_generated, is_recorded, originals};
+use guideway_model::meta::Uid;
+use guideway_model::object::validate_update;
+use guideway_model::outcome::{Cause, CauseReason};
+use guideway_model::sealing::Sealer;
+use guideway_model::{Command, Kind, Object, ObjectKey, State, sealing};
+use uuid::Uuid;
+
+use crate::http::status::Status;
+use crate::request::target::Target;
+use crate::resources::revisions::visibility::Visibility;
+use crate::resources::revisions::{decrypted_if_possible, difference};
+use crate::resources::types::revision::RollbackStatus;
+
+/// Objects in one rollback; a larger one is refused with 422. Every node applies them while other writes wait.
+const OBJECTS: usize = 5000;
+
+/// The revision numbers in a Rollback's `spec`.
+#[derive(Clone, Copy)]
+pub(super) struct Request {
+    pub(super) to: Option<u64>,
+    pub(super) from: Option<u64>,
+}
+
+/// One write; a Secret in it is not encrypted yet.
+pub(super) struct Step {
+    pub(super) key: ObjectKey,
+    pub(super) command: Command,
+}
+
+/// The writes, and their description for the caller.
+pub(super) struct Plan {
+    pub(super) steps: Vec<Step>,
+    pub(super) status: RollbackStatus,
+}
+
+/// Objects as they were at a revision; `None` for those that did not exist.
+type Originals<'a> = BTreeMap<&'a ObjectKey, Option<&'a Object>>;
+
+/// Plans the Rollback of this name. It undoes the revisions that the caller sees, so a tenant's rollback leaves other tenants alone.
+pub(super) fn plan(
+    state: &State,
+    (target, name): (&Target, &str),
+    request: Request,
+    sealer: &dyn Sealer,
+) -> Result<Plan, Status> {
+    let invalid = |message: String| {
+        let cause = Cause {
+            field: "spec.toRevision".to_owned(),
+            reason: CauseReason::FieldValueInvalid,
+            message,
+        };
+        Status::invalid(&target.resource, name, vec![cause])
+    };
+    let mut visibility = Visibility::new(state, &target.caller.user);
+    let latest = visibility.latest().unwrap_or(0);
+    if let Some(from) = request.from.filter(|from| *from != latest) {
+        let why = format!("the latest revision is {latest}, not {from}; review the new changes and try again");
+        return Err(Status::conflict(&target.resource, name, &why));
+    }
+    let to = request.to.or(latest.checked_sub(1));
+    let to = to.ok_or_else(|| invalid("the history has no change that you may read".to_owned()))?;
+    let kept = state.history().restorable();
+    if !kept.contains(&to) {
+        let (oldest, newest) = kept.into_inner();
+        return Err(invalid(format!(
+            "revision {to} is not in the history; choose one from {oldest} to {newest}"
+        )));
+    }
+    let mut plan = Plan {
+        steps: Vec::new(),
+        status: RollbackStatus {
+            from_revision: latest,
+            to_revision: to,
+            changes: Vec::new(),
+            skipped: Vec::new(),
+        },
+    };
+    let wanted = plan.undone(state, &mut visibility)?;
+    for (key, original) in &wanted {
+        let original = original.map(|object| decrypted(object, sealer));
+        let original = original.transpose().map_err(invalid)?;
+        let current = state.get(key).map(|object| decrypted_if_possible(object, sealer));
+        if key.kind == Kind::Namespace && original.is_none() && keeps_objects(state, &key.name, &wanted) {
+            plan.skip(key, "it contains objects that this rollback does not delete");
+        } else {
+            plan.restore(key, current.as_ref(), original);
+        }
+        if plan.status.changes.len() > OBJECTS {
+            return Err(invalid(format!(
+                "the rollback would change more than {OBJECTS} objects; roll back to a later revision first"
+            )));
+        }
+    }
+    Ok(plan)
+}
+
+impl Plan {
+    /// The objects that the undone revisions changed. A revision is undone as a whole or not at all.
+    fn undone<'a>(&mut self, state: &'a State, visibility: &mut Visibility<'a>) -> Result<Originals<'a>, Status> {
+        let (mut changes, mut has_hidden) = (Vec::new(), false);
+        for revision in state.history().after(self.status.to_revision) {
+            let visible = visibility.changes(revision);
+            if !visible.is_empty() && visible.len() < revision.changes.len() {
+                return Err(Status::forbidden(format!(
+                    "cannot undo revision {}: it also changed objects that you may not read; ask an administrator",
+                    revision.number
+                )));
+            }
+            has_hidden |= visible.is_empty();
+            changes.extend(visible);
+        }
+        if has_hidden {
+            let note = "revisions that you may not read are not undone";
+            self.status.skipped.push(note.to_owned());
+        }
+        Ok(originals(changes.into_iter()))
+    }
+
+    fn restore(&mut self, key: &ObjectKey, current: Option<&Object>, mut original: Option<Object>) {
+        if Action::between(current, original.as_ref()).is_none() {
+            return;
+        }
+        if key.kind == Kind::ApiToken {
+            return self.skip(key, "a rollback neither restores nor revokes tokens");
+        }
+        if current.is_some_and(|current| !is_recorded(current)) {
+            return self.skip(key, "it is now generated, or mirrored from Kubernetes");
+        }
+        if let Some(binding) = &mut original
+            && matches!(key.kind, Kind::RoleBinding | Kind::ClusterRoleBinding)
+        {
+            match current.and_then(|current| drop_removed_subjects(binding, current)) {
+                None => return self.skip(key, "a rollback does not restore removed role bindings"),
+                Some(0) => {}
+                Some(_) => self.skip(key, "a rollback does not restore its removed subjects"),
+            }
+        }
+        if let Some(change) = difference(key, current, original.as_ref()) {
+            self.status.changes.push(change);
+            for command in commands(current, original) {
+                let key = key.clone();
+                self.steps.push(Step { key, command });
+            }
+        }
+    }
+
+    fn skip(&mut self, key: &ObjectKey, why: &str) {
+        self.status.skipped.push(format!("{key}: {why}"));
+    }
+}
+
+/// The commands that turn `current` into `original`. An object whose immutable fields differ is deleted and created again.
+fn commands(current: Option<&Object>, original: Option<Object>) -> Vec<Command> {
+    let expected = current.map(|current| current.meta().resource_version);
+    let uid = current.map(|current| current.meta().uid.clone());
+    match (current, original) {
+        (Some(current), Some(object)) if validate_update(current, &object).is_empty() => vec![Command::Replace {
+            object,
+            part: Part::Main,
+            expected,
+            uid,
+        }],
+        (current, original) => {
+            let delete = current.map(|current| Command::Delete {
+                key: current.key(),
+                expected,
+                uid,
+            });
+            let create = original.map(|object| Command::Create {
+                object,
+                uid: Uid(Uuid::new_v4().to_string()),
+            });
+            delete.into_iter().chain(create).collect()
+        }
+    }
+}
+
+/// Removes the subjects that the current binding no longer has, and counts them; `None` if it binds another role.
+fn drop_removed_subjects(original: &mut Object, current: &Object) -> Option<usize> {
+    let (subjects, kept) = match (original, current) {
+        (Object::RoleBinding(original), Object::RoleBinding(current)) if original.role_ref == current.role_ref => {
+            (&mut Arc::make_mut(original).subjects, &current.subjects)
+        }
+        (Object::ClusterRoleBinding(original), Object::ClusterRoleBinding(current))
+            if original.role_ref == current.role_ref =>
+        {
+            (&mut Arc::make_mut(original).subjects, &current.subjects)
+        }
+        _ => return None,
+    };
+    let count = subjects.len();
+    subjects.retain(|subject| kept.contains(subject));
+    Some(count - subjects.len())
+}
+
+/// Whether deleting a namespace would take objects with it that the rollback does not delete. Generated ones go with their Service.
+fn keeps_objects(state: &State, namespace: &str, wanted: &Originals<'_>) -> bool {
+    let kinds = Kind::all().filter(|kind| kind.info().namespaced);
+    let mut contents = kinds.flat_map(|kind| state.list(kind, Some(namespace), None));
+    contents.any(|object| !is_generated(object) && !(is_recorded(object) && wanted.contains_key(&object.key())))
+}
+
+fn decrypted(object: &Object, sealer: &dyn Sealer) -> Result<Object, String> {
+    let Object::Secret(secret) = object else {
+        return Ok(object.clone());
+    };
+    match sealing::open(secret, sealer) {
+        Ok(opened) => Ok(Object::Secret(Arc::new(opened))),
+        Err(error) => Err(format!("the earlier version of {error}; choose a later revision")),
+    }
+}

@@ -1,0 +1,85 @@
+//! Wire types of `Revision` and `Rollback`.
+
+use guideway_model::history::Action;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+
+use super::RawObject;
+
+/// One atomic change of the configuration. Its name is its number. A caller sees only the objects that they may get.
+#[derive(Serialize, JsonSchema)]
+pub(crate) struct RevisionBody {
+    /// Who changed what.
+    pub(crate) spec: RevisionSpec,
+}
+
+/// Who changed what.
+#[derive(Serialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct RevisionSpec {
+    /// Number of the revision; it rises by one with each change.
+    pub(crate) number: u64,
+    /// User who made the change.
+    pub(crate) author: String,
+    /// Authenticated user, if they impersonated the author.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) impersonated_by: Option<String>,
+    /// Revision that was restored, if the change was a rollback.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) rollback_to: Option<u64>,
+    /// Whether the change was too large to keep. It then has no manifests, may omit objects, and cannot be undone.
+    pub(crate) truncated: bool,
+    /// Changed objects. A get includes their manifests, and with the query parameter `since=N` covers all changes after
+    /// revision N up to this one.
+    pub(crate) changes: Vec<ChangedObject>,
+}
+
+/// The change of one object.
+#[derive(Serialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct ChangedObject {
+    /// Group and version of the object.
+    pub(crate) api_version: String,
+    /// Kind of the object.
+    pub(crate) kind: &'static str,
+    /// Namespace of the object; absent if it is cluster-scoped.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) namespace: Option<String>,
+    /// Name of the object.
+    pub(crate) name: String,
+    /// What the change does to the object.
+    pub(crate) action: Action,
+    /// Manifest before the change. The values of a Secret are redacted.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) before: Option<RawObject>,
+    /// Manifest after the change. The values of a Secret are redacted.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) after: Option<RawObject>,
+}
+
+/// The revision to restore.
+#[derive(Default, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase", default)]
+pub(crate) struct RollbackSpec {
+    /// Restores the configuration as it was after this revision. Default: undoes the latest revision that the caller sees.
+    #[schemars(with = "Option<u64>")]
+    pub(crate) to_revision: Value,
+    /// Precondition: the latest revision that the caller sees, such as `status.fromRevision` of a dry run.
+    #[schemars(with = "Option<u64>")]
+    pub(crate) from_revision: Value,
+}
+
+/// The result of the rollback.
+#[derive(Serialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct RollbackStatus {
+    /// Latest revision that the caller saw before the rollback.
+    pub(crate) from_revision: u64,
+    /// Restored revision.
+    pub(crate) to_revision: u64,
+    /// Objects that the rollback changes.
+    pub(crate) changes: Vec<ChangedObject>,
+    /// What the rollback does not restore, and why.
+    pub(crate) skipped: Vec<String>,
+}
