@@ -118,6 +118,37 @@ pub(crate) async fn execute(access: Access, arguments: &ApplyArgs) -> Result<Rep
             warnings: vec!["every object was skipped; nothing was applied".to_owned()],
         });
     }
+    let client = Client::new(access, REQUEST_TIMEOUT);
+    let options = (arguments.force_conflicts, arguments.dry_run);
+    let (results, warnings) = send(&client, &manifests, &arguments.namespace, options).await?;
+    let done = results.as_array().into_iter().flatten();
+    Ok(Report {
+        text: done.map(|one| line(one, arguments.dry_run)).chain([skipped]).collect(),
+        warnings,
+    })
+}
+
+/// Dry-runs the files, whoever owns their fields. Returns the ChangeSet's `status.objects` and the warnings.
+pub(super) async fn preview(
+    client: &Client,
+    filenames: &[PathBuf],
+    namespace: &str,
+) -> Result<(Value, Vec<String>), ApplyError> {
+    let mut found = Vec::new();
+    filenames.iter().try_for_each(|file| read(file, &mut found))?;
+    if found.is_empty() {
+        return Err(ApplyError::Nothing);
+    }
+    send(client, &found, namespace, (true, true)).await
+}
+
+/// Sends the manifests as a ChangeSet. Returns its `status.objects` and the warnings.
+async fn send(
+    client: &Client,
+    manifests: &[Manifest],
+    namespace: &str,
+    (force, dry_run): (bool, bool),
+) -> Result<(Value, Vec<String>), ApplyError> {
     let objects: Vec<&Value> = manifests.iter().map(|manifest| &manifest.object).collect();
     let set = json!({
         "apiVersion": "guideway.dev/v1alpha1",
@@ -126,18 +157,13 @@ pub(crate) async fn execute(access: Access, arguments: &ApplyArgs) -> Result<Rep
         "spec": { "objects": objects },
     });
     let path = format!(
-        "/apis/guideway.dev/v1alpha1/namespaces/{}/changesets?fieldValidation=Strict&fieldManager={MANAGER}&force={}{}",
-        arguments.namespace,
-        arguments.force_conflicts,
-        if arguments.dry_run { "&dryRun=All" } else { "" },
+        "/apis/guideway.dev/v1alpha1/namespaces/{namespace}/changesets?fieldValidation=Strict&fieldManager={MANAGER}&force={force}{}",
+        if dry_run { "&dryRun=All" } else { "" },
     );
-    let answer = Client::new(access, REQUEST_TIMEOUT).post_warned(&path, &set).await;
-    let (answer, warnings) = answer.map_err(|error| refused(error, &manifests))?;
-    let done = answer["status"]["objects"].as_array().into_iter().flatten();
-    Ok(Report {
-        text: done.map(|one| line(one, arguments.dry_run)).chain([skipped]).collect(),
-        warnings: warnings.iter().map(|warning| located(warning, &manifests)).collect(),
-    })
+    let answer = client.post_warned(&path, &set).await;
+    let (answer, warnings) = answer.map_err(|error| refused(error, manifests))?;
+    let warnings = warnings.iter().map(|warning| located(warning, manifests)).collect();
+    Ok((answer["status"]["objects"].clone(), warnings))
 }
 
 /// `gateway.gateway.networking.k8s.io/edge created`, as kubectl says it.
