@@ -63,6 +63,10 @@ pub(crate) enum Computed {
     PoolReview,
     /// Several objects that are applied at one moment.
     ChangeSet,
+    /// The configuration history.
+    Revision,
+    /// Restores an earlier revision.
+    Rollback,
     /// Descriptions of the stored kinds that Kubernetes does not have built in.
     CustomResourceDefinition,
     /// Who may do what.
@@ -143,7 +147,7 @@ const fn access(
 
 const AUTHORIZATION: &str = "authorization.k8s.io";
 
-const COMPUTED: [Resource; 17] = [
+const COMPUTED: [Resource; 19] = [
     Resource {
         group: "apiextensions.k8s.io",
         version: "v1",
@@ -189,6 +193,14 @@ const COMPUTED: [Resource; 17] = [
     computed(Computed::RouteReview, "RouteReview", "routereviews", "routereview", &[]),
     computed(Computed::PoolReview, "PoolReview", "poolreviews", "poolreview", &[]),
     computed(Computed::ChangeSet, "ChangeSet", "changesets", "changeset", &[]),
+    Resource {
+        namespaced: false,
+        ..computed(Computed::Revision, "Revision", "revisions", "revision", &[])
+    },
+    Resource {
+        namespaced: false,
+        ..computed(Computed::Rollback, "Rollback", "rollbacks", "rollback", &[])
+    },
     access(
         AccessReview::SelfSubjectAccess,
         AUTHORIZATION,
@@ -300,6 +312,8 @@ impl Resource {
             Source::Computed(Computed::Pin | Computed::CustomResourceDefinition) => READ_VERBS,
             Source::Computed(Computed::SessionGroup) => GROUP_VERBS,
             Source::Computed(Computed::AuditRecord) => LIST_VERBS,
+            Source::Computed(Computed::Revision) => READ_VERBS,
+            Source::Computed(Computed::Rollback) => REVIEW_VERBS,
             Source::Computed(Computed::Session) => SESSION_VERBS,
             Source::Computed(
                 Computed::RouteReview | Computed::PoolReview | Computed::ChangeSet | Computed::Access(_),
@@ -309,7 +323,7 @@ impl Resource {
 
     /// Whether creating one only asks a question and changes nothing.
     pub(crate) fn is_only_asked(&self) -> bool {
-        self.verbs() == REVIEW_VERBS && self.source != Source::Computed(Computed::ChangeSet)
+        self.verbs() == REVIEW_VERBS && !matches!(self.source, Source::Computed(Computed::ChangeSet | Computed::Rollback))
     }
 
     /// Whether it can be listed and not followed.

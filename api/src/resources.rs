@@ -11,6 +11,8 @@ mod nodes;
 mod pins;
 mod pools;
 mod reviews;
+mod revisions;
+mod rollbacks;
 mod sessions;
 pub(crate) mod types;
 pub(crate) mod workloads;

@@ -19,6 +19,7 @@ mod failures;
 mod forms;
 mod groups;
 mod health;
+mod history;
 mod limits;
 mod lists;
 mod looks;

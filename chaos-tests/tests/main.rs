@@ -25,6 +25,7 @@ mod gateway_tls;
 mod health;
 mod health_lost_servers;
 mod health_servers;
+mod history;
 mod house;
 mod key_rotation;
 mod kubectl;

@@ -20,6 +20,7 @@ pub mod floating;
 pub mod flow;
 mod format;
 pub mod health;
+pub mod history;
 pub mod impact;
 pub mod kind;
 pub mod meta;

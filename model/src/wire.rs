@@ -83,7 +83,7 @@ pub fn decode_proposal(bytes: &[u8]) -> Result<Proposal, WireError> {
 }
 
 /// The names of the commands, as the wire has them.
-const COMMANDS: [&str; 29] = [
+const COMMANDS: [&str; 31] = [
     "InitCluster",
     "Create",
     "Replace",
@@ -108,6 +108,8 @@ const COMMANDS: [&str; 29] = [
     "ReportDrain",
     "SetResolved",
     "ReportHealth",
+    "Authored",
+    "ResealRevision",
     "Together",
     "ReportNames",
     "Finalize",
@@ -342,6 +344,19 @@ mod tests {
                 node,
                 incarnation,
                 changes: changes_of_health(),
+            },
+            Command::Authored {
+                author: crate::history::Author {
+                    user: "jane".to_owned(),
+                    impersonator: Some("admin".to_owned()),
+                },
+                rollback_to: Some(3),
+                command: Box::new(crate::fixture::deletion(Kind::Service, "default", "s")),
+            },
+            Command::ResealRevision {
+                revision: 4,
+                key: key(Kind::Secret, "default", "s"),
+                envelope: crate::resource::Blob(vec![1, 2, 3]),
             },
             Command::Together(vec![
                 Command::RemoveNode { node },

@@ -8,6 +8,7 @@ mod check_host;
 mod cluster;
 mod egress_policy;
 mod exit;
+mod history;
 mod maintenance;
 mod markdown;
 mod output;
@@ -89,6 +90,8 @@ enum Command {
     BgpConfig(BgpConfigArgs),
     /// Create or update objects from manifests, atomically
     Apply(ApplyCommand),
+    #[command(flatten)]
+    History(history::Task),
     /// List and close active sessions across the cluster
     Sessions(Box<SessionsArgs>),
     /// Create, list and revoke API tokens
@@ -306,6 +309,7 @@ async fn execute(command: Command, parts: Arc<dyn Parts>) -> Result<(), Failure>
         }
         Command::Remove(args) => remove(args).await,
         Command::Upkeep(task) => maintenance::execute(task).await,
+        Command::History(task) => history::execute(task).await,
         Command::Cluster { task } => cluster::execute(task).await,
         Command::Status(args) => {
             let report = status::fetch(access(&args.server)?).await?;

@@ -26,6 +26,7 @@ const EventsPage = lazy(() => import("./pages/events").then((page) => ({ default
 const AuditPage = lazy(() => import("./pages/audit").then((page) => ({ default: page.AuditPage })));
 const FlowPage = lazy(() => import("./pages/flow").then((page) => ({ default: page.FlowPage })));
 const HealthPage = lazy(() => import("./pages/health").then((page) => ({ default: page.HealthPage })));
+const HistoryPage = lazy(() => import("./pages/history").then((page) => ({ default: page.HistoryPage })));
 const RoutesPage = lazy(() => import("./pages/routes").then((page) => ({ default: page.RoutesPage })));
 const SessionPage = lazy(() => import("./pages/session").then((page) => ({ default: page.SessionPage })));
 const TablesPage = lazy(() => import("./pages/tables").then((page) => ({ default: page.TablesPage })));
@@ -39,6 +40,7 @@ const PAGES: { path: string; title: string; icon: IconName }[] = [
   { path: "health", title: "Health", icon: "health" },
   { path: "drains", title: "Drains", icon: "drains" },
   { path: "events", title: "Events", icon: "events" },
+  { path: "history", title: "History", icon: "history" },
   { path: "audit", title: "Audit log", icon: "audit" },
   { path: "apply", title: "Apply YAML", icon: "apply" },
 ];
@@ -149,6 +151,8 @@ function Page({ place }: { place: Place }) {
       return <EventsPage />;
     case "health":
       return <HealthPage />;
+    case "history":
+      return <HistoryPage />;
     case "audit":
       return <AuditPage />;
     case "apply":

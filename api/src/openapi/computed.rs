@@ -6,6 +6,7 @@ use serde_json::{Map, Value, json};
 use crate::audit::AuditEntry;
 use crate::catalog::{AccessReview, Computed, Resource};
 use crate::resources::types::{
+    revision,
     self, access, change_set, custom_resource, endpoint_health, event, node, pin, pool, review, session, session_group,
 };
 
@@ -78,6 +79,10 @@ fn body(source: Computed) -> Value {
         ),
         Computed::PoolReview => create_only::<pool::PoolReviewSpec, pool::PoolReviewStatus>(
             "Reports how applying an object would change the tables of a namespace. Create-only; not stored.",
+        ),
+        Computed::Revision => derived::<revision::RevisionBody>(),
+        Computed::Rollback => create_only::<revision::RollbackSpec, revision::RollbackStatus>(
+            "Restores the configuration of an earlier revision, atomically. Create-only; not stored.",
         ),
         Computed::ChangeSet => create_only::<change_set::ChangeSetSpec, change_set::ChangeSetStatus>(
             "Applies several objects atomically. Create-only; not stored.",

@@ -107,6 +107,7 @@ impl Operations<'_> {
         let selects = matches!(verb, Verb::List | Verb::DeleteCollection);
         let own: &[&[Parameter]] = match self.resource.source {
             Source::Computed(Computed::Session) if selects => &[SESSION, SESSION_ORDER],
+            Source::Computed(Computed::Revision) if verb == Verb::Get => &[REVISION],
             Source::Computed(Computed::SessionGroup) if selects => &[SESSION, SESSION_GROUPS],
             Source::Computed(_) | Source::Stored(_) => &[],
         };
@@ -169,6 +170,12 @@ const SESSION: &[Parameter] = &[
         "Only sessions that transferred more bytes than this in both directions together, such as 4Mi.",
     ),
 ];
+
+const REVISION: &[Parameter] = &[(
+    "since",
+    INTEGER,
+    "Return all changes after this revision. Defaults to the previous revision.",
+)];
 
 const SESSION_ORDER: &[Parameter] = &[(
     "sortBy",

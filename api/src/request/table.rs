@@ -8,6 +8,7 @@ mod cells;
 mod health;
 mod kinds;
 mod live;
+mod revisions;
 
 use serde_json::{Value, json};
 

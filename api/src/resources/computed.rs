@@ -19,6 +19,7 @@ use crate::http::shutdown::ShutdownSignal;
 use crate::http::status::Status;
 use crate::request::target::Target;
 use crate::resources::{
+    revisions, rollbacks,
     access_reviews, audit_records, change_sets, custom_resources, endpoint_health, events, nodes, pins, pools, reviews,
     sessions,
 };
@@ -92,6 +93,8 @@ pub(crate) async fn handle(
         (Computed::Node, Verb::Get) => nodes::get(server, target).await,
         (Computed::Event, Verb::Get) => events::get(server, target, parameters).await,
         (Computed::AuditRecord, Verb::List) => audit_records::list(server, target, parameters).await,
+        (Computed::Revision, Verb::Get) => revisions::get(server, target, parameters).await,
+        (Computed::Revision, Verb::List) => revisions::list(server, target, parameters).await,
         (Computed::Pin, Verb::Get) => pins::get(server, target, parameters).await,
         (Computed::Pin, Verb::List) => pins::list(server, target, parameters).await,
         (Computed::Pool, Verb::Get) => pools::get(server, target, parameters).await,
@@ -112,6 +115,9 @@ pub(crate) async fn handle(
         }
         (Computed::PoolReview, Verb::Create) => {
             reviews::pools::create(server, target, &parameters.write(&head.headers)?, &payload).await
+        }
+        (Computed::Rollback, Verb::Create) => {
+            rollbacks::create(server, target, &parameters.write(&head.headers)?, &payload).await
         }
         (Computed::ChangeSet, Verb::Create) => {
             change_sets::create(server, target, &parameters.write(&head.headers)?, &payload).await

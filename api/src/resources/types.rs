@@ -12,6 +12,7 @@ pub(crate) mod node;
 pub(crate) mod pin;
 pub(crate) mod pool;
 pub(crate) mod review;
+pub(crate) mod revision;
 pub(crate) mod session;
 pub(crate) mod session_group;
 

@@ -152,6 +152,8 @@ async fn every_kind_is_listed_explained_and_has_a_table() {
         "routereviews.guideway.dev",
         "poolreviews.guideway.dev",
         "changesets.guideway.dev",
+        "revisions.guideway.dev",
+        "rollbacks.guideway.dev",
         "selfsubjectaccessreviews.authorization.k8s.io",
         "selfsubjectrulesreviews.authorization.k8s.io",
         "subjectaccessreviews.authorization.k8s.io",

@@ -73,6 +73,8 @@ const ROWS: &[Row] = &[
     row("localsubjectaccessreviews.authorization.k8s.io", "", "c"),
     // By whoever has signed in: questions, and what asks for a right for each object in it.
     row("changesets.guideway.dev", "", "*"),
+    row("revisions.guideway.dev", "*", ""),
+    row("rollbacks.guideway.dev", "", "*"),
     row("selfsubjectaccessreviews.authorization.k8s.io", "", "*"),
     row("selfsubjectrulesreviews.authorization.k8s.io", "", "*"),
     row("selfsubjectreviews.authentication.k8s.io", "", "*"),

@@ -212,6 +212,8 @@ impl WriteClass {
             | Command::Create { .. }
             | Command::Replace { .. }
             | Command::Delete { .. }
+            | Command::Authored { .. }
+            | Command::ResealRevision { .. }
             | Command::JoinNode { .. }
             | Command::CreateJoinToken { .. }
             | Command::RevokeJoinToken { .. }

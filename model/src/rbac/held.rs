@@ -36,7 +36,7 @@ static EVERYTHING: LazyLock<Vec<PolicyRule>> =
     LazyLock::new(|| super::built_in::rules_of("cluster-admin", State::LEVEL));
 
 /// What everyone may do who has signed in: read what the API consists of, ask what they may do, and send several objects
-/// at once, each of which they must be allowed to write.
+/// at once, each of which they must be allowed to write. Revisions and rollbacks are also authorized object by object.
 static BASICS: LazyLock<Vec<PolicyRule>> = LazyLock::new(|| {
     let words = |words: &[&str]| words.iter().map(|word| (*word).to_owned()).collect::<Vec<String>>();
     vec![
@@ -66,7 +66,13 @@ static BASICS: LazyLock<Vec<PolicyRule>> = LazyLock::new(|| {
         PolicyRule {
             verbs: words(&["create"]),
             api_groups: words(&["guideway.dev"]),
-            resources: words(&["changesets"]),
+            resources: words(&["changesets", "rollbacks"]),
+            ..PolicyRule::default()
+        },
+        PolicyRule {
+            verbs: words(&["get", "list"]),
+            api_groups: words(&["guideway.dev"]),
+            resources: words(&["revisions"]),
             ..PolicyRule::default()
         },
     ]

@@ -67,6 +67,7 @@ impl State {
     pub fn check_level(&self, command: &Command) -> Result<(), Refusal> {
         match command {
             Command::Finalize { level } => self.check_finalize(*level),
+            Command::Authored { command, .. } if self.level >= State::HISTORY => self.check_level(command),
             Command::Together(commands) => commands.iter().enumerate().try_for_each(|(place, command)| {
                 self.check_level(command).map_err(|refusal| Refusal::Together {
                     place,
@@ -157,6 +158,8 @@ impl Command {
             Command::Finalize { level } => *level,
             Command::CreateJoinToken { nodes: Some(_), .. } => State::MULTI_USE_JOIN_TOKENS,
             Command::SetClusterKeys(_) => State::KEY_ROTATION,
+            Command::Authored { command, .. } => command.level().max(State::HISTORY),
+            Command::ResealRevision { .. } => State::HISTORY,
             Command::ReportNonlocal { .. } => State::NONLOCAL_ADDRESSES,
             Command::ReportFindings { findings, .. } => {
                 let findings = findings.iter().flat_map(|(_, findings)| findings);

@@ -12,6 +12,7 @@ use crate::cli::backup::BackupCommandError;
 use crate::cli::bgp_config::BgpError;
 use crate::cli::check_host::HostError;
 use crate::cli::egress_policy::PolicyError;
+use crate::cli::history::HistoryError;
 use crate::cli::recover::RecoverCommandError;
 use crate::cli::sessions::SessionsError;
 use crate::cli::setup::SetupError;
@@ -94,6 +95,8 @@ pub(super) enum Failure {
     #[error(transparent)]
     Apply(#[from] ApplyError),
     #[error(transparent)]
+    History(#[from] HistoryError),
+    #[error(transparent)]
     Sessions(#[from] SessionsError),
     #[error(transparent)]
     Tokens(#[from] TokensError),
@@ -147,6 +150,8 @@ impl Failure {
             Failure::Join(_) | Failure::Invite(_) | Failure::Beside(_) | Failure::Status(_) => CLUSTER,
             Failure::Apply(ApplyError::Refused { .. } | ApplyError::Request(_)) => CLUSTER,
             Failure::Apply(_) => FAILED,
+            Failure::History(HistoryError::Request(_) | HistoryError::NotFound(_)) => CLUSTER,
+            Failure::History(_) => FAILED,
             Failure::Sessions(SessionsError::Request { .. } | SessionsError::NotFound { .. }) => CLUSTER,
             Failure::Sessions(SessionsError::Unclear) => USAGE,
             Failure::Sessions(SessionsError::Output(_)) => FAILED,

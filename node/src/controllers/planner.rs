@@ -122,6 +122,7 @@ impl Planner {
             ));
             metrics.plan_compile_seconds.record(started.elapsed());
             metrics.listeners_refused(applied.state.listeners_beyond());
+            metrics.history(applied.state.history());
             // Most changes of the state, those of pins among them, change no plan; a data plane that is given one looks at
             // all of its sessions.
             if previous.as_ref() == Some(&plan) && !are_loops_outdated {

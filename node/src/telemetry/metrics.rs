@@ -14,6 +14,8 @@
 //! | `guideway_node_names` | count | names of endpoints that this node looks up |
 //! | `guideway_node_names_failing` | count | those that it has no answer for |
 //! | `guideway_node_names_beyond` | count | names that it does not look up because there are more than 4 096 |
+//! | `guideway_node_history_revisions` | count | revisions in the configuration history |
+//! | `guideway_node_history_bytes` | bytes | their size as JSON |
 //! | `guideway_node_name_reports_total{result}` | count | reports of what names stand for, `committed` or `failed` |
 //! | `guideway_node_bind_reports_total{result}` | count | reports of bind results, `committed` or `failed` |
 //! | `guideway_node_address_reports_total{result}` | count | reports about floating addresses, `committed` or `failed` |
@@ -68,6 +70,8 @@ pub(crate) struct NodeMetrics {
     names: Gauge,
     names_failing: Gauge,
     names_beyond: Gauge,
+    history_revisions: Gauge,
+    history_bytes: Gauge,
     name_reports_committed: Counter,
     name_reports_failed: Counter,
     bind_reports_committed: Counter,
@@ -126,6 +130,8 @@ impl NodeMetrics {
             names: metrics::gauge!("guideway_node_names"),
             names_failing: metrics::gauge!("guideway_node_names_failing"),
             names_beyond: metrics::gauge!("guideway_node_names_beyond"),
+            history_revisions: metrics::gauge!("guideway_node_history_revisions"),
+            history_bytes: metrics::gauge!("guideway_node_history_bytes"),
             name_reports_committed: names("committed"),
             name_reports_failed: names("failed"),
             bind_reports_committed: reports("committed"),
@@ -176,6 +182,12 @@ impl NodeMetrics {
     pub(crate) fn name_reports(&self, consensus: &Consensus) -> Reporter {
         let counters = (&self.name_reports_committed, &self.name_reports_failed);
         reporter(consensus, "DNS report", counters)
+    }
+
+    /// The size of the configuration history.
+    pub(crate) fn history(&self, history: &guideway_model::history::History) {
+        self.history_revisions.set(count(history.revisions().count()));
+        self.history_bytes.set(count(history.bytes()));
     }
 
     /// Names of endpoints that are looked up, those without an answer, and those that there is no room for.
@@ -386,6 +398,16 @@ fn describe_names() {
         "guideway_node_names_failing",
         Unit::Count,
         "Endpoint hostnames that fail to resolve on this node; it does not vote on removing their addresses"
+    );
+    metrics::describe_gauge!(
+        "guideway_node_history_revisions",
+        Unit::Count,
+        "Revisions in the configuration history; the oldest is dropped beyond 1000"
+    );
+    metrics::describe_gauge!(
+        "guideway_node_history_bytes",
+        Unit::Bytes,
+        "Size of the configuration history; the oldest revisions are dropped beyond 8 MiB"
     );
     metrics::describe_gauge!(
         "guideway_node_names_beyond",

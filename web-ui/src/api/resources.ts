@@ -40,6 +40,8 @@ export const resources = {
   poolReview: own("PoolReview", "poolreviews"),
   routeReview: own("RouteReview", "routereviews"),
   changeSet: own("ChangeSet", "changesets"),
+  revision: own("Revision", "revisions", false),
+  rollback: own("Rollback", "rollbacks", false),
   pin: own("Pin", "pins"),
   endpointHealth: own("EndpointHealth", "endpointhealths"),
   auditRecord: own("AuditRecord", "auditrecords", false),
@@ -70,7 +72,7 @@ export const resources = {
 } as const satisfies Record<string, Resource>;
 
 /** Kinds that can be applied and deleted. */
-const computed = new Set(["Node", "Session", "SessionGroup", "Pool", "PoolReview", "RouteReview", "ChangeSet", "Pin", "Event", "EndpointHealth", "AuditRecord"]);
+const computed = new Set(["Node", "Session", "SessionGroup", "Pool", "PoolReview", "RouteReview", "ChangeSet", "Revision", "Rollback", "Pin", "Event", "EndpointHealth", "AuditRecord"]);
 
 export const apiVersion = (resource: Resource): string =>
   resource.group === "" ? resource.version : `${resource.group}/${resource.version}`;

@@ -6,8 +6,8 @@ import { Badge, Card, Fault, PageHead } from "../parts/basics";
 import { BeforeAfter } from "../parts/before-after";
 import { Delete } from "../parts/delete";
 import { Blast } from "../parts/dialog";
+import { Difference } from "../parts/difference";
 import { say } from "../parts/toast";
-import type { DiffLine } from "../state/diff";
 import { changeDraft, draft, openDraft, sentDraft } from "../state/draft";
 import { PartlyApplied, apply, attempt, openToEdit, parse } from "../state/manifests";
 import { useNamespace } from "../state/objects";
@@ -149,22 +149,5 @@ export function ApplyPage() {
         </Card>
       </div>
     </>
-  );
-}
-
-/** Changed lines with a few around them. */
-function Difference({ lines }: { lines: DiffLine[] }) {
-  const near = (index: number) => lines.slice(Math.max(0, index - 3), index + 4).some((line) => line.kind !== "same");
-  const signs = { same: " ", add: "+", del: "−" };
-  return (
-    <div className="diff" role="region" aria-label="Diff" tabIndex={0}>
-      {lines.map((line, index) =>
-        near(index) ? (
-          <div key={index} className={line.kind}>
-            {signs[line.kind]} {line.text}
-          </div>
-        ) : null,
-      )}
-    </div>
   );
 }

@@ -9,6 +9,7 @@ const PATHS = {
   health: "M3 12h4l3-7 4 14 3-7h4",
   audit: "M6 3h9l4 4v14H6zM9 11h7M9 15h7M14 3v5h5",
   events: "M12 7v5l3 2M12 3a9 9 0 1 0 .01 0",
+  history: "M9 5 4 10l5 5M4 10h10a5 5 0 0 1 0 10h-3",
   apply: "M8 4H5v16h14V4h-3M9 3h6v4H9zM9 13l2 2 4-4",
   copy: "M9 9h10v11H9zM5 15V4h10",
   check: "M5 13l4 4L19 7",

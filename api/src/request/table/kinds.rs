@@ -35,6 +35,7 @@ pub(super) fn columns(resource: &Resource) -> &'static [Column] {
         ("guideway.dev", "IPAddressPool") => addresses::POOL,
         ("guideway.dev", "Node") => NODE,
         ("guideway.dev", "Pin") => live::PIN,
+        ("guideway.dev", "Revision") => super::revisions::REVISION,
         ("guideway.dev", "RouteReview") => live::ROUTE_REVIEW,
         ("guideway.dev", "Session") => live::SESSION,
         ("guideway.dev", "SessionGroup") => live::SESSION_GROUP,

@@ -116,5 +116,41 @@ async fn reencrypt(engine: &Engine, state: &State, record: &ClusterKeys, is_quie
             break;
         }
     }
+    reencrypt_history(engine, state, active, is_quiet, &mut pass).await;
     pass
+}
+
+/// Re-encrypts the earlier versions of Secrets in the configuration history, which a retired key must not open either.
+async fn reencrypt_history(engine: &Engine, state: &State, active: Option<SealingKeyId>, is_quiet: bool, pass: &mut Pass) {
+    let mut stale = Vec::new();
+    for (revision, secret) in state.history().secrets() {
+        if let Some(sealed) = &secret.sealed
+            && SealingKeyId::of_envelope(&sealed.envelope.0) != active
+        {
+            stale.push((revision, Arc::clone(secret)));
+        }
+    }
+    for batch in stale.chunks(BATCH) {
+        let mut commands = Vec::new();
+        for (revision, secret) in batch {
+            match sealing::reseal(secret, engine.credentials.sealing()) {
+                Ok(resealed) => commands.extend(resealed.sealed.map(|sealed| Command::ResealRevision {
+                    revision: *revision,
+                    key: Object::Secret(Arc::clone(secret)).key(),
+                    envelope: sealed.envelope,
+                })),
+                Err(error) if !is_quiet => {
+                    tracing::warn!("{error}; its version before revision {revision} is not re-encrypted");
+                    pass.has_skipped = true;
+                }
+                Err(_) => {}
+            }
+        }
+        pass.is_done &= commands.is_empty();
+        let results = join_all(commands.iter().map(|command| engine.propose(command))).await;
+        if let Some(error) = results.into_iter().find_map(Result::err) {
+            tracing::debug!(%error, "Secrets in the history were not re-encrypted; retrying");
+            return;
+        }
+    }
 }
