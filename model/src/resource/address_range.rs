@@ -4,6 +4,7 @@ use std::borrow::Cow;
 use std::fmt;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
+use ipnet::{IpSubnets, Ipv4Subnets, Ipv6Subnets};
 use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 use serde::{Deserialize, Serialize};
 
@@ -61,18 +62,11 @@ impl AddressRange {
 
     /// The fewest CIDRs that cover exactly this range, each as address and prefix length.
     pub fn cidrs(&self) -> Vec<(IpAddr, u32)> {
-        let (mut start, end, width) = (bits(self.first), bits(self.last), width(self.first));
-        let mut cidrs = Vec::new();
-        loop {
-            let aligned = start.trailing_zeros().min(width);
-            let host_bits = (0..=aligned).rev().find(|count| start | mask(*count) <= end);
-            let host_bits = host_bits.unwrap_or(0);
-            cidrs.push((self.address(start), width - host_bits));
-            match start | mask(host_bits) {
-                last if last == end => return cidrs,
-                last => start = last + 1,
-            }
-        }
+        let subnets: IpSubnets = match (self.first, self.last) {
+            (IpAddr::V4(first), IpAddr::V4(last)) => Ipv4Subnets::new(first, last, 0).into(),
+            (first, last) => Ipv6Subnets::new(bits(first).into(), bits(last).into(), 0).into(),
+        };
+        subnets.map(|net| (net.addr(), net.prefix_len().into())).collect()
     }
 
     fn address(&self, bits: u128) -> IpAddr {
@@ -92,15 +86,6 @@ fn same_family(like: IpAddr, bits: u128) -> IpAddr {
         IpAddr::V4(_) => Ipv4Addr::from_bits(u32::try_from(bits).unwrap_or(u32::MAX)).into(),
         IpAddr::V6(_) => Ipv6Addr::from_bits(bits).into(),
     }
-}
-
-fn width(address: IpAddr) -> u32 {
-    if address.is_ipv4() { 32 } else { 128 }
-}
-
-/// The lowest `count` bits.
-fn mask(count: u32) -> u128 {
-    u128::MAX.checked_shr(128 - count).unwrap_or(0)
 }
 
 fn bounds(text: &str) -> Result<(IpAddr, IpAddr), String> {
@@ -178,6 +163,12 @@ mod tests {
         assert_eq!(cidrs("::ffff:192.0.2.7"), "192.0.2.7/32");
         assert_eq!(cidrs("2001:db8::100/124"), "2001:db8::100/124");
         assert_eq!(cidrs("::/0"), "::/0");
+        assert_eq!(cidrs("0.0.0.0/0"), "0.0.0.0/0");
+        assert_eq!(cidrs("0.0.0.0"), "0.0.0.0/32");
+        assert_eq!(
+            cidrs("255.255.255.253-255.255.255.255"),
+            "255.255.255.253/32 255.255.255.254/31"
+        );
         assert_eq!(
             cidrs("192.0.2.100 - 192.0.2.110"),
             "192.0.2.100/30 192.0.2.104/30 192.0.2.108/31 192.0.2.110/32"
