@@ -1,4 +1,4 @@
-//! A small client of Guideway's own REST API, for `status`, `sessions` and `demo`.
+//! The command line's client of the REST API.
 
 use std::io::Write;
 use std::time::Duration;
@@ -12,7 +12,10 @@ use serde_json::Value;
 
 mod access;
 pub(crate) mod addresses;
+pub(crate) mod change_set;
 mod connection;
+pub(crate) mod discovery;
+pub(crate) mod list;
 pub(crate) mod nodes;
 pub(crate) mod tokens;
 
@@ -30,6 +33,8 @@ const MAX_BACKUP_BYTES: usize = 2 << 30;
 pub struct Client {
     access: Access,
     timeout: Duration,
+    /// The `Accept` header.
+    accept: &'static str,
 }
 
 /// What a server answered.
@@ -89,12 +94,45 @@ impl RequestError {
     pub fn is_conflict(&self) -> bool {
         matches!(self, RequestError::Refused { status, .. } if *status == StatusCode::CONFLICT)
     }
+
+    /// Whether the server responded with this status.
+    pub(crate) fn has_status(&self, wanted: StatusCode) -> bool {
+        matches!(self, RequestError::Refused { status, .. } if *status == wanted)
+    }
+
+    /// Whether the same request may succeed later.
+    pub(crate) fn is_transient(&self) -> bool {
+        match self {
+            RequestError::Unreachable { .. } | RequestError::Timeout { .. } => true,
+            RequestError::Refused { status, .. } => {
+                status.is_server_error() || *status == StatusCode::TOO_MANY_REQUESTS
+            }
+            RequestError::Url { .. } | RequestError::NotJson { .. } => false,
+        }
+    }
+
+    /// The server's message without the URL, or the whole error if the server sent none.
+    pub(crate) fn message(&self) -> String {
+        match self {
+            RequestError::Refused { message, .. } => message.clone(),
+            other => other.to_string(),
+        }
+    }
 }
 
 impl Client {
     /// A client of a server; each request may take `timeout`.
     pub fn new(access: Access, timeout: Duration) -> Client {
-        Client { access, timeout }
+        Client {
+            access,
+            timeout,
+            accept: "application/json",
+        }
+    }
+
+    /// The same client, asking for another representation of objects.
+    pub(crate) fn accepting(&self, accept: &'static str) -> Client {
+        Client { accept, ..self.clone() }
     }
 
     /// The server's URL, without a slash at the end.
@@ -105,6 +143,14 @@ impl Client {
     /// The JSON at `path`.
     pub async fn get(&self, path: &str) -> Result<Value, RequestError> {
         self.send(Method::GET, path, Bytes::new()).await
+    }
+
+    /// The JSON at `path`, or `None` if the server responds with 404.
+    pub(crate) async fn find(&self, path: &str) -> Result<Option<Value>, RequestError> {
+        match self.get(path).await {
+            Err(error) if error.has_status(StatusCode::NOT_FOUND) => Ok(None),
+            found => found.map(Some),
+        }
     }
 
     /// The JSON at `path`, and what the server warns of.
@@ -200,7 +246,7 @@ impl Client {
             .method(method)
             .uri(target.path_and_query().map_or("/", |path| path.as_str()))
             .header(HOST, authority)
-            .header(ACCEPT, "application/json")
+            .header(ACCEPT, self.accept)
             .header(CONTENT_TYPE, content_type);
         if let Some(token) = &self.access.token {
             request = request.header(AUTHORIZATION, format!("Bearer {token}"));

@@ -11,8 +11,13 @@ use crate::cli::apply::ApplyError;
 use crate::cli::backup::BackupCommandError;
 use crate::cli::bgp_config::BgpError;
 use crate::cli::check_host::HostError;
+use crate::cli::delete::DeleteError;
+use crate::cli::drain::DrainError;
 use crate::cli::egress_policy::PolicyError;
+use crate::cli::expose::ExposeError;
+use crate::cli::get::GetError;
 use crate::cli::recover::RecoverCommandError;
+use crate::cli::selection::SelectionError;
 use crate::cli::sessions::SessionsError;
 use crate::cli::status::StatusError;
 use crate::cli::tokens::TokensError;
@@ -86,6 +91,16 @@ pub(super) enum Failure {
     #[error(transparent)]
     Apply(#[from] ApplyError),
     #[error(transparent)]
+    Expose(#[from] ExposeError),
+    #[error(transparent)]
+    Drain(#[from] DrainError),
+    #[error(transparent)]
+    Get(#[from] GetError),
+    #[error(transparent)]
+    Delete(#[from] DeleteError),
+    #[error(transparent)]
+    Selection(#[from] SelectionError),
+    #[error(transparent)]
     Sessions(#[from] SessionsError),
     #[error(transparent)]
     Tokens(#[from] TokensError),
@@ -108,7 +123,7 @@ impl Failure {
             Failure::Run(_) => FAILED,
             Failure::Init(_) => DATA_FOLDER,
             Failure::Join(JoinError::Folder { .. }) => DATA_FOLDER,
-            Failure::Tokens(TokensError::Request(_) | TokensError::NotFound { .. }) => CLUSTER,
+            Failure::Tokens(TokensError::Request(_) | TokensError::NotFound { .. } | TokensError::NoRole(_)) => CLUSTER,
             Failure::Tokens(TokensError::Token(_) | TokensError::Output(_)) => FAILED,
             Failure::EgressPolicy(_) | Failure::Address(_) | Failure::Bgp(BgpError::Request(_)) => CLUSTER,
             Failure::Bgp(BgpError::NoPool) => FAILED,
@@ -135,6 +150,10 @@ impl Failure {
             Failure::Join(_) | Failure::Invite(_) | Failure::Beside(_) | Failure::Status(_) => CLUSTER,
             Failure::Apply(ApplyError::Refused { .. } | ApplyError::Request(_)) => CLUSTER,
             Failure::Apply(_) => FAILED,
+            Failure::Expose(ExposeError::Yaml(_)) | Failure::Get(GetError::Yaml(_)) => FAILED,
+            Failure::Delete(DeleteError::File { .. }) => FAILED,
+            Failure::Selection(_) | Failure::Delete(DeleteError::NothingSelected) => USAGE,
+            Failure::Expose(_) | Failure::Drain(_) | Failure::Get(_) | Failure::Delete(_) => CLUSTER,
             Failure::Sessions(SessionsError::Request { .. } | SessionsError::NotFound { .. }) => CLUSTER,
             Failure::Sessions(SessionsError::Unclear) => USAGE,
             Failure::Sessions(SessionsError::Output(_)) => FAILED,

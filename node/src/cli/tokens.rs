@@ -1,5 +1,7 @@
 //! `guideway token`: bearer tokens of the API. The secret is drawn here and shown once; the cluster gets its hash.
 
+mod binding;
+
 use std::io;
 use std::time::Duration;
 
@@ -10,8 +12,9 @@ use guideway_model::meta::{Timestamp, UnixMillis};
 use hyper::StatusCode;
 use serde_json::Value;
 
+use crate::client::change_set::ChangeSet;
 use crate::client::tokens::{PATH, draw, now};
-use crate::client::{Access, Client, RequestError};
+use crate::client::{self, Access, Client, RequestError};
 use crate::text::percent::encoded;
 use crate::text::{columns, stdout};
 
@@ -25,7 +28,7 @@ pub(crate) enum Task {
     Create(CreateArgs),
     /// List tokens, without their secrets
     List,
-    /// Revoke tokens immediately
+    /// Revoke tokens immediately, and delete the bindings that `--role` created for them
     Revoke {
         /// Token IDs, as shown by `guideway token list`
         #[arg(required = true, value_name = "ID", value_parser = NonEmptyStringValueParser::new())]
@@ -33,7 +36,7 @@ pub(crate) enum Task {
     },
 }
 
-/// Whom a token speaks for.
+/// The identity and permissions of a new token.
 #[derive(Debug, Args)]
 pub(crate) struct CreateArgs {
     /// User name
@@ -41,6 +44,12 @@ pub(crate) struct CreateArgs {
     /// Group of the user; repeatable
     #[arg(long = "group", value_name = "GROUP")]
     groups: Vec<String>,
+    /// Grant this role to the token, such as view, operator, edit, admin or cluster-admin
+    #[arg(long, value_name = "ROLE", value_parser = NonEmptyStringValueParser::new())]
+    role: Option<String>,
+    /// Grant the role only in this namespace. Default: in the whole cluster
+    #[arg(short, long, value_name = "NAMESPACE", requires = "role", value_parser = NonEmptyStringValueParser::new())]
+    namespace: Option<String>,
     /// Lifetime of the token, such as 30m, 12h or 30d
     #[arg(long, value_name = "DURATION", default_value = "12h", value_parser = lifetime)]
     lifetime: Duration,
@@ -61,6 +70,9 @@ pub(crate) enum TokensError {
         /// Their ids.
         ids: Vec<String>,
     },
+    /// `--role` names no role.
+    #[error("--role: no role named {0:?}; `guideway get clusterroles` lists them. No token was created")]
+    NoRole(String),
     /// Standard output.
     #[error("cannot write to standard output: {0}")]
     Output(#[from] io::Error),
@@ -79,7 +91,20 @@ pub(crate) async fn execute(access: Access, task: Task) -> Result<(), TokensErro
 
 async fn create(client: &Client, arguments: &CreateArgs) -> Result<String, TokensError> {
     let token = draw(&arguments.user, &arguments.groups, arguments.lifetime)?;
-    client.post(PATH, &token.record).await?;
+    if let Some(role) = &arguments.role {
+        let namespace = arguments.namespace.as_deref();
+        let kind = binding::role_kind(client, role, namespace).await?;
+        let kind = kind.ok_or_else(|| TokensError::NoRole(role.clone()))?;
+        let change = ChangeSet {
+            namespace: namespace.unwrap_or("default"),
+            objects: &binding::with_role(token.record, kind, role, namespace),
+            manager: "guideway",
+            force: false,
+        };
+        client::warn(&change.apply(client).await?.warnings);
+    } else {
+        client.post(PATH, &token.record).await?;
+    }
     Ok(format!("{}\n", token.text))
 }
 
@@ -111,7 +136,13 @@ async fn revoke(client: &Client, ids: Vec<String>) -> Result<(), TokensError> {
     let mut missing = Vec::new();
     for id in ids {
         match client.delete(&format!("{PATH}/{}", encoded(&id))).await {
-            Ok(_) => drop(stdout::write(&format!("{id} is revoked\n"))?),
+            Ok(_) => {
+                stdout::write(&format!("{id} is revoked\n"))?;
+                // Without its token the binding grants nothing, so a failure here must not stop further revocations.
+                if let Err(error) = binding::delete(client, &id).await {
+                    client::warn(&[format!("the role binding of {id} was not deleted: {}", error.message())]);
+                }
+            }
             Err(RequestError::Refused { status, .. }) if status == StatusCode::NOT_FOUND => missing.push(id),
             Err(error) => return Err(error.into()),
         }

@@ -1,0 +1,225 @@
+//! Promise: `guideway expose` returns when the service carries traffic, and changes nothing when it cannot.
+//!
+//! Needs the tools: openssl.
+
+use std::collections::BTreeSet;
+use std::net::{Ipv4Addr, SocketAddr};
+
+use guideway_chaos_tests::certificate::Certificate;
+use guideway_chaos_tests::command_line::CommandLine;
+use guideway_chaos_tests::datagrams::{self, DatagramEndpoint};
+use guideway_chaos_tests::member::Member;
+use guideway_chaos_tests::tls_server::{self, TlsServer};
+use guideway_chaos_tests::traffic::{self, Answer};
+use guideway_chaos_tests::{Addresses, Cluster, Endpoint, manifest, wait};
+use serde_json::json;
+
+fn label(name: &str) -> Answer {
+    Answer::Label(name.to_owned())
+}
+
+#[test]
+fn a_tcp_service_is_exposed_updated_and_deleted() {
+    let cluster = Cluster::start();
+    let (cli, addresses) = (CommandLine::new(cluster.kubeconfig()), cluster.addresses());
+    let red = Endpoint::start("red", addresses.endpoint(0));
+    let blue = Endpoint::start("blue", addresses.endpoint(1));
+    let port = cluster.free_port();
+    let expose = format!("expose db --port {port} --to {}", red.address());
+
+    let printed = cli.must(&expose);
+    let listeners: Vec<SocketAddr> = printed.out.lines().map(|line| line.parse().expect(line)).collect();
+    assert_eq!(
+        listeners,
+        [0, 1, 2].map(|node| cluster.listener(node, port)),
+        "{printed:?}"
+    );
+    // No retry: the command has waited.
+    for listener in &listeners {
+        assert_eq!(
+            traffic::ask(*listener, addresses.client(0)).expect("an answer"),
+            label("red")
+        );
+    }
+    assert_eq!(cli.json("backend db")["spec"]["healthCheck"]["active"]["type"], "TCP");
+    let again = cli.must(&expose).err;
+    assert_eq!(again.matches(" unchanged").count(), 3, "{again}");
+
+    cli.must(&format!("{expose} --to {} --forwarding proxy", blue.address()));
+    let mut seen = BTreeSet::new();
+    wait::until("both endpoints answer", || {
+        seen.insert(traffic::ask(listeners[0], addresses.client(0)).map_err(|error| error.to_string())?);
+        (seen.len() == 2).then_some(()).ok_or_else(|| format!("{seen:?}"))
+    });
+    assert_eq!(seen, BTreeSet::from([label("blue"), label("red")]));
+    let all = "all -l guideway.dev/expose=db";
+    assert_eq!(
+        cli.names(all),
+        ["gateway/db", "tcproute/db", "backend/db", "backendtrafficpolicy/db"]
+    );
+
+    cli.must(&format!("delete {all}"));
+    assert_eq!(cli.must(&format!("get {all} -o name")).out, "");
+    cluster.wait_traffic(&[0, 1, 2], port, "a closed port", |answer| *answer == Answer::Refused);
+}
+
+#[test]
+fn udp_and_tls_services_share_a_port_number() {
+    let cluster = Cluster::start();
+    let (cli, addresses) = (CommandLine::new(cluster.kubeconfig()), cluster.addresses());
+    let port = cluster.free_port();
+    let echo = DatagramEndpoint::start(addresses.endpoint(0), false);
+    cli.must(&format!("expose echo --udp --port {port} --to {}", echo.address()));
+    let socket = datagrams::client(cluster.listener(1, port), addresses.client(0)).expect("a socket");
+    datagrams::ask(&socket, b"ping", |answer| answer == b"ping").expect("an echo");
+    assert!(cli.json("backend echo")["spec"]["healthCheck"]["passive"].is_object());
+
+    let _servers = [(1, "a"), (2, "b")].map(|(number, name)| {
+        let certificate = Certificate::make(cluster.directory(), &format!("{name}.example"));
+        let server = TlsServer::start(addresses.endpoint(number), port, &certificate);
+        let to = server.address();
+        cli.must(&format!(
+            "expose {name} --port {port} --sni {name}.example --sni www.{name}.example --check tls --to {to}"
+        ));
+        server
+    });
+    for (sni, subject) in [("a.example", "CN=a.example"), ("www.b.example", "CN=b.example")] {
+        let found = wait::until(sni, || {
+            tls_server::subject(cluster.listener(2, port), &["-servername", sni])
+        });
+        assert_eq!(found, subject);
+    }
+}
+
+#[test]
+fn a_dry_run_prints_manifests_that_serve() {
+    let cluster = Cluster::start();
+    let cli = CommandLine::new(cluster.kubeconfig());
+    let endpoint = Endpoint::start("red", cluster.addresses().endpoint(0));
+    let port = cluster.free_port();
+    let expose = format!("expose db --port {port} --to {} --dry-run", endpoint.address());
+    let offline = CommandLine::new(&cluster.directory().join("no-such-kubeconfig"));
+    let file = cluster.directory().join("db.yaml");
+    let write = |flags: &str| {
+        let yaml = offline.must(&format!("{expose} {flags}")).out;
+        std::fs::write(&file, &yaml).expect("a file");
+        yaml
+    };
+
+    for check in "tls http http:/up dns dns:example.com PostgreSQL mysql redis mqtt smtp passive none".split(' ') {
+        let yaml = write(&format!("--check {check}"));
+        assert_eq!(yaml.contains("healthCheck"), check != "none", "{yaml}");
+        cli.must(&format!("apply --dry-run -f {}", file.display()));
+    }
+    for (flag, mode) in [("nat", "mode: NAT"), ("DirectReturn", "mode: DirectReturn")] {
+        let yaml = write(&format!("--forwarding {flag}"));
+        assert!(yaml.contains(mode), "{yaml}");
+    }
+    write("--check tcp");
+    cli.must(&format!("apply -f {}", file.display()));
+    cluster.wait_traffic(&[0, 1, 2], port, "the endpoint", |answer| *answer == label("red"));
+    let deleted = cli.must(&format!("delete -f {}", file.display())).out;
+    assert_eq!(deleted, "tcproute/db deleted\ngateway/db deleted\nbackend/db deleted\n");
+}
+
+#[test]
+fn a_conflict_changes_nothing() {
+    let cluster = Cluster::start();
+    let cli = CommandLine::new(cluster.kubeconfig());
+    let endpoint = Endpoint::start("red", cluster.addresses().endpoint(0));
+    let (to, port, other) = (endpoint.address(), cluster.free_port(), cluster.free_port());
+    cli.must(&format!("expose db --port {port} --to {to}"));
+    cluster.api(0).apply(&manifest::backend("mine", &[to]));
+    let path = "/apis/guideway.dev/v1alpha1/namespaces/default/backends/db";
+    let patch = json!({"spec": {"endpoints": [{"ip": to.ip(), "port": to.port(), "weight": 7}]}}).to_string();
+    let patched = cluster
+        .api(0)
+        .send_as("PATCH", path, "application/merge-patch+json", patch.as_bytes());
+    assert_eq!(patched.expect("a response").status, 200);
+
+    for (code, arguments, message) in [
+        (6, format!("web --port {port} --to {to}"), "already served by listener"),
+        (
+            6,
+            format!("web --port {other} --to {to} --address nowhere"),
+            "no IPAddressPool \"nowhere\"",
+        ),
+        (
+            6,
+            format!("web --port {other} --to {to} --to {to}"),
+            "duplicates the address and port",
+        ),
+        (6, format!("mine --port {other} --to {to}"), "backend/mine exists"),
+        (
+            6,
+            format!("db --port {port} --to {to} --udp"),
+            "already exposed over TCP",
+        ),
+        (6, format!("db --port {port} --to {to}"), "--force-conflicts"),
+        (2, format!("web --port {other} --to {}", to.ip()), "must be HOST:PORT"),
+        (
+            2,
+            format!("web --port {other} --to {to} --check ping"),
+            "must be tcp, tls",
+        ),
+        (
+            2,
+            format!("web --port {other} --to {to} --udp --sni a.example"),
+            "cannot be used with",
+        ),
+    ] {
+        cli.fails(code, &format!("expose {arguments}"), message);
+    }
+    let names = cli.names("gateways,tcproutes,udproutes,backends");
+    assert_eq!(names, ["gateway/db", "tcproute/db", "backend/db", "backend/mine"]);
+    assert_eq!(cli.json("backend db")["spec"]["endpoints"][0]["weight"], 7);
+    cli.must(&format!("expose db --port {port} --to {to} --force-conflicts"));
+    assert_eq!(cli.json("backend db")["spec"]["endpoints"][0]["weight"], 1);
+}
+
+#[test]
+fn endpoints_that_are_down_are_reported() {
+    let cluster = Cluster::start();
+    let (cli, addresses) = (CommandLine::new(cluster.kubeconfig()), cluster.addresses());
+    let port = cluster.free_port();
+    let [late, dead] = [0, 1].map(|number| SocketAddr::from((addresses.endpoint(number), port)));
+    let expose = format!("expose db --port {port} --to {late} --to {dead}");
+
+    cli.fails(6, &format!("{expose} --timeout 1s"), "The objects stay");
+    let mut command = cli.start(&format!("{expose} --timeout 80s"));
+    wait::until("the command says why it waits", || {
+        let output = command.tail();
+        let is_explained = output.contains("no endpoint is healthy") && output.contains("Connection refused");
+        is_explained.then_some(()).ok_or(output)
+    });
+    let _late = Endpoint::start_at("late", late);
+    assert!(command.wait().success(), "{}", command.tail());
+    wait::until("a warning about the other endpoint", || {
+        let output = command.tail();
+        output
+            .contains(&format!("warning: endpoint {dead} fails"))
+            .then_some(())
+            .ok_or(output)
+    });
+}
+
+#[test]
+fn a_service_listens_on_the_given_address() {
+    let (folder, addresses) = (tempfile::tempdir().expect("a folder"), Addresses::claim());
+    // One node, because the nodes of one machine cannot all bind the same address.
+    let mut node = Member::prepare(folder.path(), "solo", addresses.base());
+    node.guideway(&["init"]).expect("a new cluster");
+    node.start();
+    let cli = CommandLine::new(&node.data_dir().join("admin.kubeconfig"));
+    let endpoint = Endpoint::start("red", addresses.endpoint(0));
+    let ip = addresses.endpoint(1);
+    let port = addresses.free_port(&[ip.into()]);
+
+    let printed = cli.must(&format!(
+        "expose db --address {ip} --port {port} --to {}",
+        endpoint.address()
+    ));
+    assert_eq!(printed.out, format!("{ip}:{port}\n"));
+    let ask = |ip: Ipv4Addr| traffic::ask(SocketAddr::from((ip, port)), addresses.client(0)).expect("an answer");
+    assert_eq!((ask(ip), ask(addresses.base())), (label("red"), Answer::Refused));
+}

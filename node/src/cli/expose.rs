@@ -1,0 +1,274 @@
+//! `guideway expose`: a Backend, a Gateway and a route from flags, applied as one change.
+
+mod check;
+mod readiness;
+
+use std::time::Duration;
+
+use clap::builder::NonEmptyStringValueParser;
+use clap::{Args, ValueEnum};
+use serde_json::{Value, json};
+
+use self::check::Check;
+use super::manifest::{self, Protocol, YamlError};
+use super::wait::{self, WaitError};
+use crate::client::change_set::ChangeSet;
+use crate::client::{self, Client, RequestError};
+
+/// The label of the objects that this command creates; its value is their name.
+const LABEL: &str = "guideway.dev/expose";
+
+/// Not the field manager of `guideway apply`, so that a second `expose` keeps the fields that were added since.
+const MANAGER: &str = "guideway-expose";
+
+#[derive(Debug, Args)]
+pub(super) struct ExposeArgs {
+    /// Name of the Gateway, the route and the Backend; use it again to update them
+    #[arg(value_parser = dns_label)]
+    name: String,
+    /// Port to listen on
+    #[arg(long, value_parser = clap::value_parser!(u16).range(1..))]
+    port: u16,
+    /// Endpoint, by IP address or DNS name; repeatable
+    #[arg(long = "to", value_name = "HOST:PORT", required = true, value_parser = endpoint)]
+    endpoints: Vec<Value>,
+    /// Balance UDP instead of TCP
+    #[arg(long)]
+    udp: bool,
+    /// Pass through TLS connections with this server name, which lets services share a port; repeatable
+    #[arg(long, value_name = "HOSTNAME", conflicts_with = "udp", value_parser = NonEmptyStringValueParser::new())]
+    sni: Vec<String>,
+    /// IP address to listen on, or the name of an IPAddressPool; repeatable. Default: an address from a pool with autoAssign,
+    /// or else the nodes' own
+    #[arg(long = "address", value_name = "ADDRESS", value_parser = NonEmptyStringValueParser::new())]
+    addresses: Vec<String>,
+    /// Health check: tcp, tls, http, http:PATH, dns, dns:ZONE, postgresql, mysql, redis, mqtt, smtp, passive or none.
+    /// Default: tcp, or passive with --udp
+    #[arg(long, value_name = "TYPE", value_parser = check::parse)]
+    check: Option<Check>,
+    /// Forwarding mode. Default: Proxy
+    #[arg(long, value_name = "MODE", value_enum, ignore_case = true)]
+    forwarding: Option<Forwarding>,
+    /// Namespace of the objects
+    #[arg(short, long, default_value = "default", value_parser = dns_label)]
+    namespace: String,
+    /// Print the manifests as YAML, without contacting the cluster
+    #[arg(long)]
+    pub(super) dry_run: bool,
+    /// Overwrite fields that were changed by other means since the last `expose`
+    #[arg(long)]
+    force_conflicts: bool,
+    /// Return once the objects are written, and print no address
+    #[arg(long)]
+    no_wait: bool,
+    /// How long to wait for the listener and for a healthy endpoint
+    #[arg(long, value_name = "DURATION", default_value = "30s", conflicts_with = "no_wait")]
+    #[arg(value_parser = wait::positive_duration)]
+    timeout: Duration,
+}
+
+/// `spec.forwarding.mode` of a BackendTrafficPolicy.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum, serde::Serialize)]
+enum Forwarding {
+    #[value(name = "Proxy")]
+    Proxy,
+    #[value(name = "NAT")]
+    #[serde(rename = "NAT")]
+    Nat,
+    #[value(name = "DirectReturn")]
+    DirectReturn,
+}
+
+/// Why a service is not exposed.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum ExposeError {
+    #[error("{}", .0.message())]
+    Request(#[from] RequestError),
+    #[error(transparent)]
+    Yaml(#[from] YamlError),
+    #[error("{object} exists and was not created by `guideway expose`; choose another name. Nothing was changed")]
+    NameTaken { object: String },
+    #[error("{name} is already exposed over {protocol}; choose another name, or first run `{delete}`")]
+    OtherProtocol {
+        name: String,
+        protocol: &'static str,
+        delete: String,
+    },
+    #[error("{message}\nNothing was changed. Use --force-conflicts to overwrite these fields.")]
+    Conflict { message: String },
+    #[error("{problem}\nNothing was changed.")]
+    Rejected { problem: String },
+    #[error("{cause}\nThe objects stay, and serve once this is resolved. To remove them, run `{delete}`.")]
+    NotServing { cause: WaitError, delete: String },
+}
+
+/// The manifests as YAML.
+pub(super) fn dry_run(args: &ExposeArgs) -> Result<String, ExposeError> {
+    Ok(manifest::yaml(&args.objects())?)
+}
+
+/// Applies the objects and waits until they serve. Returns the addresses, one a line.
+pub(super) async fn execute(client: &Client, args: &ExposeArgs) -> Result<String, ExposeError> {
+    let mut objects = args.objects();
+    check_names(client, args, &objects).await?;
+    // Applying the policy without a mode removes the one that an earlier run has set.
+    let policy = args.policy();
+    if args.forwarding.is_none() && args.owns(client.find(&manifest::path(&policy)).await?.as_ref()) {
+        objects.push(policy);
+    }
+    let change = ChangeSet {
+        namespace: &args.namespace,
+        objects: &objects,
+        manager: MANAGER,
+        force: args.force_conflicts,
+    };
+    // The API stores a Gateway whose port is taken, and that would take a working service down.
+    let tried = match change.dry_run(client).await {
+        Err(error) if error.is_conflict() => {
+            return Err(ExposeError::Conflict {
+                message: error.message(),
+            });
+        }
+        tried => tried?,
+    };
+    if let Some(problem) = tried
+        .objects
+        .iter()
+        .find_map(|(_, object)| readiness::rejection(object))
+    {
+        return Err(ExposeError::Rejected { problem });
+    }
+    let applied = change.apply(client).await?;
+    client::warn(&applied.warnings);
+    for (result, object) in &applied.objects {
+        wait::report(&format!("{} {result}", readiness::reference(object)));
+    }
+    if args.no_wait {
+        return Ok(String::new());
+    }
+    let serving = readiness::serving(client, args).await;
+    let serving = serving.map_err(|cause| ExposeError::NotServing {
+        cause,
+        delete: args.delete_command(),
+    })?;
+    client::warn(&serving.warnings);
+    Ok(serving
+        .addresses
+        .iter()
+        .flat_map(|address| [address.as_str(), "\n"])
+        .collect())
+}
+
+/// Refuses to overwrite objects of the same name, or a service of another protocol.
+async fn check_names(client: &Client, args: &ExposeArgs, objects: &[Value]) -> Result<(), ExposeError> {
+    for object in objects {
+        let found = client.find(&manifest::path(object)).await?;
+        if found.is_some() && !args.owns(found.as_ref()) {
+            let object = readiness::reference(object);
+            return Err(ExposeError::NameTaken { object });
+        }
+    }
+    for protocol in [Protocol::Tcp, Protocol::Udp, Protocol::Tls] {
+        let path = manifest::path(&args.route(protocol));
+        if protocol != args.protocol() && args.owns(client.find(&path).await?.as_ref()) {
+            return Err(ExposeError::OtherProtocol {
+                name: args.name.clone(),
+                protocol: protocol.name(),
+                delete: args.delete_command(),
+            });
+        }
+    }
+    Ok(())
+}
+
+impl ExposeArgs {
+    fn protocol(&self) -> Protocol {
+        if self.udp {
+            Protocol::Udp
+        } else if self.sni.is_empty() {
+            Protocol::Tcp
+        } else {
+            Protocol::Tls
+        }
+    }
+
+    fn objects(&self) -> Vec<Value> {
+        let mut objects = vec![self.backend(), self.gateway(), self.route(self.protocol())];
+        objects.extend(self.forwarding.map(|_| self.policy()));
+        objects
+    }
+
+    fn metadata(&self) -> Value {
+        json!({ "name": self.name, "namespace": self.namespace, "labels": { LABEL: self.name } })
+    }
+
+    fn hostnames(&self) -> Vec<String> {
+        self.sni.iter().map(|name| name.to_ascii_lowercase()).collect()
+    }
+
+    /// UDP has no probe that every server answers.
+    fn check(&self) -> Check {
+        let default = if self.udp { Check::Passive } else { Check::Plain("TCP") };
+        self.check.clone().unwrap_or(default)
+    }
+
+    fn backend(&self) -> Value {
+        let health_check = self.check().manifest(&self.hostnames());
+        manifest::backend(&self.metadata(), &self.endpoints, health_check)
+    }
+
+    /// A listener without a hostname would take the whole port, so each server name gets its own.
+    fn gateway(&self) -> Value {
+        let protocol = self.protocol();
+        let name = protocol.name().to_lowercase();
+        let mut listeners = Vec::new();
+        for (index, hostname) in self.hostnames().into_iter().enumerate() {
+            let mut listener = manifest::listener(&format!("{name}-{}", index + 1), protocol, self.port);
+            listener["hostname"] = Value::from(hostname);
+            listeners.push(listener);
+        }
+        if listeners.is_empty() {
+            listeners.push(manifest::listener(&name, protocol, self.port));
+        }
+        let addresses: Vec<Value> = self.addresses.iter().map(|text| manifest::address(text)).collect();
+        manifest::gateway(&self.metadata(), &addresses, &listeners)
+    }
+
+    fn route(&self, protocol: Protocol) -> Value {
+        manifest::route(&self.metadata(), protocol, &self.name, &self.hostnames(), &self.name)
+    }
+
+    fn policy(&self) -> Value {
+        let mut policy = manifest::backend_traffic_policy(&self.metadata(), self.protocol(), &self.name);
+        if let Some(mode) = self.forwarding {
+            policy["spec"]["forwarding"] = json!({ "mode": mode });
+        }
+        policy
+    }
+
+    /// Whether a stored object was created by this command.
+    fn owns(&self, object: Option<&Value>) -> bool {
+        object.is_some_and(|object| object["metadata"]["labels"][LABEL] == self.name.as_str())
+    }
+
+    fn delete_command(&self) -> String {
+        format!("guideway delete all -n {} -l {LABEL}={}", self.namespace, self.name)
+    }
+}
+
+fn endpoint(text: &str) -> Result<Value, String> {
+    let rule = "must be HOST:PORT, such as 10.0.0.1:5432, [2001:db8::1]:5432 or db.example.com:5432";
+    manifest::endpoint(text).ok_or_else(|| rule.to_owned())
+}
+
+/// An RFC 1123 label, which is valid as a name, a label value and a path segment.
+fn dns_label(text: &str) -> Result<String, String> {
+    let is_valid = (1..=63).contains(&text.len())
+        && text
+            .chars()
+            .all(|c| c.is_ascii_lowercase() || c.is_ascii_digit() || c == '-')
+        && !text.starts_with('-')
+        && !text.ends_with('-');
+    let rule = "must be 1 to 63 lower-case letters, digits and '-', with a letter or digit at both ends";
+    is_valid.then(|| text.to_owned()).ok_or_else(|| rule.to_owned())
+}

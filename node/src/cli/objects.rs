@@ -1,0 +1,70 @@
+//! The commands that read and change objects without manifests.
+
+use std::time::Duration;
+
+use clap::Subcommand;
+
+use super::exit::Failure;
+use super::output::print;
+use super::{ServerArgs, access, delete, drain, expose, get};
+use crate::client::Client;
+
+/// As long as the API works on a request.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
+
+#[derive(Debug, Subcommand)]
+pub(super) enum Task {
+    /// Load-balance a port to endpoints with health checks, wait until it serves, and print its addresses
+    Expose {
+        #[command(flatten)]
+        server: ServerArgs,
+        #[command(flatten)]
+        args: Box<expose::ExposeArgs>,
+    },
+    /// Stop new sessions to an endpoint or a node, and wait until the existing ones have ended
+    Drain {
+        #[command(flatten)]
+        server: ServerArgs,
+        #[command(flatten)]
+        args: drain::DrainArgs,
+    },
+    /// Return a drained endpoint or node to service, and wait until it takes sessions
+    Undrain {
+        #[command(flatten)]
+        server: ServerArgs,
+        #[command(flatten)]
+        args: drain::UndrainArgs,
+    },
+    /// Show objects of any type; without arguments, list the types
+    Get {
+        #[command(flatten)]
+        server: ServerArgs,
+        #[command(flatten)]
+        args: get::GetArgs,
+    },
+    /// Delete objects by name, selector or manifest
+    Delete {
+        #[command(flatten)]
+        server: ServerArgs,
+        #[command(flatten)]
+        args: delete::DeleteArgs,
+    },
+}
+
+/// Runs a command. Its future is boxed to keep that of the whole command line small.
+pub(super) fn execute(task: Task) -> impl Future<Output = Result<(), Failure>> {
+    Box::pin(async move {
+        match task {
+            Task::Expose { args, .. } if args.dry_run => print(&expose::dry_run(&args)?),
+            Task::Expose { server, args } => print(&expose::execute(&connect(&server)?, &args).await?),
+            Task::Drain { server, args } => print(&drain::drain(&connect(&server)?, &args).await?),
+            Task::Undrain { server, args } => print(&drain::undrain(&connect(&server)?, &args).await?),
+            Task::Get { server, args } => get::execute(&connect(&server)?, &args).await,
+            Task::Delete { server, args } => delete::execute(&connect(&server)?, &args).await,
+        }
+    })
+}
+
+fn connect(server: &ServerArgs) -> Result<Client, Failure> {
+    Ok(Client::new(access(server)?, REQUEST_TIMEOUT))
+}
