@@ -16,6 +16,7 @@ pub mod certificate;
 pub mod chaos;
 pub mod closings;
 pub mod cluster;
+pub mod command_line;
 pub mod credentials;
 pub mod crowd;
 pub mod datagrams;

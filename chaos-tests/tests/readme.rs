@@ -5,7 +5,7 @@
 use std::path::Path;
 
 use guideway_chaos_tests::kubectl::Kubectl;
-use guideway_chaos_tests::{Cluster, repository};
+use guideway_chaos_tests::{Cluster, Endpoint, binary, repository};
 
 #[test]
 fn a_new_user_gets_from_a_route_to_a_killed_node() {
@@ -17,11 +17,14 @@ fn a_new_user_gets_from_a_route_to_a_killed_node() {
         done.unwrap_or_else(|failure| panic!("{failure}"))
     };
 
-    let applied = run("kubectl apply -f -");
-    assert!(
-        applied.contains("gateway.gateway.networking.k8s.io/mine condition met"),
-        "{applied}"
-    );
+    let (endpoint, port) = (Endpoint::start("mine", cluster.addresses().endpoint(0)), cluster.free_port());
+    let expose = block(&readme, "guideway expose")
+        .replace("--port 18000", &format!("--port {port}"))
+        .replace("127.0.0.1:8000", &endpoint.address().to_string());
+    let script = format!("guideway() {{ \"$BINARY\" \"$@\"; }}\n{expose}");
+    let exposed = kubectl.shell(&script, &[("BINARY", binary::guideway().display().to_string())]);
+    let exposed = exposed.unwrap_or_else(|failure| panic!("{failure}"));
+    assert!(exposed.contains(&cluster.listener(0, port).to_string()), "{exposed}");
 
     cluster.kill(0);
     cluster.leader(&[1, 2]);

@@ -268,7 +268,7 @@ impl Engine {
                 }
                 Step::HandOver { to } => {
                     if let Err(error) = self.hand_over_to(running, *to).await {
-                        tracing::warn!(%error, "leadership transfer from the removed leader failed");
+                        tracing::warn!(error = %self.named(&error), "leadership transfer from the removed leader failed");
                     }
                     Ok(())
                 }

@@ -2,6 +2,7 @@
 
 pub(crate) mod disk_space;
 pub(crate) mod messages;
+mod node_names;
 pub(crate) mod propose;
 pub(crate) mod quorum;
 pub(crate) mod read;

@@ -151,6 +151,11 @@ impl Consensus {
         self.node.engine.rotate().await
     }
 
+    /// An error or a refusal as text, with the names of members in place of their IDs.
+    pub fn named(&self, message: &dyn std::fmt::Display) -> String {
+        self.node.engine.named(message)
+    }
+
     /// The state as it is applied here: always the last, never lost, also while Raft is stopped.
     pub fn watch(&self) -> watch::Receiver<Applied> {
         self.node.engine.applied.subscribe()

@@ -26,6 +26,7 @@ pub mod kind;
 pub mod meta;
 pub mod naming;
 pub mod node;
+mod node_names;
 pub mod object;
 pub mod outcome;
 pub mod pin;

@@ -6,17 +6,25 @@ mod backup;
 mod bgp_config;
 mod check_host;
 mod cluster;
+mod delete;
+mod drain;
 mod egress_policy;
 mod exit;
+mod expose;
+mod get;
 mod history;
 mod maintenance;
+mod manifest;
 mod markdown;
+mod objects;
 mod output;
 mod recover;
+mod selection;
 mod sessions;
 mod setup;
 pub(crate) mod status;
 mod tokens;
+mod wait;
 
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -88,6 +96,8 @@ enum Command {
     Address(AddressArgs),
     /// Print the BIRD or FRR configuration that announces the addresses of BGP pools
     BgpConfig(BgpConfigArgs),
+    #[command(flatten)]
+    Objects(objects::Task),
     /// Create or update objects from manifests, atomically
     Apply(ApplyCommand),
     #[command(flatten)]
@@ -308,6 +318,7 @@ async fn execute(command: Command, parts: Arc<dyn Parts>) -> Result<(), Failure>
             print(&output::invited(&token, args.minutes, args.nodes))
         }
         Command::Remove(args) => remove(args).await,
+        Command::Objects(task) => objects::execute(task).await,
         Command::Upkeep(task) => maintenance::execute(task).await,
         Command::History(task) => history::execute(task).await,
         Command::Cluster { task } => cluster::execute(task).await,

@@ -11,10 +11,11 @@ use bytes::Bytes;
 use guideway_model::admin_request::{Act, Errand};
 use guideway_model::command::Command;
 use guideway_model::{NodeId, Outcome, wire};
+use hyper::StatusCode;
 
 use crate::config::audit::WriteErrand;
 use crate::raft::messages::{Beside, describe_refusal};
-use crate::raft::propose::Handed;
+use crate::raft::propose::{Handed, ProposeError};
 use crate::raft::shared::Engine;
 use crate::transport::authentication::{Caller, RemotePeer};
 use crate::transport::{Answer, Call};
@@ -89,7 +90,7 @@ impl Engine {
                 ),
             },
         };
-        let done = work.await;
+        let done = work.await.map_err(|problem| self.named(&problem));
         line.errand.index = done.as_ref().ok().and_then(|(_, index)| *index);
         line.errand.outcome = done.as_ref().map(|_| ()).map_err(Clone::clone);
         done.map(|(answer, _)| answer)
@@ -127,6 +128,11 @@ impl Engine {
         };
         let written = self.errand(who, act, told).await;
         match (handed, written) {
+            // Only this node knows the name of the node that these errors are about.
+            (Some(Handed::Failed(ProposeError::DiskFull { .. } | ProposeError::Unconfirmed { .. })), Err(problem)) => {
+                let status = StatusCode::CONFLICT;
+                Answer::NotDone { status, problem }
+            }
             (Some(handed), _) => Answer::json(&handed),
             (None, written) => Answer::unavailable(written.err().unwrap_or_default()),
         }

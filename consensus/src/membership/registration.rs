@@ -108,7 +108,7 @@ async fn say_up(engine: &Engine) -> bool {
             true
         }
         Err(error) => {
-            tracing::debug!(%error, "node registration failed; retrying");
+            tracing::debug!(error = %engine.named(&error), "node registration failed; retrying");
             false
         }
     }

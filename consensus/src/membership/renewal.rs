@@ -96,7 +96,7 @@ impl Engine {
         tracing::info!(key = %fingerprint, "node key rotated");
         // Should it fail, the old key, which nobody has any more, is forgotten with the next rotation.
         if let Err(error) = self.tell_keys(&[fingerprint]).await {
-            tracing::warn!(%error, "failed to revoke this node's old key");
+            tracing::warn!(error = %self.named(&error), "failed to revoke this node's old key");
         }
         Ok(fingerprint)
     }

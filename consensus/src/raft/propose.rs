@@ -247,7 +247,7 @@ impl Engine {
         match self.peers.call_bytes(&target, Call::Propose, proposal, timeout).await {
             Ok(handed) => handed,
             Err(error) => {
-                tracing::debug!(leader = self.name_of(NodeId(leader)), %error, "failed to forward a proposal to the leader");
+                tracing::debug!(leader = self.name_of(NodeId(leader)), error = %self.named(&error), "failed to forward a proposal to the leader");
                 not_confirmed(&error, leader, began)
             }
         }

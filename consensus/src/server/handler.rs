@@ -110,7 +110,7 @@ impl Engine {
         if !request.entries.is_empty()
             && let Err(full) = self.space.guard_log(self.id())
         {
-            return Answer::unavailable(full.to_string());
+            return Answer::unavailable(self.named(&full));
         }
         raft_answer(running.raft.append_entries(request).await)
     }
@@ -155,7 +155,7 @@ impl Engine {
                     return (JoinResponse::Undecided(problem), None);
                 }
             },
-            Err(error) => return (JoinResponse::Undecided(error.to_string()), None),
+            Err(error) => return (JoinResponse::Undecided(self.named(&error)), None),
         };
         let subject = question
             .names
@@ -198,7 +198,7 @@ impl Engine {
             // A disk that is filled by a snapshot would stop the log, too.
             self.space
                 .guard_here(self.id())
-                .map_err(|full| Answer::unavailable(full.to_string()))?;
+                .map_err(|full| Answer::unavailable(self.named(&full)))?;
             let written = blocking(move || writer.push_chunk(&chunk).map(|()| writer))
                 .await
                 .map_err(crashed)?;

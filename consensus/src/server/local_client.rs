@@ -103,7 +103,13 @@ impl Beside {
             .peers
             .call_bytes::<Handed>(&self.target, Call::Submit, bytes.into(), PATIENCE)
             .await;
-        match handed.map_err(|error| self.silent(&error))? {
+        let handed = handed.map_err(|error| match error {
+            CallError::Refused {
+                status: 409, problem, ..
+            } => BesideError::Failed(problem),
+            other => self.silent(&other),
+        });
+        match handed? {
             Handed::Committed(committed) => Ok(committed),
             Handed::NotLeader => Err(BesideError::Propose(ProposeError::NoLeader { waited: PATIENCE })),
             Handed::Failed(error) => Err(error.into()),

@@ -40,7 +40,7 @@ pub(crate) enum Rejection {
     #[error("the peer is node {0}, which was removed from the cluster")]
     Removed(u64),
     #[error("the peer's key is not the one registered for node {0}")]
-    OtherKey(u64),
+    OtherKey(String),
     #[error("join token {id} {fault}")]
     Token { id: String, fault: TokenFault },
 }
@@ -227,7 +227,7 @@ impl Trust {
         match keys {
             Some(keys) if keys.contains(&key) => Ok(()),
             None if number <= highest => Err(Rejection::Removed(number)),
-            Some(_) => Err(Rejection::OtherKey(number)),
+            Some(_) => Err(Rejection::OtherKey(self.name_of(number))),
             None => Err(Rejection::NoMember(number)),
         }
     }
@@ -243,6 +243,13 @@ impl Trust {
     /// [`Trust::judge_again`], of one that this node calls.
     pub(crate) fn judge_called(&self, called: &Caller) -> Result<(), Rejection> {
         self.or_leaves(self.judge_again(called))
+    }
+
+    /// The name of a member, or its ID if this node has not applied its join yet.
+    fn name_of(&self, number: u64) -> String {
+        let applied = self.applied.borrow();
+        let record = applied.state.node(NodeId(number));
+        record.map_or_else(|| number.to_string(), |record| record.facts.name.clone())
     }
 
     /// What the later of both knows: the state, or what another member said.

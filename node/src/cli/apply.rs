@@ -180,6 +180,13 @@ fn line(done: &Value, dry_run: bool) -> String {
     format!("{kind}{group}/{name} {result}{tried}\n")
 }
 
+/// The objects of these files, each with its file, kind and name for messages.
+pub(super) fn objects_of(filenames: &[PathBuf]) -> Result<Vec<(String, Value)>, ApplyError> {
+    let mut found = Vec::new();
+    filenames.iter().try_for_each(|file| read(file, &mut found))?;
+    Ok(found.into_iter().map(|one| (one.place, one.object)).collect())
+}
+
 /// Reads a file, the files of a folder in the order of their names, or standard input.
 fn read(path: &Path, manifests: &mut Vec<Manifest>) -> Result<(), ApplyError> {
     let failed = |source| ApplyError::Read {

@@ -11,9 +11,14 @@ use crate::cli::apply::ApplyError;
 use crate::cli::backup::BackupCommandError;
 use crate::cli::bgp_config::BgpError;
 use crate::cli::check_host::HostError;
+use crate::cli::delete::DeleteError;
+use crate::cli::drain::DrainError;
 use crate::cli::egress_policy::PolicyError;
 use crate::cli::history::HistoryError;
+use crate::cli::expose::ExposeError;
+use crate::cli::get::GetError;
 use crate::cli::recover::RecoverCommandError;
+use crate::cli::selection::SelectionError;
 use crate::cli::sessions::SessionsError;
 use crate::cli::setup::SetupError;
 use crate::cli::status::StatusError;
@@ -97,6 +102,16 @@ pub(super) enum Failure {
     #[error(transparent)]
     History(#[from] HistoryError),
     #[error(transparent)]
+    Expose(#[from] ExposeError),
+    #[error(transparent)]
+    Drain(#[from] DrainError),
+    #[error(transparent)]
+    Get(#[from] GetError),
+    #[error(transparent)]
+    Delete(#[from] DeleteError),
+    #[error(transparent)]
+    Selection(#[from] SelectionError),
+    #[error(transparent)]
     Sessions(#[from] SessionsError),
     #[error(transparent)]
     Tokens(#[from] TokensError),
@@ -119,7 +134,7 @@ impl Failure {
             Failure::Run(_) => FAILED,
             Failure::Init(_) => DATA_FOLDER,
             Failure::Join(JoinError::Folder { .. }) => DATA_FOLDER,
-            Failure::Tokens(TokensError::Request(_) | TokensError::NotFound { .. }) => CLUSTER,
+            Failure::Tokens(TokensError::Request(_) | TokensError::NotFound { .. } | TokensError::NoRole(_)) => CLUSTER,
             Failure::Tokens(TokensError::Token(_) | TokensError::Output(_)) => FAILED,
             Failure::EgressPolicy(_) | Failure::Address(_) | Failure::Bgp(BgpError::Request(_)) => CLUSTER,
             Failure::Bgp(BgpError::NoPool) => FAILED,
@@ -152,6 +167,10 @@ impl Failure {
             Failure::Apply(_) => FAILED,
             Failure::History(HistoryError::Request(_) | HistoryError::NotFound(_)) => CLUSTER,
             Failure::History(_) => FAILED,
+            Failure::Expose(ExposeError::Yaml(_)) | Failure::Get(GetError::Yaml(_)) => FAILED,
+            Failure::Delete(DeleteError::File { .. }) => FAILED,
+            Failure::Selection(_) | Failure::Delete(DeleteError::NothingSelected) => USAGE,
+            Failure::Expose(_) | Failure::Drain(_) | Failure::Get(_) | Failure::Delete(_) => CLUSTER,
             Failure::Sessions(SessionsError::Request { .. } | SessionsError::NotFound { .. }) => CLUSTER,
             Failure::Sessions(SessionsError::Unclear) => USAGE,
             Failure::Sessions(SessionsError::Output(_)) => FAILED,

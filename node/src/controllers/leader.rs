@@ -154,7 +154,7 @@ impl LeaderTask {
                 true
             }
             Ok(Err(error)) => {
-                tracing::debug!(%error, "leader proposal failed; retrying");
+                tracing::debug!(error = %self.consensus.named(&error), "leader proposal failed; retrying");
                 false
             }
             Err(_) => {

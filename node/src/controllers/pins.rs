@@ -178,7 +178,7 @@ impl PinTask {
     fn propose(&self, command: Command) -> BoxFuture<'static, Answer> {
         let (consensus, metrics) = (self.consensus.clone(), self.metrics.clone());
         async move {
-            let answer = answer_of(&consensus.propose(command).await);
+            let answer = answer_of(&consensus, &consensus.propose(command).await);
             metrics.pin_proposal(matches!(answer, Answer::Committed { .. }));
             answer
         }
@@ -199,7 +199,7 @@ impl PinTask {
     }
 }
 
-fn answer_of(committed: &Result<guideway_consensus::Committed, ProposeError>) -> Answer {
+fn answer_of(consensus: &Consensus, committed: &Result<guideway_consensus::Committed, ProposeError>) -> Answer {
     match committed {
         Ok(committed) => match &committed.outcome {
             Outcome::Refused(refusal) => {
@@ -211,7 +211,7 @@ fn answer_of(committed: &Result<guideway_consensus::Committed, ProposeError>) ->
             }
         },
         Err(error) => {
-            tracing::debug!(%error, "failed to commit pin batch; retrying");
+            tracing::debug!(error = %consensus.named(&error), "failed to commit pin batch; retrying");
             Answer::Failed
         }
     }

@@ -84,7 +84,7 @@ impl Reporter {
             }
             Err(error) => {
                 self.failed.increment(1);
-                tracing::debug!(%error, what, "failed to commit report; retrying");
+                tracing::debug!(error = %self.consensus.named(&error), what, "failed to commit report; retrying");
                 None
             }
         }

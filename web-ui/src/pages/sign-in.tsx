@@ -58,8 +58,8 @@ export function SignInPage({ why }: { why?: string | undefined }) {
           Signing in sets an HttpOnly cookie; signing out revokes it on every node. No token yet? On a machine with an
           administrator’s kubeconfig:
         </p>
-        <Command text={"guideway token create jane\nkubectl create clusterrolebinding jane \\\n  --clusterrole=view --user=jane"} />
-        <p className="quiet small">The second command grants jane a role: view, operator, edit, admin or cluster-admin.</p>
+        <Command text="guideway token create jane --role view" />
+        <p className="quiet small">The role can be view, operator, edit, admin or cluster-admin.</p>
         <p className="quiet small">Server: {location.host}</p>
       </section>
     </main>

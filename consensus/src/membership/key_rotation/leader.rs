@@ -64,7 +64,7 @@ async fn advance(engine: &Engine, record: &ClusterKeys) {
         && let Some(next) = record.advanced()
         && let Err(error) = engine.propose(&Command::SetClusterKeys(next)).await
     {
-        tracing::warn!(%error, "the key rotation did not advance; retrying");
+        tracing::warn!(error = %engine.named(&error), "the key rotation did not advance; retrying");
     }
 }
 
@@ -112,7 +112,7 @@ async fn reencrypt(engine: &Engine, state: &State, record: &ClusterKeys, is_quie
         pass.is_done &= commands.is_empty();
         let results = join_all(commands.iter().map(|command| engine.propose(command))).await;
         if let Some(error) = results.into_iter().find_map(Result::err) {
-            tracing::debug!(%error, "Secrets were not re-encrypted; retrying");
+            tracing::debug!(error = %engine.named(&error), "Secrets were not re-encrypted; retrying");
             break;
         }
     }
