@@ -6,16 +6,19 @@ use std::net::SocketAddr;
 
 use serde::{Deserialize, Serialize};
 
+use crate::flow::FlowKey;
 use crate::node::{NodeId, Protocol, SocketKey};
-use crate::pin::PoolNumber;
+use crate::pin::{PinKey, PoolNumber};
 use crate::plan::{
-    AffinityKind, Choice, Entry, HostPattern, KeyKind, Listener, ListenerName, ListenerService, NoChoice, Plan, Pool,
-    ProxyIn, Route, Standing, TlsListener, TlsPort, Unmatched, Why, compile_after,
+    AffinityKind, Algorithm, Choice, Entry, HostPattern, KeyKind, Listener, ListenerName, ListenerService, NoChoice,
+    Plan, Pool, ProxyIn, Route, Standing, TlsListener, TlsPort, Unmatched, Why, compile_after,
 };
 use crate::state::State;
 
+mod balancing;
 mod words;
 
+pub use self::balancing::balancing_notes;
 use self::words::{enumerate, name_of, opaque_kind, protocol_word, socket_words};
 
 /// Which client is meant.
@@ -59,7 +62,7 @@ pub struct Review {
     pub route: Option<String>,
     /// What pins call the route's pool.
     pub pool: Option<PoolNumber>,
-    /// Where it goes; `None` if it is refused.
+    /// Where it goes; `None` if it is refused, or if `why` is an algorithm whose selection depends on the node and the moment.
     pub endpoint: Option<SocketAddr>,
     /// Why there.
     pub why: Option<Why>,
@@ -270,11 +273,12 @@ impl<'a> Reviewing<'a> {
         let kind = pool.key_kind(socket.protocol);
         let flow = pool.flow_key(socket, self.request.client);
         let hash = flow.hash(self.plan.seed);
-        self.say(words::key(&pool.affinity.kind, kind, self.request.client));
-        let pinned = kind
-            .is_pinned()
-            .then(|| self.pinned(pool, &pool.pin_key(flow)))
-            .flatten();
+        if pool.balancing.algorithm == Algorithm::Maglev || kind == KeyKind::Client {
+            self.say(words::key(&pool.affinity.kind, kind, self.request.client));
+        }
+        self.review.steps.extend(balancing_notes(pool));
+        let follows_pins = kind.is_pinned() && !pool.balancing.per_datagram;
+        let pinned = follows_pins.then(|| self.pinned_in_group(pool, flow, hash)).flatten();
         let choice = pool.choose(kind, hash, pinned);
         if let (Some(pinned), Ok(choice)) = (pinned, &choice)
             && choice.why != Why::Pin
@@ -283,6 +287,9 @@ impl<'a> Reviewing<'a> {
             self.say(format!("the pin is ignored: {pinned} {}", words::standing(standing)));
         }
         if !matches!(&choice, Ok(choice) if choice.why == Why::Pin) {
+            if let (Some(why), Ok(_)) = (pool.balancing.why(), &choice) {
+                return self.by_algorithm(pool, hash, why);
+            }
             self.by_tables(pool, kind, hash);
         }
         self.conclude(pool, hash, choice);
@@ -298,7 +305,41 @@ impl<'a> Reviewing<'a> {
         }
     }
 
-    fn pinned(&mut self, pool: &Pool, key: &crate::pin::PinKey) -> Option<SocketAddr> {
+    /// The endpoint of the client's pin in this pool, or in another one of its affinity group.
+    fn pinned_in_group(&mut self, pool: &Pool, flow: FlowKey, hash: u64) -> Option<SocketAddr> {
+        let own = self.pinned(pool, &pool.pin_key(flow));
+        let pins = self.state.pins();
+        let pinned = pool.pinned_in_group(flow, hash, |key| pins.get(key));
+        if let Some(endpoint) = pinned.filter(|_| pinned != own) {
+            self.say(format!(
+                "another route of the affinity group has it pinned to the server {}",
+                endpoint.ip()
+            ));
+        }
+        pinned
+    }
+
+    /// What an algorithm selects among. The endpoint is known only if there is one candidate.
+    fn by_algorithm(&mut self, pool: &Pool, hash: u64, why: Why) {
+        let weights = pool.balancing.weights.iter().copied();
+        let ready: Vec<(u16, u64)> = weights.filter(|(entry, _)| pool.is_ready(*entry)).collect();
+        if let [(entry, _)] = ready[..] {
+            return self.conclude(pool, hash, Ok(Choice { entry, why }));
+        }
+        let total: u128 = ready.iter().map(|(_, weight)| u128::from(*weight)).sum();
+        let shares = ready.iter().filter_map(|&(entry, weight)| {
+            let percent = (u128::from(weight) * 100 + total / 2).checked_div(total)?;
+            Some(format!("{} ({percent}%)", pool.address(entry)?))
+        });
+        let shares: Vec<String> = shares.collect();
+        self.review.why = Some(why);
+        self.say(format!(
+            "so the endpoint depends on the node and the moment; by weight, it is one of {}",
+            enumerate(&shares)
+        ));
+    }
+
+    fn pinned(&mut self, pool: &Pool, key: &PinKey) -> Option<SocketAddr> {
         let pins = self.state.pins();
         let Some(pinned) = pins.get(key) else {
             if matches!(pool.affinity.kind, AffinityKind::ClientIp { .. }) {
@@ -381,6 +422,7 @@ impl<'a> Reviewing<'a> {
         match choice {
             Err(problem) => self.say(format!("so it is refused: {problem}")),
             Ok(choice) => {
+                let choice = pool.naming_standby(choice);
                 self.review.why = Some(choice.why);
                 if let Some(Entry::Endpoint { address, origin, .. }) = pool.entries.get(usize::from(choice.entry)) {
                     self.review.endpoint = Some(*address);
@@ -391,6 +433,7 @@ impl<'a> Reviewing<'a> {
                 }
                 let mut along = pool.table.candidates(hash).filter(|entry| *entry != choice.entry);
                 let next = along.find(|entry| pool.is_ready(*entry));
+                let next = next.or_else(|| pool.standby_candidates(hash).find(|entry| *entry != choice.entry));
                 let next = next.and_then(|entry| pool.entries.get(usize::from(entry)));
                 match next {
                     Some(next) => self.say(format!(

@@ -8,10 +8,11 @@ use std::time::Duration;
 use guideway_maglev::Table;
 use serde::{Deserialize, Serialize};
 
-use super::{Entry, Pool, Standing};
+use super::{Algorithm, Entry, Pool, Standing};
 use crate::flow::FlowKey;
 use crate::node::{Protocol, SocketKey};
 use crate::pin::PinKey;
+use crate::resource::Failback;
 
 /// What a pool keeps clients to.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -97,6 +98,14 @@ pub enum Why {
     Grace,
     /// The chosen endpoint could not be reached.
     Redispatch,
+    /// It is a standby endpoint, and no primary endpoint answered or was up.
+    Standby,
+    /// It was the endpoint's turn on this node.
+    RoundRobin,
+    /// This node had the fewest sessions there, relative to the weight.
+    LeastConnections,
+    /// The flow carries this endpoint's share of a sender's datagrams.
+    Datagram,
 }
 
 /// Why a key goes nowhere.
@@ -133,6 +142,10 @@ impl Pool {
                 } else {
                     v6_prefix
                 };
+                if self.group.is_some() {
+                    // One key for all listeners; no listener has port 0.
+                    return FlowKey::client_ip(Protocol::Tcp, 0, client.ip(), prefix);
+                }
                 FlowKey::client_ip(socket.protocol, socket.port, client.ip(), prefix)
             }
         }
@@ -222,6 +235,10 @@ impl Pool {
         let Some(entry) = self.entry(endpoint).filter(|entry| self.serves(*entry)) else {
             return false;
         };
+        if self.balancing.algorithm != Algorithm::Maglev {
+            // No other node can repeat the selection. Datagrams that are balanced one by one have no endpoint to keep.
+            return !self.balancing.per_datagram;
+        }
         if kind == KeyKind::Client && self.affinity.replication == Replication::Always {
             return true;
         }
@@ -249,6 +266,7 @@ impl Pool {
     pub fn serves(&self, entry: u16) -> bool {
         match self.standing(entry) {
             Some(Standing::Ready | Standing::Draining | Standing::Closing) => true,
+            Some(Standing::Standby) => self.failback(entry) == Some(Failback::Keep),
             Some(Standing::Leaving | Standing::Down) | None => false,
         }
     }
@@ -267,6 +285,7 @@ impl Pool {
         match self.standing(entry) {
             Some(Standing::Ready) => true,
             Some(Standing::Draining) => kind == KeyKind::Flow,
+            Some(Standing::Standby) => self.serves(entry),
             Some(Standing::Closing | Standing::Leaving | Standing::Down) | None => false,
         }
     }

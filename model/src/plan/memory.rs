@@ -92,6 +92,7 @@ impl Memory {
             touched.listeners = true;
             touched.routes.extend(self.made.keys().cloned());
         }
+        let mut may_regroup = false;
         for difference in self.objects.diff(state.objects()) {
             let (old, new) = match difference {
                 DiffItem::Add(_, new) => (None, Some(new)),
@@ -99,6 +100,12 @@ impl Memory {
                 DiffItem::Update { old, new } => (Some(old.1), Some(new.1)),
             };
             touched.by_change(state, old, new);
+            may_regroup |= old.or(new).is_some_and(decides_groups);
+        }
+        // A pool lists the other pools of its affinity group.
+        if may_regroup && !touched.routes.is_empty() {
+            let grouped = self.made.iter().filter(|(_, made)| made.pool.group.is_some());
+            touched.routes.extend(grouped.map(|(route, _)| route.clone()));
         }
         for difference in self.resolved.diff(state.all_resolved()) {
             let (DiffItem::Add(hostname, _)
@@ -144,6 +151,17 @@ impl Memory {
         let made = made.pool.past.iter().map(|phase| phase.generation);
         phases.map(|(generation, _)| generation).eq(made)
     }
+}
+
+/// Whether an object has a say in which routes are in an affinity group.
+fn decides_groups(object: &Object) -> bool {
+    let kinds = [
+        Kind::BackendTrafficPolicy,
+        Kind::Service,
+        Kind::Backend,
+        Kind::ReferenceGrant,
+    ];
+    object.as_route().is_some() || kinds.contains(&object.kind())
 }
 
 impl Touched {

@@ -12,10 +12,13 @@ use crate::health::{Check, Passive};
 use crate::meta::Uid;
 use crate::pin::PoolNumber;
 
+mod balancing;
+mod group;
 mod make;
 mod share;
 mod wants;
 
+pub use self::balancing::{AffinityGroup, Algorithm, Balancing, Standby};
 pub(super) use self::make::Making;
 pub(crate) use self::share::undrained;
 pub(crate) use self::wants::{Wants, originates_tls, wants};
@@ -47,6 +50,12 @@ pub struct Pool {
     pub prepared: Option<Phase>,
     /// Tables that nodes had which were lost a short while ago, where they differ: the latest loss first.
     pub past: Vec<Phase>,
+    /// Its algorithm.
+    pub balancing: Balancing,
+    /// Its standby endpoints, if it has any.
+    pub standby: Option<Box<Standby>>,
+    /// Its affinity group, if it is in one.
+    pub group: Option<Box<AffinityGroup>>,
     /// The place of each endpoint in `entries`.
     pub(super) places: BTreeMap<SocketAddr, u16>,
 }
@@ -86,6 +95,8 @@ pub enum Standing {
     Leaving,
     /// None: it is agreed to be down. TCP sessions that it has live on.
     Down,
+    /// Those that no endpoint of the tables answers. Its [`Failback`](crate::resource::Failback) says whether they stay.
+    Standby,
 }
 
 /// What policies set for sessions toward an endpoint.
@@ -112,6 +123,9 @@ impl Pool {
             entries,
             prepared: None,
             past: Vec::new(),
+            balancing: Balancing::default(),
+            standby: None,
+            group: None,
             places: BTreeMap::new(),
         };
         pool.indexed()
@@ -128,9 +142,12 @@ impl Pool {
         self
     }
 
-    /// Its tables: the active one, the prepared one, those of lost nodes.
+    /// Its tables: the active one, the prepared one, those of lost nodes, that of its standby endpoints.
     pub fn tables(&self) -> impl Iterator<Item = &Arc<Table>> {
         let others = self.prepared.iter().chain(&self.past);
-        std::iter::once(&self.table).chain(others.map(|phase| &phase.table))
+        let standby = self.standby.iter().map(|standby| &standby.table);
+        std::iter::once(&self.table)
+            .chain(others.map(|phase| &phase.table))
+            .chain(standby)
     }
 }

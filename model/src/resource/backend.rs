@@ -36,6 +36,39 @@ pub struct BackendSpec {
     /// Health checks of the endpoints; a health check in a BackendTrafficPolicy takes precedence.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub health_check: Option<HealthCheck>,
+    /// How the endpoints with `backup: true` are used.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub standby: BackendStandby,
+}
+
+/// How the standby endpoints of a Backend are used.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase", default)]
+pub struct BackendStandby {
+    /// Which of them take traffic while no primary endpoint answers.
+    pub mode: StandbyMode,
+    /// What happens to their sessions when a primary endpoint is back.
+    pub failback: Failback,
+}
+
+/// Which standby endpoints take traffic.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub enum StandbyMode {
+    /// All of them, by weight.
+    #[default]
+    All,
+    /// The first in the list that answers.
+    First,
+}
+
+/// What happens to the sessions of a standby endpoint when a primary endpoint is back.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub enum Failback {
+    /// Connections, flows and affinity entries stay until they end; only new clients go to the primary endpoint.
+    #[default]
+    Keep,
+    /// Connections are closed once the primary endpoint passes its active health check; flows and clients with affinity move to it.
+    Close,
 }
 
 /// One endpoint of a Backend, by `ip` or by `hostname`.
@@ -61,6 +94,9 @@ pub struct BackendEndpoint {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 63))]
     pub zone: Option<String>,
+    /// Makes it a standby endpoint, which takes traffic only while no other endpoint answers.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub backup: bool,
 }
 
 /// `status` of a Backend.
@@ -101,6 +137,13 @@ impl Rules for Backend {
 
     fn wants_same(&self, other: &Self) -> bool {
         self.spec == other.spec
+    }
+}
+
+impl BackendSpec {
+    /// Whether it has a field of [`State::BALANCING`](crate::State::BALANCING).
+    pub(crate) fn sets_standby(&self) -> bool {
+        !is_default(&self.standby) || self.endpoints.iter().any(|endpoint| endpoint.backup)
     }
 }
 

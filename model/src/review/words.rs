@@ -86,6 +86,7 @@ pub(super) fn standing(standing: Option<Standing>) -> &'static str {
         Some(Standing::Closing) => "is drained, or its drain deadline has passed: it takes no sessions",
         Some(Standing::Down) => "is marked down by health checks: it takes no sessions",
         Some(Standing::Leaving) => "is being removed: it takes no sessions",
+        Some(Standing::Standby) => "is a standby endpoint: it takes sessions only while no primary endpoint answers",
         None => "is not in the pool",
     }
 }
@@ -98,6 +99,8 @@ pub(super) fn why(why: Why) -> &'static str {
         Why::Affinity => "the client has an affinity entry",
         Why::Grace => "the failed node's table selects it, until the failover grace period ends",
         Why::Redispatch => "the chosen endpoint could not be reached",
+        Why::Standby => "it is a standby endpoint, and no primary endpoint takes sessions",
+        Why::RoundRobin | Why::LeastConnections | Why::Datagram => "it is the only endpoint that takes new sessions",
     }
 }
 

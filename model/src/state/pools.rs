@@ -44,7 +44,7 @@ pub(crate) struct PoolRecord {
     pub(crate) waiting: Option<WeightedList>,
     /// What generations said that a grace names, the oldest first.
     pub(crate) past: Vec<Past>,
-    /// Endpoints that keep the sessions they have, ascending.
+    /// Endpoints that may have sessions without being in a table, ascending: draining and standby ones.
     pub(crate) draining: Arc<[SocketAddr]>,
     /// How long what stands behind a pin can be silent, in milliseconds.
     pub(crate) idle_ms: u64,

@@ -1,21 +1,24 @@
 //! Making a pool from its record and the objects.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use guideway_maglev::{Table, Target};
+use guideway_maglev::{Table, Target, flatten};
 
+use super::group::{by_server, group_of};
 use super::share::{Share, shares};
 use super::wants::affinity;
-use super::{Entry, Phase, Pool, PoolId, Standing};
+use super::{Affinity, Algorithm, Balancing, Entry, Phase, Pool, PoolId, Standby, Standing};
+use crate::kind::Kind;
 use crate::object::ObjectKey;
 use crate::plan::memory::Made;
 use crate::plan::tables::SharedTables;
-use crate::resource::AnyRoute;
+use crate::resource::{AnyRoute, UdpBalancing};
 use crate::sealing::Sealer;
 use crate::state::State;
 use crate::state::pools::{PoolRecord, WeightedList, names};
+use crate::status::backend_traffic;
 
 /// What pools are made of.
 pub(in crate::plan) struct Making<'a> {
@@ -38,25 +41,13 @@ impl Making<'_> {
     pub(in crate::plan) fn make(&self, route: &AnyRoute<'_>, key: &ObjectKey, id: PoolId) -> Option<Made> {
         let record = self.state.pool(key)?;
         let shares = shares(self.state, route, self.originates_tls, self.sealer);
-        let is_in_use = self
-            .before
-            .is_some_and(|before| before.pool.tables().any(|table| table.is_filled()));
-        let table_of = |list: &WeightedList| -> Option<Arc<Table>> {
-            let table = self.tables.get(list)?;
-            if self.is_eager || is_in_use {
-                table.fill(self.pause);
-            }
-            Some(table)
-        };
+        let group = group_of(self.state, route).map(Box::new);
+        let is_grouped = group.is_some();
         let mut entries = Entries::of(self.state, record, &shares);
-        let table = table_of(&record.active)?;
-        for target in table.targets() {
-            entries.place(*target);
-        }
+        let (table, _) = self.table(&record.active, is_grouped, &mut entries)?;
         let prepared = self.state.prepared_generation().zip(record.prepared.as_ref());
         let mut phase = |(generation, list): (u64, &WeightedList)| {
-            let table = table_of(list)?;
-            let entries = table.targets().iter().map(|target| entries.place(*target)).collect();
+            let (table, entries) = self.table(list, is_grouped, &mut entries)?;
             Some(Phase {
                 generation,
                 table,
@@ -75,9 +66,19 @@ impl Making<'_> {
                 entries.place(target);
             }
         }
+        let balancing = self.balancing(route, record, &mut entries);
+        let standby = self.standby(is_grouped, &mut entries).map(Box::new);
         let pool = Pool {
             number: record.number,
-            affinity: affinity(self.state, route),
+            // Per-datagram balancing overrides a Service's `sessionAffinity`.
+            affinity: if balancing.per_datagram {
+                Affinity::default()
+            } else {
+                affinity(self.state, route)
+            },
+            balancing,
+            standby,
+            group,
             prepared,
             past,
             ..Pool::new(id, table, entries.list)
@@ -86,6 +87,80 @@ impl Making<'_> {
         Some(Made {
             pool: before.map_or_else(|| Arc::new(pool), |before| Arc::clone(&before.pool)),
             originates_tls: self.originates_tls,
+        })
+    }
+
+    /// The table of a list, and the place of each of its targets in `entries`.
+    fn table(
+        &self,
+        list: &WeightedList,
+        is_grouped: bool,
+        entries: &mut Entries<'_>,
+    ) -> Option<(Arc<Table>, Vec<u16>)> {
+        let ranked = is_grouped.then(|| by_server(list));
+        let table = self.tables.get(ranked.as_ref().unwrap_or(list))?;
+        let is_in_use = |before: &Made| before.pool.tables().any(|table| table.is_filled());
+        if self.is_eager || self.before.is_some_and(is_in_use) {
+            table.fill(self.pause);
+        }
+        let places = if is_grouped {
+            let listed = list.iter().take(table.targets().len());
+            listed.map(|weighted| entries.place(weighted.target)).collect()
+        } else {
+            table.targets().iter().map(|target| entries.place(*target)).collect()
+        };
+        Some((table, places))
+    }
+
+    /// The route's algorithm. Everything that it selects is pinned, so it takes the newest weights without waiting for the tables.
+    fn balancing(&self, route: &AnyRoute<'_>, record: &PoolRecord, entries: &mut Entries<'_>) -> Balancing {
+        let Some(policy) = backend_traffic::of_rule(self.state, route) else {
+            return Balancing::default();
+        };
+        let per_datagram = route.kind == Kind::UdpRoute && policy.spec.udp.balancing == UdpBalancing::PerDatagram;
+        let algorithm = match policy.spec.algorithm() {
+            _ if per_datagram => Algorithm::RoundRobin,
+            Algorithm::Maglev => return Balancing::default(),
+            other => other,
+        };
+        let wanted = record.wanted().iter();
+        let endpoints = wanted.filter(|weighted| matches!(weighted.target, Target::Endpoint(_)));
+        let weights = endpoints.map(|weighted| (entries.place(weighted.target), weighted.weight));
+        Balancing {
+            algorithm,
+            per_datagram,
+            weights: weights.collect(),
+        }
+    }
+
+    /// The standby endpoints. Their table is the one that the pool gets when all primary endpoints are DOWN, so a client reaches the
+    /// same one before and after the verdict.
+    fn standby(&self, is_grouped: bool, entries: &mut Entries<'_>) -> Option<Standby> {
+        if entries.standby.is_empty() {
+            return None;
+        }
+        let (record, shares) = (entries.record, entries.shares);
+        let is_up = |address: SocketAddr| record.health.down.binary_search(&address).is_err();
+        let refs = shares
+            .iter()
+            .map(|share| (share.weight, share.standby.replacements(is_up)));
+        let refs: Vec<(u64, Vec<(Target, u64)>)> = refs.filter(|(_, targets)| !targets.is_empty()).collect();
+        let list: WeightedList = flatten(&refs).into();
+        let (table, mut places) = self.table(&list, is_grouped, entries)?;
+        let mut failback = BTreeMap::new();
+        for share in shares {
+            for address in share.standby.addresses() {
+                let place = entries.place(Target::Endpoint(address));
+                failback.entry(place).or_insert(share.standby.settings.failback);
+                if !places.contains(&place) {
+                    places.push(place);
+                }
+            }
+        }
+        Some(Standby {
+            table,
+            entries: places,
+            failback,
         })
     }
 }
@@ -99,6 +174,7 @@ struct Entries<'a> {
     shares: &'a [Share],
     /// The first share with weight that brings a target in, or keeps it for its sessions.
     share_of: BTreeMap<Target, &'a Share>,
+    standby: BTreeSet<SocketAddr>,
 }
 
 impl<'a> Entries<'a> {
@@ -113,8 +189,8 @@ impl<'a> Entries<'a> {
             }
         }
         for share in shares {
-            for address in &share.draining {
-                share_of.entry(Target::Endpoint(*address)).or_insert(share);
+            for address in share.draining.iter().copied().chain(share.standby.addresses()) {
+                share_of.entry(Target::Endpoint(address)).or_insert(share);
             }
         }
         Entries {
@@ -124,6 +200,7 @@ impl<'a> Entries<'a> {
             record,
             shares,
             share_of,
+            standby: shares.iter().flat_map(|share| share.standby.addresses()).collect(),
         }
     }
 
@@ -164,7 +241,7 @@ impl<'a> Entries<'a> {
             Target::Reject(index) => {
                 let share = self.shares.get(usize::from(index));
                 let origin = share.map(|share| match share.targets.as_slice() {
-                    [] => share.origin.clone(),
+                    [] if share.standby.endpoints.is_empty() => share.origin.clone(),
                     _ => format!("{}: its endpoints are down, or being prepared", share.origin),
                 });
                 Entry::Reject {
@@ -192,6 +269,8 @@ impl<'a> Entries<'a> {
         } else if is_masked || record.health.down.binary_search(&address).is_ok() {
             // Also while it is being drained: its flows go elsewhere rather than nowhere.
             Standing::Down
+        } else if self.standby.contains(&address) {
+            Standing::Standby
         } else if record.draining.binary_search(&address).is_err() {
             Standing::Leaving
         } else if self.state.is_closing(address) {

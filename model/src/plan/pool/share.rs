@@ -11,7 +11,8 @@ use crate::health::Exclusion;
 use crate::kind::Kind;
 use crate::object::Object;
 use crate::resource::{
-    AnyRoute, Backend, BackendRef, EndpointConditions, EndpointSlice, HealthCheck, IpProtocol, Service, ServicePort,
+    AnyRoute, Backend, BackendRef, BackendStandby, EndpointConditions, EndpointSlice, HealthCheck, IpProtocol, Service,
+    ServicePort, StandbyMode,
 };
 use crate::sealing::Sealer;
 use crate::state::State;
@@ -27,6 +28,8 @@ pub(super) struct Share {
     pub(super) targets: Vec<(Target, u64)>,
     /// Endpoints that keep the sessions they have and take no new ones, ascending; none of them is in `targets`.
     pub(super) draining: Vec<SocketAddr>,
+    /// Endpoints that replace `targets` while none of those is up.
+    pub(super) standby: StandbyEndpoints,
     /// Where the targets come from, or why there are none.
     pub(super) origin: String,
     /// What policies set for the targets.
@@ -35,6 +38,31 @@ pub(super) struct Share {
     pub(super) health: Option<Exclusion>,
     /// Over how long an endpoint takes its weight, in milliseconds; `None` for at once.
     pub(super) window_ms: Option<u64>,
+}
+
+/// The standby endpoints of a backendRef.
+#[derive(Clone, Debug, Default)]
+pub(super) struct StandbyEndpoints {
+    /// Those that have weight and are not drained, in the order of the Backend.
+    pub(super) endpoints: Vec<(SocketAddr, u64)>,
+    pub(super) settings: BackendStandby,
+}
+
+impl StandbyEndpoints {
+    pub(super) fn addresses(&self) -> impl Iterator<Item = SocketAddr> {
+        self.endpoints.iter().map(|(address, _)| *address)
+    }
+
+    /// Those that replace the primary endpoints, out of the usable ones.
+    pub(super) fn replacements(&self, is_usable: impl Fn(SocketAddr) -> bool) -> Vec<(Target, u64)> {
+        let count = match self.settings.mode {
+            StandbyMode::All => usize::MAX,
+            StandbyMode::First => 1,
+        };
+        let usable = self.endpoints.iter().filter(|(address, _)| is_usable(*address));
+        let targets = usable.map(|(address, weight)| (Target::Endpoint(*address), *weight));
+        targets.take(count).collect()
+    }
 }
 
 /// The shares of a route's rule, in the order of its backendRefs. Only the first rule is served.
@@ -70,11 +98,28 @@ impl Share {
         self.draining.dedup();
     }
 
+    /// Moves the standby endpoints with weight out of the targets.
+    fn separate_standby(&mut self, standby: &BTreeSet<SocketAddr>, settings: BackendStandby) {
+        if self.weight == 0 {
+            return;
+        }
+        let mut endpoints = Vec::new();
+        self.targets.retain(|&(target, weight)| match target {
+            Target::Endpoint(address) if weight > 0 && standby.contains(&address) => {
+                endpoints.push((address, weight));
+                false
+            }
+            Target::Endpoint(_) | Target::Reject(_) => true,
+        });
+        self.standby = StandbyEndpoints { endpoints, settings };
+    }
+
     fn refused(backend: &BackendRef, problem: String) -> Share {
         Share {
             weight: u64::from(backend.weight),
             targets: Vec::new(),
             draining: Vec::new(),
+            standby: StandbyEndpoints::default(),
             origin: problem,
             upstream: Arc::default(),
             health: None,
@@ -108,6 +153,7 @@ fn share(
         weight: u64::from(backend.weight),
         targets: found.targets(),
         draining: found.draining.into_iter().collect(),
+        standby: StandbyEndpoints::default(),
         origin,
         upstream: Arc::new(Upstream {
             settings,
@@ -119,7 +165,12 @@ fn share(
         window_ms: health.and_then(HealthCheck::slow_start_ms),
     };
     share.keep_weightless();
-    if share.targets.iter().all(|(_, weight)| *weight == 0) {
+    if let Referent::Backend(backend, _) = referent
+        && backend.spec.sets_standby()
+    {
+        share.separate_standby(&standby_of(state, backend), backend.spec.standby);
+    }
+    if share.standby.endpoints.is_empty() && share.targets.iter().all(|(_, weight)| *weight == 0) {
         // What it has to keep is kept: only new sessions are refused.
         share.targets.clear();
         share.origin.push_str(": it has no ready endpoint with weight");
@@ -277,4 +328,13 @@ fn of_backend(state: &State, backend: &Backend, port: Option<u16>) -> Found {
         draining.remove(address);
     }
     Found { ready, draining }
+}
+
+/// The addresses of a Backend's endpoints with `backup: true`.
+fn standby_of(state: &State, backend: &Backend) -> BTreeSet<SocketAddr> {
+    let mut standby = Backend::default();
+    let endpoints = backend.spec.endpoints.iter().filter(|endpoint| endpoint.backup);
+    standby.spec.endpoints.extend(endpoints.cloned());
+    let endpoints = state.endpoints_of_backend(&standby).into_iter();
+    endpoints.map(|(address, _)| address).collect()
 }

@@ -7,12 +7,12 @@ use std::time::Duration;
 
 use guideway_maglev::{Target, flatten};
 
-use super::share::{Share, shares};
+use super::share::{Share, StandbyEndpoints, shares};
 use crate::health::{Exclusion, Watched};
 use crate::kind::Kind;
 use crate::object::ObjectKey;
 use crate::plan::{Affinity, AffinityKind};
-use crate::resource::AnyRoute;
+use crate::resource::{AnyRoute, Failback};
 use crate::state::State;
 use crate::state::index::AttachPoint;
 use crate::state::pools::WeightedList;
@@ -27,7 +27,7 @@ const UDP_IDLE: Duration = Duration::from_secs(60);
 /// What a pool should be.
 pub(crate) struct Wants {
     refs: Vec<Wanted>,
-    /// Endpoints that keep the sessions they have, ascending.
+    /// Endpoints that may have sessions without being in a table, ascending: draining and standby ones.
     pub(crate) draining: Arc<[SocketAddr]>,
     /// How long what stands behind a pin can be silent, in milliseconds.
     pub(crate) idle_ms: u64,
@@ -37,8 +37,9 @@ pub(crate) struct Wants {
 struct Wanted {
     weight: u64,
     targets: Vec<(Target, u64)>,
-    /// Endpoints that keep the sessions they have: they are checked for these.
+    /// Draining and standby endpoints: they are checked too.
     draining: Vec<SocketAddr>,
+    standby: StandbyEndpoints,
     health: Option<Exclusion>,
     /// Over how long an endpoint takes its weight, in milliseconds; `None` for at once.
     window_ms: Option<u64>,
@@ -65,7 +66,7 @@ impl Wants {
         let mut excluded = BTreeSet::new();
         for wanted in &self.refs {
             let Some(health) = &wanted.health else { continue };
-            let endpoints = health.excluded(&wanted.targets, &is_down).into_iter();
+            let endpoints = wanted.excluded(health, &is_down).into_iter();
             excluded.extend(endpoints.map(|endpoint| health.watched(endpoint)));
         }
         excluded
@@ -132,9 +133,7 @@ impl Wants {
     /// backendRef keeps its share.
     pub(crate) fn weighted(&self, excluded: &BTreeSet<Watched>, ramp: &Ramp) -> WeightedList {
         let refs = self.refs.iter().map(|wanted| {
-            let targets = wanted.targets.iter().copied();
-            let health = wanted.health.as_ref().filter(|_| !excluded.is_empty());
-            let targets = targets.filter(|(target, _)| takes(excluded, health, *target));
+            let targets = wanted.members(excluded).into_iter();
             let starts = wanted.window_ms.is_some() && !ramp.is_over();
             let parts = |target: Target| match target.canonical() {
                 Target::Endpoint(endpoint) if starts => ramp.parts(endpoint),
@@ -146,20 +145,76 @@ impl Wants {
         let refs: Vec<(u64, Vec<(Target, u64)>)> = refs.collect();
         flatten(&refs).into()
     }
+
+    /// The standby endpoints of all backendRefs.
+    pub(crate) fn standby(&self) -> impl Iterator<Item = SocketAddr> {
+        self.refs.iter().flat_map(|wanted| wanted.standby.addresses())
+    }
+
+    /// The standby endpoints and the checks of the primary endpoints, for each backendRef with `failback: Close`.
+    pub(crate) fn closed_on_failback(&self) -> Vec<(Vec<SocketAddr>, Vec<Watched>)> {
+        let closing = self.refs.iter().filter(|wanted| {
+            wanted.standby.settings.failback == Failback::Close && !wanted.standby.endpoints.is_empty()
+        });
+        let checked = closing.filter_map(|wanted| {
+            let health = wanted.health.as_ref()?;
+            let primaries = wanted.primaries().map(|endpoint| health.watched(endpoint));
+            Some((wanted.standby.addresses().collect(), primaries.collect()))
+        });
+        checked.collect()
+    }
 }
 
 impl Wanted {
     /// Whether an endpoint of it is up that new sessions go to.
     fn has_up(&self, is_down: impl Fn(&Watched) -> bool) -> bool {
         let mut weighted = self.targets.iter().filter(|(_, weight)| self.weight > 0 && *weight > 0);
-        weighted.any(|(target, _)| self.is_up(*target, &is_down))
+        let mut standby = self.standby.addresses().map(Target::Endpoint);
+        weighted.any(|(target, _)| self.is_up(*target, &is_down)) || standby.any(|target| self.is_up(target, &is_down))
+    }
+
+    /// Its endpoints with weight that are not standby endpoints.
+    fn primaries(&self) -> impl Iterator<Item = SocketAddr> {
+        self.targets.iter().filter_map(|&(target, weight)| match target {
+            Target::Endpoint(address) if weight > 0 => Some(address),
+            Target::Endpoint(_) | Target::Reject(_) => None,
+        })
+    }
+
+    /// The endpoints that health leaves out. A standby endpoint that is up goes before panic mode.
+    fn excluded(&self, health: &Exclusion, is_down: impl Fn(&Watched) -> bool) -> BTreeSet<SocketAddr> {
+        let mut excluded = health.excluded(&self.targets, &is_down);
+        if self.standby.endpoints.is_empty() {
+            return excluded;
+        }
+        let is_out = |endpoint: &SocketAddr| is_down(&health.watched(*endpoint));
+        let (down, up): (Vec<SocketAddr>, Vec<SocketAddr>) = self.standby.addresses().partition(is_out);
+        if !up.is_empty() && self.primaries().all(|endpoint| is_out(&endpoint)) {
+            excluded.extend(self.primaries());
+        }
+        let panics = up.is_empty() && self.primaries().next().is_none() && health.panic_percent != Some(0);
+        if !panics {
+            excluded.extend(down);
+        }
+        excluded
+    }
+
+    /// Its targets in the tables while `excluded` is left out: the standby endpoints if no primary one with weight remains.
+    fn members(&self, excluded: &BTreeSet<Watched>) -> Vec<(Target, u64)> {
+        let health = self.health.as_ref().filter(|_| !excluded.is_empty());
+        let mut members = self.targets.clone();
+        members.retain(|(target, _)| takes(excluded, health, *target));
+        if members.iter().all(|(_, weight)| *weight == 0) {
+            let is_usable = |address: SocketAddr| takes(excluded, health, Target::Endpoint(address));
+            members.extend(self.standby.replacements(is_usable));
+        }
+        members
     }
 
     /// Where new sessions go while this is left out.
     fn taking(&self, excluded: &BTreeSet<Watched>) -> BTreeSet<Target> {
-        let weighted = self.targets.iter().filter(|(_, weight)| *weight > 0);
-        let taking = weighted.filter(|(target, _)| takes(excluded, self.health.as_ref(), *target));
-        taking.map(|(target, _)| *target).collect()
+        let weighted = self.members(excluded).into_iter().filter(|(_, weight)| *weight > 0);
+        weighted.map(|(target, _)| target).collect()
     }
 
     fn is_up(&self, target: Target, is_down: impl Fn(&Watched) -> bool) -> bool {
@@ -181,13 +236,17 @@ fn takes(excluded: &BTreeSet<Watched>, health: Option<&Exclusion>, target: Targe
 
 /// What the pool of a route's first rule should be. `originates_tls` says whether BackendTLSPolicies apply to it.
 pub(crate) fn wants(state: &State, route: &AnyRoute<'_>, originates_tls: bool) -> Wants {
-    let shares = shares(state, route, originates_tls, None);
+    let mut shares = shares(state, route, originates_tls, None);
+    for share in &mut shares {
+        share.draining.extend(share.standby.addresses());
+    }
     let draining: BTreeSet<SocketAddr> = shares.iter().flat_map(|share| share.draining.iter().copied()).collect();
     let idle = idle(affinity(state, route), &shares).as_millis();
     let refs = shares.into_iter().map(|share| Wanted {
         weight: share.weight,
         targets: share.targets,
         draining: share.draining,
+        standby: share.standby,
         health: share.health,
         window_ms: share.window_ms,
     });

@@ -5,6 +5,7 @@ use std::time::Duration;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use crate::format::is_label_value;
 use crate::meta::is_default;
 use crate::plan::{Affinity, AffinityKind, Replication};
 use crate::resource::time_span::{SpanBounds, TimeSpan};
@@ -51,6 +52,11 @@ pub struct ClientIpAffinity {
     /// How long a client keeps its endpoint after its last session has ended. Default 3h.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub timeout: Option<TimeSpan>,
+    /// Name of an affinity group. Routes whose policies in this namespace name the same group keep a client on one server (IP
+    /// address) across their ports and protocols. Default: each listener port and protocol has its own affinity.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(length(min = 1, max = 63))]
+    pub group: Option<String>,
 }
 
 /// Which affinity entries are replicated to all nodes.
@@ -70,6 +76,7 @@ impl Default for ClientIpAffinity {
             ipv4_prefix_length: 32,
             ipv6_prefix_length: 64,
             timeout: None,
+            group: None,
         }
     }
 }
@@ -100,6 +107,15 @@ impl BackendAffinity {
     pub(super) fn check(&self, path: &str, faults: &mut Faults) {
         if let Some(client) = &self.client_ip {
             SpanBounds::LAST.check(client.timeout.as_ref(), &format!("{path}.clientIP.timeout"), faults);
+            if let Some(group) = &client.group
+                && !is_label_value(group)
+            {
+                faults.invalid_text(
+                    format!("{path}.clientIP.group"),
+                    group,
+                    "must be letters, digits, '-', '_' and '.', starting and ending with a letter or digit",
+                );
+            }
         }
         if self.affinity_type == AffinityType::ClientIP {
             return;
