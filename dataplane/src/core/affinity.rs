@@ -17,7 +17,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use guideway_model::pin::{PinKey, PoolNumber};
-use guideway_model::plan::{AffinityKind, Choice, Entry, KeyKind, NoChoice, Pool, Why};
+use guideway_model::plan::{AffinityKind, Choice, KeyKind, NoChoice, Pool, Why};
 
 use crate::core::desired_pins::{Move, PROVEN};
 use crate::core::flow_table::FlowTable;
@@ -41,6 +41,8 @@ pub struct Affinities {
     unproven: BTreeSet<(Micros, u32)>,
     capacity: usize,
     shed: u64,
+    /// How often an entry has been given an endpoint.
+    serial: u64,
     /// Needs that began, moved or ended; for the caller to take.
     pub moves: Vec<Move>,
 }
@@ -54,6 +56,8 @@ struct Client {
     /// Chooses in the tables of its pool.
     choice_hash: u64,
     endpoint: SocketAddr,
+    /// When it got its endpoint: in an affinity group the newest entry of a client counts.
+    serial: u64,
     sessions: u32,
     /// The endpoint has accepted a session of this client, and has not left since.
     settled: bool,
@@ -73,7 +77,7 @@ pub struct Asker<'a> {
     pub pool: &'a Pool,
     /// The client in that pool.
     pub key: PinKey,
-    /// Finds the entry; of clients of one shard.
+    /// Finds the entry; of clients of one shard. The same for a client in all pools of an affinity group.
     pub hash: u64,
     /// Chooses in the pool's tables.
     pub choice_hash: u64,
@@ -102,6 +106,7 @@ impl Affinities {
             unproven: BTreeSet::new(),
             capacity,
             shed: 0,
+            serial: 0,
             moves: Vec::new(),
         }
     }
@@ -111,18 +116,34 @@ impl Affinities {
     /// # Errors
     /// It goes nowhere.
     pub fn take(&mut self, asker: Asker<'_>, now: Micros, disputes: &Disputes<'_>) -> Result<Taken, NoChoice> {
+        self.take_with(asker, now, disputes, |choice| choice)
+    }
+
+    /// As [`Affinities::take`]. If no entry decides, `select` makes the final choice out of that of pins and tables.
+    ///
+    /// # Errors
+    /// It goes nowhere.
+    pub fn take_with(
+        &mut self,
+        asker: Asker<'_>,
+        now: Micros,
+        disputes: &Disputes<'_>,
+        select: impl FnOnce(Choice) -> Choice,
+    ) -> Result<Taken, NoChoice> {
         let found = self.find(&asker, now);
+        let own = found.and_then(|key| asker.pool.entry(self.clients.get(key)?.endpoint));
+        let own = own.filter(|entry| asker.pool.keeps_clients(*entry));
+        let choice = match self.newest_in_group(&asker, now).or(own) {
+            Some(entry) => Choice {
+                entry,
+                why: Why::Affinity,
+            },
+            None => select(asker.pool.choose(KeyKind::Client, asker.choice_hash, asker.pinned)?),
+        };
+        let endpoint = asker.pool.address(choice.entry).ok_or(NoChoice::NoEndpoint)?;
         if let Some(key) = found
             && let Some(client) = self.clients.get_mut(key)
         {
-            let entry = asker.pool.entry(client.endpoint);
-            let (choice, endpoint) = match entry.filter(|entry| asker.pool.is_ready(*entry)) {
-                Some(entry) => {
-                    let why = Why::Affinity;
-                    (Choice { entry, why }, client.endpoint)
-                }
-                None => asker.choose()?,
-            };
             if client.sessions == 0 {
                 self.idle.remove(&(client.ends, key.index));
             }
@@ -140,7 +161,6 @@ impl Affinities {
                 unsettled,
             });
         }
-        let (choice, endpoint) = asker.choose()?;
         let place = self.insert(&asker, endpoint, disputes);
         Ok(Taken {
             choice,
@@ -269,6 +289,25 @@ impl Affinities {
         Some(key)
     }
 
+    /// The endpoint on the server of the client's newest entry in the pool's affinity group, of those that the pool can follow.
+    fn newest_in_group(&self, asker: &Asker<'_>, now: Micros) -> Option<u16> {
+        let group = asker.pool.group.as_ref()?;
+        let followed = group.pools.iter().filter_map(|&pool| {
+            let key = PinKey { pool, ..asker.key };
+            let is = |index| self.clients.tenant(index).is_some_and(|client| client.key == key);
+            let client = self.clients.tenant(self.table.find(asker.hash, is)?)?;
+            if client.sessions == 0 && client.ends <= now {
+                return None;
+            }
+            // The pool's own entry also names the port.
+            let same = asker.pool.entry(client.endpoint).filter(|_| key == asker.key);
+            let entry = same.filter(|entry| asker.pool.keeps_clients(*entry));
+            let entry = entry.or_else(|| asker.pool.entry_on(client.endpoint.ip(), asker.choice_hash))?;
+            Some((client.serial, entry))
+        });
+        followed.max().map(|(_, entry)| entry)
+    }
+
     /// A new entry. In a full table the idle one that would end first makes room; without an idle one there is none.
     fn insert(&mut self, asker: &Asker<'_>, endpoint: SocketAddr, disputes: &Disputes<'_>) -> Option<Key> {
         if self.clients.len() >= self.capacity {
@@ -277,11 +316,13 @@ impl Affinities {
             let oldest = self.clients.key(oldest)?;
             self.forget(oldest);
         }
+        self.serial += 1;
         let key = self.clients.insert(Client {
             key: asker.key,
             hash: asker.hash,
             choice_hash: asker.choice_hash,
             endpoint,
+            serial: self.serial,
             sessions: 1,
             settled: false,
             needed: false,
@@ -315,6 +356,8 @@ impl Affinities {
         let Some(client) = self.clients.get_mut(key) else {
             return;
         };
+        self.serial += 1;
+        client.serial = self.serial;
         let before = std::mem::replace(&mut client.endpoint, endpoint);
         if let Some(proven) = client.proven.take() {
             self.unproven.remove(&(proven, key.index));
@@ -354,20 +397,10 @@ impl Affinities {
     }
 }
 
-impl Asker<'_> {
-    fn choose(&self) -> Result<(Choice, SocketAddr), NoChoice> {
-        let choice = self.pool.choose(KeyKind::Client, self.choice_hash, self.pinned)?;
-        match self.pool.entries.get(usize::from(choice.entry)) {
-            Some(Entry::Endpoint { address, .. }) => Ok((choice, *address)),
-            Some(Entry::Reject { .. }) | None => Err(NoChoice::NoEndpoint),
-        }
-    }
-}
-
 /// Whether clients stay with an endpoint. No session follows a pin to one that takes nothing new, and such a pin would hide
 /// that of the node through which the client went elsewhere.
 fn keeps(pool: &Pool, endpoint: SocketAddr) -> bool {
-    let takes_new = || pool.entry(endpoint).is_some_and(|entry| pool.is_ready(entry));
+    let takes_new = || pool.entry(endpoint).is_some_and(|entry| pool.keeps_clients(entry));
     matches!(pool.affinity.kind, AffinityKind::ClientIp { .. }) && takes_new()
 }
 

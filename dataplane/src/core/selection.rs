@@ -6,6 +6,8 @@ use guideway_model::plan::{Choice, Entry, KeyKind, NoChoice, Pool, Why};
 
 use crate::core::close_reason::CloseReason;
 
+mod standby;
+
 /// One attempt to reach an endpoint.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Attempt {
@@ -205,6 +207,9 @@ pub fn next(
         }
     }
     let slow = failed.slow + u8::from(is_slow);
+    if pool.standby.is_some() {
+        return standby::next(pool, hash, Attempt { slow, ..failed }, failure, limits);
+    }
     if failed.number >= limits.tries || slow >= limits.slow_tries {
         return None;
     }
@@ -224,17 +229,18 @@ fn along(pool: &Pool, hash: u64, failed: Attempt) -> Option<u16> {
     along_to(pool, hash, failed, |_| true)
 }
 
-/// The same attempt, or where its endpoint is to be avoided the first one along the tables that is not. Where all are, or
+/// The same attempt, or where its endpoint is to be avoided the first one along the tables, or else on standby, that is not.
+/// Where all are, or
 /// there is no other, it stays: rather an endpoint that may not answer than none.
 pub fn avoiding(pool: &Pool, hash: u64, attempt: Attempt, avoid: impl Fn(u16) -> bool) -> Attempt {
     if !avoid(attempt.entry) {
         return attempt;
     }
-    match along_to(pool, hash, attempt, |entry| !avoid(entry)) {
+    match standby::along(pool, hash, attempt, |entry| !avoid(entry)) {
         Some(entry) => Attempt {
             entry,
             sources_tried: 0,
-            why: Why::Redispatch,
+            why: standby::why(pool, entry),
             ..attempt
         },
         None => attempt,

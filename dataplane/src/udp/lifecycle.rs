@@ -1,15 +1,19 @@
 //! Opens and closes UDP flows.
 
+mod per_datagram;
+
 use std::net::SocketAddr;
 use std::os::fd::OwnedFd;
 use std::rc::Rc;
 use std::sync::atomic::Ordering;
 
+use guideway_model::plan::Why;
 use rustix::event::epoll::{self, EventData, EventFlags};
 
 use super::{Arrival, Flows};
 use crate::admission::flow::FlowGuard;
 use crate::core::close_reason::CloseReason;
+use crate::core::desired_pins::PROVEN;
 use crate::core::drops::DropReason;
 use crate::core::flow::{Choice, Event, Flow, Step};
 use crate::core::retry_buffer::Last;
@@ -17,6 +21,7 @@ use crate::core::selection::{self, Attempt, ConnectFailure, TryLimits};
 use crate::core::session::Side;
 use crate::core::slab::Key;
 use crate::core::stale::QUIET;
+use crate::core::time::Micros;
 use crate::core::wheel::Link;
 use crate::io::sockets;
 use crate::io::token::Token;
@@ -43,6 +48,18 @@ struct Chosen {
     /// The hash that chose.
     hash: u64,
     first: First,
+}
+
+impl Record {
+    /// The attempt that redispatch continues from. A flow that has been on a standby endpoint for a while starts again with the
+    /// primary endpoints, which may be back.
+    fn refused_attempt(&self, now: Micros) -> Attempt {
+        let mut attempt = self.attempt;
+        if attempt.why == Why::Standby && now.since(self.opened) >= PROVEN {
+            attempt.first = attempt.entry;
+        }
+        attempt
+    }
 }
 
 impl Flows {
@@ -111,6 +128,10 @@ impl Flows {
     ) -> Option<Key> {
         let lane = Rc::clone(&self.doors.get(arrival.door)?.lane);
         if arrival.guard.is_none() && !self.serves(arrival, &lane) {
+            return None;
+        }
+        if lane.lane.is_per_datagram() && !arrival.id.is_split() {
+            self.split(ring, arrival, &lane);
             return None;
         }
         match self.shared.udp.directory.claim(arrival.id, hash, self.seat) {
@@ -338,7 +359,13 @@ impl Flows {
                     TryLimits::NONE
                 };
                 let refused = (ConnectFailure::Refused, false);
-                let next = lane.next(choice_hash, record.attempt, refused, &self.shared, limits);
+                let next = lane.next(
+                    choice_hash,
+                    record.refused_attempt(self.clock.now()),
+                    refused,
+                    &self.shared,
+                    limits,
+                );
                 // When every endpoint has refused it, it is lost: the client may ask again.
                 if arrival.returned && next.is_none() {
                     let datagrams = arrival.datagrams() as usize;

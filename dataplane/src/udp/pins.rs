@@ -25,7 +25,7 @@ impl Flows {
         let Some(pin) = record.pin_needed(Some(why), &self.shared) else {
             return;
         };
-        if why == Why::Redispatch {
+        if why == Why::Redispatch || (why == Why::Standby && record.attempt.number > 1) {
             record.pin = Pin::Later;
             let look = record.next_look(self.clock.now());
             self.wheel.disarm(&mut self.records, key.index);
@@ -102,9 +102,9 @@ impl Record {
         }
     }
 
-    /// One that lost its endpoint has no say in where its client goes.
+    /// One that lost its endpoint has no say in where its client goes, nor has one of several that share a sender's datagrams.
     fn pin_needed(&self, why: Option<Why>, shared: &Shared) -> Option<PinKey> {
-        if self.flow.state() == State::Removed {
+        if self.flow.state() == State::Removed || self.id.is_split() {
             return None;
         }
         let lane = &self.lane.lane;

@@ -1,0 +1,104 @@
+//! Per-datagram balancing: a sender has one flow for each endpoint, and its datagrams take them in turn.
+//!
+//! These are ordinary flows whose ids also name an entry of the pool. So they have their own sockets, PROXY headers, limits and
+//! drains, and the lookup of other flows does not change. A flow that is refused is not redispatched, since it would never return:
+//! its endpoint is suspended for a while instead.
+
+use std::rc::Rc;
+
+use super::Chosen;
+use crate::core::close_reason::CloseReason;
+use crate::core::drops::DropReason;
+use crate::core::flow::{Event, State};
+use crate::core::selection::{Attempt, ConnectFailure};
+use crate::core::slab::Key;
+use crate::io::send_batch;
+use crate::io::uring::reactor::Reactor;
+use crate::listener::First;
+use crate::udp::listener_socket::UdpListenerState;
+use crate::udp::{Arrival, Flows, Piece};
+
+impl Flows {
+    /// Queues each datagram of an arrival for the flow of the next endpoint.
+    #[inline(never)]
+    pub(super) fn split(&mut self, ring: &mut Option<Reactor>, arrival: &Arrival, lane: &Rc<UdpListenerState>) {
+        for place in send_batch::datagrams(arrival.place.clone(), arrival.segment) {
+            let mut single = Arrival {
+                door: arrival.door,
+                id: arrival.id,
+                place,
+                segment: None,
+                handed: arrival.handed,
+                returned: arrival.returned,
+                guard: None,
+            };
+            if let Some(flow) = self.next_flow(ring, &mut single, lane) {
+                self.pieces.push(Piece {
+                    flow: Some(flow),
+                    place: single.place,
+                    segment: None,
+                });
+            }
+        }
+    }
+
+    /// The flow for one datagram, found or opened. The loop ends, since each further round has reset a refused flow.
+    fn next_flow(
+        &mut self,
+        ring: &mut Option<Reactor>,
+        single: &mut Arrival,
+        lane: &Rc<UdpListenerState>,
+    ) -> Option<Key> {
+        loop {
+            let attempt = match lane.lane.choose_for_datagram(&self.shared, self.clock.now()) {
+                Ok(attempt) => attempt,
+                Err(reason) => {
+                    self.ledger.dropped(lane, DropReason::refused(reason), 1);
+                    return None;
+                }
+            };
+            single.id = single.id.split(attempt.entry);
+            let hash = single.id.hash(self.shared.udp.seed);
+            if let Some(key) = self.find(single.id, hash) {
+                if self.check_split(ring, key, attempt, lane) {
+                    return self.meet(ring, single);
+                }
+                if self.has(key) {
+                    continue;
+                }
+            }
+            let first = First::free(attempt);
+            let key = self.meet_new(ring, single, hash, Some(Chosen { hash, first }))?;
+            if self.records.get(key)?.attempt.entry != attempt.entry {
+                // This node could not even connect a socket to the endpoint.
+                lane.lane.suspend(attempt.entry, self.clock.now());
+            }
+            return Some(key);
+        }
+    }
+
+    /// Whether a flow can carry a datagram to the endpoint of `attempt`. One that leads elsewhere, because the pool has changed, is
+    /// closed. If its endpoint has refused a datagram, that is suspended, and the flow is ready for the next try.
+    fn check_split(&mut self, ring: &mut Option<Reactor>, key: Key, attempt: Attempt, lane: &UdpListenerState) -> bool {
+        let now = self.clock.now();
+        let Some(record) = self.records.get_mut(key) else {
+            return false;
+        };
+        let endpoint = lane.lane.pool().and_then(|pool| pool.address(attempt.entry));
+        if endpoint != Some(record.endpoint.address) || record.flow.state() == State::Removed {
+            self.close(ring, key, CloseReason::EndpointGone);
+            return false;
+        }
+        if record.flow.state() != State::Silent {
+            return true;
+        }
+        record.flow.on(Event::Kept, now);
+        // Nobody has received the PROXY header of the first datagram.
+        self.head(key);
+        lane.lane.suspend(attempt.entry, now);
+        if let Some(suspect) = lane.lane.suspect(attempt, ConnectFailure::Refused) {
+            self.shared.suspect(suspect);
+        }
+        false
+    }
+}
