@@ -5,6 +5,7 @@ mod alpn;
 mod architecture;
 mod bad_input;
 mod bad_store;
+mod balancing;
 mod chaos;
 mod client_certificates;
 mod contract;

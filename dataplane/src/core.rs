@@ -20,6 +20,7 @@ pub(crate) mod plan_change;
 pub mod port_set;
 pub mod proxy_protocol;
 pub mod retry_buffer;
+pub mod scheduler;
 pub mod selection;
 pub mod session;
 pub mod slab;

@@ -1,5 +1,6 @@
 //! Per-worker listener state: endpoint selection and counters.
 
+mod balancing;
 pub(crate) mod proxy_policy;
 pub(crate) mod service;
 pub(crate) mod session_ids;
@@ -28,6 +29,7 @@ use crate::core::selection::{self, Attempt, ConnectFailure, TryLimits};
 use crate::core::stale;
 use crate::core::time::Micros;
 use crate::io::sockets::tuning::Tuning;
+use crate::listener::balancing::Balancer;
 use crate::listener::proxy_policy::ProxyPolicy;
 use crate::listener::settings::SessionSettings;
 use crate::state::Shared;
@@ -60,6 +62,7 @@ pub(crate) struct ListenerState {
     credentials: OnceCell<Arc<Credentials>>,
     /// The lane of the same listener and route under a later plan.
     successor: OnceCell<Rc<ListenerState>>,
+    balancer: Balancer,
 }
 
 /// An endpoint of a lane.
@@ -137,6 +140,7 @@ impl ListenerState {
             endpoints: RefCell::new(vec![None; pool.map_or(0, |pool| pool.entries.len())].into_boxed_slice()),
             credentials: OnceCell::new(),
             successor: OnceCell::new(),
+            balancer: Balancer::default(),
         });
         if let Some(before) = same_names
             && before.settings.guard == lane.settings.guard
@@ -165,7 +169,7 @@ impl ListenerState {
 
     /// Whether the endpoint of an attempt takes new sessions.
     pub(crate) fn takes(&self, attempt: Attempt) -> bool {
-        self.pool().is_some_and(|pool| pool.is_ready(attempt.entry))
+        self.pool().is_some_and(|pool| pool.is_ready(attempt.entry) || pool.is_standby(attempt.entry))
     }
 
     /// The same attempt in the lane that came after.
@@ -273,6 +277,9 @@ impl ListenerState {
         };
         let key = pool.flow_key(self.socket, client);
         let hash = key.hash(self.seed);
+        if !pool.is_plain() {
+            return (hash, self.choose_balanced(pool, (key, hash), shared, now, pinned));
+        }
         let kind = pool.key_kind(self.socket.protocol);
         let first: Result<First, CloseReason> = match kind {
             KeyKind::Relayed => selection::first(pool, kind, hash, None).map(First::free),

@@ -6,6 +6,7 @@ pub(crate) mod desired_pins;
 pub(crate) mod flows;
 pub(crate) mod inspect;
 pub(crate) mod limits;
+pub(crate) mod schedulers;
 mod unhealthy;
 pub(crate) mod watch;
 
@@ -37,6 +38,7 @@ use crate::state::desired_pins::Needs;
 use crate::state::flows::Udp;
 use crate::state::inspect::Inquiry;
 use crate::state::limits::SharedLimits;
+use crate::state::schedulers::Schedulers;
 use crate::state::unhealthy::UnhealthySet;
 use crate::state::watch::Watch;
 use crate::telemetry::access_log::AccessLog;
@@ -87,6 +89,7 @@ pub(crate) struct Shared {
     /// Endpoints that this node leaves out for what its sessions meet there.
     pub(crate) ejections: Arc<Ejections>,
     pub(crate) affinity: Affinity,
+    pub(crate) schedulers: Schedulers,
     pub(crate) guards: SharedLimits,
     pub(crate) watch: Watch,
     pub(crate) binds: Mutex<BTreeMap<SocketKey, BindResult>>,

@@ -128,7 +128,7 @@ fn pool_impact(route: String, before: &Pool, after: &Pool) -> Option<PoolImpact>
         let now = after.entry(address).and_then(|entry| after.standing(entry));
         match now {
             None | Some(Standing::Leaving) => gone.push(address),
-            Some(Standing::Down) => {}
+            Some(Standing::Down | Standing::Standby) => {}
             Some(Standing::Draining | Standing::Closing) if standing == Standing::Ready => draining.push(address),
             Some(Standing::Draining | Standing::Closing | Standing::Ready) => {}
         }
@@ -171,12 +171,16 @@ pub fn effect(
     let hash = |pool: &Pool| pool.flow_key(socket, client).hash(seed);
     let standing = after.entry(endpoint).and_then(|entry| after.standing(entry));
     match (standing, kind) {
+        (Some(Standing::Standby), _) if !after.entry(endpoint).is_some_and(|entry| after.serves(entry)) => {
+            if relayed { Effect::Closed } else { Effect::Moved }
+        }
+        (Some(Standing::Standby), KeyKind::Relayed) => Effect::Stays,
         (Some(Standing::Ready | Standing::Draining | Standing::Closing), KeyKind::Relayed)
         | (Some(Standing::Draining | Standing::Closing), KeyKind::Client) => Effect::Stays,
         // Clients are remembered from their next session on.
         (Some(Standing::Ready), KeyKind::Client) if was != KeyKind::Client => Effect::Stays,
         (Some(Standing::Draining | Standing::Closing), KeyKind::Flow)
-        | (Some(Standing::Ready), KeyKind::Flow | KeyKind::Client) => {
+        | (Some(Standing::Ready | Standing::Standby), KeyKind::Flow | KeyKind::Client) => {
             let had = before.needs_pin(was, hash(before), endpoint);
             if after.needs_pin(kind, hash(after), endpoint) && !had {
                 Effect::Pinned

@@ -45,9 +45,11 @@ mod udp_route;
 pub use self::address_range::{AddressRange, InvalidAddressRange};
 pub use self::api_token::{ApiToken, ApiTokenSpec};
 pub use self::backend::{Backend, BackendEndpoint, BackendSpec, BackendStatus};
+pub use self::backend::{BackendStandby, Failback, StandbyMode};
 pub use self::backend_tls_policy::{
     BackendTlsPolicy, BackendTlsPolicySpec, BackendTlsValidation, SubjectAltName, SubjectAltNameType,
 };
+pub use self::backend_traffic_policy::{BackendLoadBalancer, LoadBalancerType, UdpBalancing};
 pub use self::backend_traffic_policy::{
     AffinityReplication, AffinityType, BackendAffinity, BackendProxyProtocol, BackendProxyUdp, BackendProxyVersion,
     BackendTcpTimeout, BackendTimeout, BackendTrafficPolicy, BackendTrafficPolicySpec, BackendUdp, CircuitBreaker,

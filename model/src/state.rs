@@ -26,6 +26,7 @@ mod dry_run;
 pub(crate) mod edges;
 mod events;
 mod exposure;
+mod failback;
 mod findings;
 mod generations;
 mod graces;
@@ -53,6 +54,7 @@ mod warnings;
 pub use self::apply::{BUILT_IN_CLASS, CONTROLLER_NAME, DEFAULT_NAMESPACE};
 pub use self::changes::{Change, ChangeKind, ChangesExpired};
 pub use self::events::{Event, Happening, Renaming, Sighting};
+pub use self::failback::DueFailback;
 pub use self::join_tokens::JoinTokenRecord;
 pub use self::snapshot::SnapshotDecodeError;
 

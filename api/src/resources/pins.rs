@@ -177,6 +177,10 @@ impl Pin {
                 client(parts),
                 parts.listener_port
             ),
+            None if parts.listener_port == 0 => format!(
+                "new sessions to the routes of the affinity group from the client-IP affinity prefix {} are",
+                parts.client
+            ),
             None => format!(
                 "new {protocol} sessions to port {} from the client-IP affinity prefix {} are",
                 parts.listener_port, parts.client

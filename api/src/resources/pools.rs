@@ -171,7 +171,7 @@ impl Found {
             listeners: self.listeners.iter().map(ListenerRef::from).collect(),
         };
         let prepared = self.pool.prepared.as_ref().map(|prepared| prepared.generation);
-        let status = shares(&self.pool).into_status(plan.generation, prepared);
+        let status = shares(&self.pool).into_status(&self.pool, plan.generation, prepared);
         let uid = format!("pool-{}-{}", self.pool.id.route.0, self.pool.id.rule);
         let metadata = Metadata::namespaced(&self.namespace, self.name(), uid);
         types::object(target, metadata, PoolBody { spec, status })

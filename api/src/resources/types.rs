@@ -177,6 +177,10 @@ pub(crate) enum ChoiceReason {
     Affinity,
     Grace,
     Redispatch,
+    Standby,
+    RoundRobin,
+    LeastConnections,
+    Datagram,
 }
 
 impl From<Why> for ChoiceReason {
@@ -188,6 +192,10 @@ impl From<Why> for ChoiceReason {
             Why::Affinity => Self::Affinity,
             Why::Grace => Self::Grace,
             Why::Redispatch => Self::Redispatch,
+            Why::Standby => Self::Standby,
+            Why::RoundRobin => Self::RoundRobin,
+            Why::LeastConnections => Self::LeastConnections,
+            Why::Datagram => Self::Datagram,
         }
     }
 }

@@ -281,6 +281,7 @@ pub(crate) fn share(config: Config) -> Result<Shared, StartError> {
             hears_keepalive: true,
         },
         sources: Sources::new(&config.source_addresses),
+        schedulers: Default::default(),
         driver,
         metrics,
         sessions: AtomicU64::new(0),

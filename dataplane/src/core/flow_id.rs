@@ -15,7 +15,7 @@ pub struct FlowId {
 }
 
 impl FlowId {
-    const LENGTH: usize = 40;
+    const LENGTH: usize = 42;
 
     /// The flow of `client` toward `dialled`; both of one family.
     pub fn new(client: SocketAddr, dialled: SocketAddr) -> FlowId {
@@ -25,16 +25,27 @@ impl FlowId {
         bytes[32..34].copy_from_slice(&client.port().to_be_bytes());
         bytes[34..36].copy_from_slice(&dialled.port().to_be_bytes());
         if let SocketAddr::V6(client) = client {
-            bytes[36..].copy_from_slice(&client.scope_id().to_be_bytes());
+            bytes[36..40].copy_from_slice(&client.scope_id().to_be_bytes());
         }
         FlowId { bytes }
+    }
+
+    /// The flow that carries this client's datagrams to one entry of the pool, under per-datagram balancing.
+    pub fn split(mut self, entry: u16) -> FlowId {
+        self.bytes[40..].copy_from_slice(&entry.saturating_add(1).to_be_bytes());
+        self
+    }
+
+    /// Whether it was made by [`FlowId::split`].
+    pub fn is_split(&self) -> bool {
+        self.bytes[40..] != [0, 0]
     }
 
     /// The client.
     pub fn client(&self) -> SocketAddr {
         let port = u16::from_be_bytes([self.bytes[32], self.bytes[33]]);
         let mut scope = [0; 4];
-        scope.copy_from_slice(&self.bytes[36..]);
+        scope.copy_from_slice(&self.bytes[36..40]);
         match self.address(0) {
             IpAddr::V4(address) => SocketAddr::from((address, port)),
             IpAddr::V6(address) => SocketAddrV6::new(address, port, 0, u32::from_be_bytes(scope)).into(),

@@ -5,13 +5,14 @@ use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use guideway_model::flow::FlowKey;
-use guideway_model::plan::{NoChoice, Pool};
+use guideway_model::plan::{Choice, NoChoice, Pool};
 
 use crate::core::affinity::{Affinities, Asker, Pools};
 use crate::core::selection::Attempt;
 use crate::core::slab::Key;
 use crate::core::time::Micros;
 use crate::state::Shared;
+use crate::state::schedulers::Counted;
 
 /// Parts with a lock each, at most.
 const SHARDS: usize = 64;
@@ -27,13 +28,14 @@ pub(crate) struct Affinity {
     capacity: usize,
 }
 
-/// A session's part in an entry, which ends with it.
+/// What a session holds until it ends: its part in an entry, and its place in the counts of least connections.
 #[derive(Debug)]
 pub(crate) struct Held {
     shared: Arc<Shared>,
     hash: u64,
-    place: Key,
+    place: Option<Key>,
     unsettled: bool,
+    counted: Option<Counted>,
 }
 
 /// How far a walk is.
@@ -78,18 +80,31 @@ pub(crate) fn take(
     choice_hash: u64,
     now: Micros,
 ) -> Result<(Attempt, Option<Box<Held>>), NoChoice> {
+    take_with(shared, pool, flow, choice_hash, now, |choice| choice)
+}
+
+/// As [`take`]. If no entry decides, `select` makes the final choice out of that of pins and tables.
+pub(crate) fn take_with(
+    shared: &Arc<Shared>,
+    pool: &Pool,
+    flow: FlowKey,
+    choice_hash: u64,
+    now: Micros,
+    select: impl FnOnce(Choice) -> Choice,
+) -> Result<(Attempt, Option<Box<Held>>), NoChoice> {
     let key = pool.pin_key(flow);
-    // The same client in another pool is another one.
-    let hash = choice_hash ^ u64::from(key.pool.0).wrapping_mul(0x9e37_79b9_7f4a_7c15);
+    // The same client in another pool is another one, but the entries of an affinity group must be in one shard.
+    let salt = if pool.group.is_some() { 0 } else { key.pool.0 };
+    let hash = choice_hash ^ u64::from(salt).wrapping_mul(0x9e37_79b9_7f4a_7c15);
     let asker = Asker {
         pool,
         key,
         hash,
         choice_hash,
-        pinned: shared.pinned(&key),
+        pinned: pool.pinned_in_group(flow, choice_hash, |key| shared.pinned(key)),
     };
     let mut shard = shared.affinity.of(hash);
-    let taken = shard.take(asker, now, &shared.disputes());
+    let taken = shard.take_with(asker, now, &shared.disputes(), select);
     pass_on(shared, &mut shard);
     drop(shard);
     let taken = taken?;
@@ -97,31 +112,52 @@ pub(crate) fn take(
         Box::new(Held {
             shared: Arc::clone(shared),
             hash,
-            place,
+            place: Some(place),
             unsettled: taken.unsettled,
+            counted: None,
         })
     });
     Ok((Attempt::first(taken.choice), held))
 }
 
 impl Held {
+    /// Adds a count to what a session holds, if anything.
+    pub(crate) fn counting(held: Option<Box<Held>>, shared: &Arc<Shared>, counted: Counted) -> Box<Held> {
+        let mut held = held.unwrap_or_else(|| {
+            Box::new(Held {
+                shared: Arc::clone(shared),
+                hash: 0,
+                place: None,
+                unsettled: false,
+                counted: None,
+            })
+        });
+        held.counted = Some(counted);
+        held
+    }
+
     /// The endpoint of an attempt accepted.
     pub(crate) fn settle(&mut self, endpoint: SocketAddr, redispatched: bool, now: Micros) {
+        if let Some(counted) = &mut self.counted {
+            counted.settle(endpoint);
+        }
+        let Some(place) = self.place else { return };
         if !self.unsettled && !redispatched {
             return;
         }
         self.unsettled = false;
         let mut shard = self.shared.affinity.of(self.hash);
-        shard.settle(self.place, endpoint, redispatched, now);
+        shard.settle(place, endpoint, redispatched, now);
         pass_on(&self.shared, &mut shard);
     }
 }
 
 impl Drop for Held {
     fn drop(&mut self) {
+        let Some(place) = self.place else { return };
         let now = self.shared.clock.now();
         let mut shard = self.shared.affinity.of(self.hash);
-        shard.release(self.place, now);
+        shard.release(place, now);
         pass_on(&self.shared, &mut shard);
     }
 }

@@ -5,6 +5,20 @@ use super::{Found, Row, applies, ignored, noted, select, warns};
 const BY_PROTOCOL: &str = "Gets a warning if no targeted listener has the protocol that it is for.";
 
 pub(super) const BACKEND: &[Row] = &[
+    applies("endpoints[]", "backup"),
+    warns(
+        "",
+        "standby",
+        |found| !select(found.object, "spec.endpoints[].backup").into_iter().any(|backup| backup == true),
+        "has no effect without an endpoint that has backup: true",
+    ),
+    applies("standby", "mode"),
+    warns(
+        "standby",
+        "failback",
+        |found| found.value == "Close" && found.object["spec"]["healthCheck"]["active"].is_null(),
+        "Close needs an active health check to close sessions; add one here, unless a BackendTrafficPolicy has it",
+    ),
     applies("endpoints[]", "ip hostname port weight"),
     ignored(
         "endpoints[]",
@@ -94,6 +108,9 @@ pub(super) const BACKEND_TRAFFIC_POLICY: &[Row] = &[
     ),
     applies("tcpKeepalive", "probes idleTime interval"),
     applies("udp", "idleTimeout mode expectedReplies"),
+    applies("udp", "balancing"),
+    applies("loadBalancer", "type"),
+    applies("affinity.clientIP", "group"),
     applies("affinity", "type replication"),
     applies("affinity.clientIP", "ipv4PrefixLength ipv6PrefixLength timeout"),
     applies("proxyProtocol", "version udp checksum"),

@@ -15,10 +15,12 @@ use crate::validation::Faults;
 
 mod affinity;
 mod circuit_breaker;
+mod load_balancer;
 mod proxy_protocol;
 
 pub use self::affinity::{AffinityReplication, AffinityType, BackendAffinity, ClientIpAffinity};
 pub use self::circuit_breaker::{CircuitBreaker, PerEndpointCircuitBreaker};
+pub use self::load_balancer::{BackendLoadBalancer, LoadBalancerType, UdpBalancing};
 pub use self::proxy_protocol::{BackendProxyProtocol, BackendProxyUdp, BackendProxyVersion};
 
 /// guideway.dev/v1alpha1 BackendTrafficPolicy.
@@ -51,6 +53,9 @@ pub struct BackendTrafficPolicySpec {
     /// Lifetime of UDP flows.
     #[serde(default, skip_serializing_if = "is_default")]
     pub udp: BackendUdp,
+    /// The load-balancing algorithm. Default: Maglev.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub load_balancer: BackendLoadBalancer,
     /// Session affinity.
     #[serde(default, skip_serializing_if = "is_default")]
     pub affinity: BackendAffinity,
@@ -109,6 +114,9 @@ pub struct BackendUdp {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1))]
     pub expected_replies: Option<u32>,
+    /// Whether an endpoint is selected for each flow or for each datagram.
+    #[serde(skip_serializing_if = "is_default")]
+    pub balancing: UdpBalancing,
 }
 
 /// Whether replies are expected on UDP flows.
@@ -201,6 +209,7 @@ impl Rules for BackendTrafficPolicy {
             keepalive.check("spec.tcpKeepalive", faults);
         }
         spec.affinity.check("spec.affinity", faults);
+        spec.check_balancing(faults);
         if let Some(health) = &spec.health_check {
             health.check("spec.healthCheck", faults);
         }

@@ -46,6 +46,9 @@ impl State {
     /// TCPRoute, TCPRoutes on Terminate listeners, a Service's `sessionAffinity`, and the Endpoints kind.
     pub const ENFORCED_SETTINGS: u32 = 7;
 
+    /// The level that introduced standby endpoints, `loadBalancer`, affinity groups and per-datagram balancing.
+    pub const BALANCING: u32 = 7;
+
     /// Whether the cluster has reached [`State::ENFORCED_SETTINGS`].
     pub(crate) fn enforces_settings(&self) -> bool {
         self.level >= State::ENFORCED_SETTINGS
@@ -145,6 +148,8 @@ impl Object {
             Object::ClientTrafficPolicy(policy) if !policy.spec.tls.alpn_protocols.is_empty() => {
                 State::ENFORCED_SETTINGS
             }
+            Object::Backend(backend) if backend.spec.sets_standby() => State::BALANCING,
+            Object::BackendTrafficPolicy(policy) if policy.spec.sets_balancing() => State::BALANCING,
             _ => self.kind().level(),
         }
     }

@@ -66,6 +66,13 @@ impl State {
         for address in pool.draining.iter().chain(&down) {
             endpoints.entry(*address).or_default();
         }
+        if !pool.draining.is_empty()
+            && let Some(wants) = self.wants_of(route)
+        {
+            for address in wants.standby() {
+                *endpoints.entry(address).or_default() |= !down.contains(&address);
+            }
+        }
         for address in super::pools::endpoints(pool.wanted()) {
             *endpoints.entry(address).or_default() |= !down.contains(&address);
         }

@@ -16,14 +16,20 @@ pub(crate) fn settings(state: &State, route: &AnyRoute<'_>, referent: &Referent<
     policy.map(|policy| policy.spec.settings()).unwrap_or_default()
 }
 
-/// What clients of a route's first rule are kept to. A client has one endpoint in all of the rule, so this is no matter of
-/// one backendRef: of those that have a policy, the first says.
-pub(crate) fn affinity(state: &State, route: &AnyRoute<'_>) -> Affinity {
-    let key = Name::of(route.metadata).key(route.kind);
-    let policy = of_route(state, route).or_else(|| {
+/// The policy for what holds in all of a route's first rule, such as affinity and the algorithm: the route's, or else that of the
+/// first backendRef that has one.
+pub(crate) fn of_rule<'a>(state: &'a State, route: &AnyRoute<'_>) -> Option<&'a BackendTrafficPolicy> {
+    of_route(state, route).or_else(|| {
+        let key = Name::of(route.metadata).key(route.kind);
         let mut refs = route.spec.backend_refs().iter();
         refs.find_map(|backend| of_referent(state, &resolve(state, &key, backend).ok()?))
-    });
+    })
+}
+
+/// What clients of a route's first rule are kept to.
+pub(crate) fn affinity(state: &State, route: &AnyRoute<'_>) -> Affinity {
+    let key = Name::of(route.metadata).key(route.kind);
+    let policy = of_rule(state, route);
     let mut affinity = policy.map(|policy| policy.spec.affinity.settings()).unwrap_or_default();
     // A policy that asks for client-IP affinity itself has the finer settings.
     let of_service = |backend| match resolve(state, &key, backend) {

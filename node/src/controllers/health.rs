@@ -6,6 +6,7 @@
 //! case of its own. It ends when the stop signal fires, and with it the probes that are under way.
 
 mod closing;
+mod failback;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -53,6 +54,7 @@ impl HealthTask {
             () = self.hurry() => {}
             () = self.watch_reach() => {}
             () = closer.run() => {}
+            () = self.fail_back() => {}
             _ = stop.wait_for(|stop| *stop) => {}
         }
     }

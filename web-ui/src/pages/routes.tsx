@@ -273,7 +273,7 @@ function Endpoints({ node, around, own }: { node: RouteNode; around: Surrounding
                 </td>
                 <td>
                   {!(health && one.standing === "Down") && (
-                    <Badge tone={one.standing === "Ready" ? "good" : "warn"} dot>
+                    <Badge tone={one.standing === "Ready" ? "good" : one.standing === "Standby" ? "plain" : "warn"} dot>
                       {one.standing.toLowerCase()}
                     </Badge>
                   )}{" "}

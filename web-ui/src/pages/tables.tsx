@@ -25,7 +25,7 @@ export function TablesPage() {
     <>
       <PageHead
         title="Tables"
-        lead="Each route has a Maglev lookup table, identical on every node. A connection’s hash selects a row, and the row selects the endpoint, so an endpoint’s share of the rows is its share of new connections."
+        lead="Each route has a Maglev lookup table, identical on every node. By default a connection’s hash selects a row, and the row selects the endpoint, so an endpoint’s share of the rows is its share of new connections. With Maglev, any node selects the same endpoint after a node is lost."
         command={`kubectl get pools ${scope(namespace)} -o wide`}
       />
       <Fault error={pools.error} what="Failed to load tables." />
@@ -53,11 +53,17 @@ function PoolBox({ pool, backends, route }: { pool: Pool; backends: Backend[]; r
       <header>
         <h2>{pool.spec?.route}</h2>
         <span className="small quiet">{pool.spec?.routeKind}</span>
+        <Badge tone="accent">{pool.status?.loadBalancer}</Badge>
         <Badge>{count(rows)} rows</Badge>
         <Badge>generation {count(pool.status?.generation)}</Badge>
         {next !== undefined && <Badge tone="warn">generation {count(next)} is being prepared</Badge>}
       </header>
       <div className="body stack">
+        {(pool.status?.notes ?? []).map((note) => (
+          <p key={note} className="small quiet">
+            {note.charAt(0).toUpperCase() + note.slice(1)}.
+          </p>
+        ))}
         <Strip
           label="Rows"
           whole={rows}

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
 use guideway_model::plan::{Entry, Pool, Standing};
+use guideway_model::review::balancing_notes;
 
 use crate::resources::types::pool::{EndpointState, PoolEndpoint, PoolStatus, RejectedBackend};
 
@@ -81,7 +82,7 @@ fn counted(shares: Vec<usize>) -> Vec<u64> {
 
 impl Shares {
     /// `status` of a Pool.
-    pub(super) fn into_status(self, generation: u64, prepared_generation: Option<u64>) -> PoolStatus {
+    pub(super) fn into_status(self, pool: &Pool, generation: u64, prepared_generation: Option<u64>) -> PoolStatus {
         let endpoints = self.endpoints.into_iter().map(|(endpoint, share)| PoolEndpoint {
             endpoint,
             origin: share.origin,
@@ -100,6 +101,8 @@ impl Shares {
             rejected: rejected.collect(),
             generation,
             prepared_generation,
+            load_balancer: pool.balancing.algorithm.name(),
+            notes: balancing_notes(pool),
         }
     }
 }

@@ -44,7 +44,7 @@ pub(super) fn add_details(
                 choice.affinity_entry = name;
             }
         }
-        Why::Grace => {}
+        Why::Grace | Why::Standby | Why::RoundRobin | Why::LeastConnections | Why::Datagram => {}
     }
 }
 

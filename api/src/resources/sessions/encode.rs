@@ -140,6 +140,10 @@ pub(crate) fn in_words(why: Why) -> &'static str {
         Why::Pin => "a pin keeps this client on the endpoint, overriding the Maglev table",
         Why::Affinity => "client-IP affinity keeps this client on its previous endpoint",
         Why::Grace => "a node failed recently, and its table applies during the failover grace period",
+        Why::Standby => "this is a standby endpoint, and no primary endpoint answered or was up",
+        Why::RoundRobin => "round robin: it was this endpoint's turn on the session's node",
+        Why::LeastConnections => "least connections: the session's node had the fewest sessions per weight here",
+        Why::Datagram => "per-datagram balancing: this flow carries the endpoint's share of the sender's datagrams",
         Why::Redispatch => {
             "the selected endpoint was unreachable, so the session was redispatched to the next one in the table"
         }

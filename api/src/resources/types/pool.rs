@@ -47,6 +47,12 @@ pub(crate) struct PoolStatus {
     /// Generation of the prepared table; absent if there is none.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) prepared_generation: Option<u64>,
+    /// The algorithm that selects endpoints: Maglev, LeastConnections or RoundRobin. Under the last two, rows show an
+    /// endpoint's weight and order redispatch.
+    pub(crate) load_balancer: &'static str,
+    /// Explains each balancing setting that is not the default, and what it means when a node is lost.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(crate) notes: Vec<String>,
 }
 
 /// An endpoint of a pool.
@@ -59,6 +65,7 @@ pub(crate) struct PoolEndpoint {
     pub(crate) origin: String,
     /// State of the endpoint. Ready: receives new sessions. Draining: keeps its existing sessions only. Leaving: is
     /// being removed from the table. Down: failed its health checks, and receives no new sessions.
+    /// Standby: receives sessions only while no primary endpoint answers.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) standing: Option<EndpointState>,
     /// Rows in the active table, which determine the endpoint's share of clients.
@@ -74,6 +81,7 @@ pub(crate) enum EndpointState {
     Draining,
     Leaving,
     Down,
+    Standby,
 }
 
 impl From<Standing> for EndpointState {
@@ -84,6 +92,7 @@ impl From<Standing> for EndpointState {
             Standing::Draining | Standing::Closing => Self::Draining,
             Standing::Leaving => Self::Leaving,
             Standing::Down => Self::Down,
+            Standing::Standby => Self::Standby,
         }
     }
 }

@@ -61,7 +61,8 @@ pub(crate) struct RouteReviewStatus {
     /// namespace/name of the matching route.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) route: Option<String>,
-    /// address:port of the selected endpoint; absent if the client would be rejected.
+    /// address:port of the selected endpoint; absent if the client would be rejected, or if `reason` is an
+    /// algorithm whose selection depends on the node and the moment.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) endpoint: Option<SocketAddr>,
     /// How the endpoint was selected.

@@ -2,7 +2,7 @@ use guideway_maglev::{Seed, Table, TableSize, Target, Weighted};
 use guideway_model::flow::FlowKey;
 use guideway_model::meta::Uid;
 use guideway_model::node::Protocol;
-use guideway_model::plan::{Affinity, Phase, PoolId, Replication, Standing};
+use guideway_model::plan::{Affinity, Entry, Phase, PoolId, Replication, Standing};
 
 use super::*;
 

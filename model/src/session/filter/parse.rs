@@ -135,9 +135,13 @@ fn why(value: &str) -> Result<Why, &'static str> {
         ("affinity", Why::Affinity),
         ("grace", Why::Grace),
         ("redispatch", Why::Redispatch),
+        ("standby", Why::Standby),
+        ("roundrobin", Why::RoundRobin),
+        ("leastconnections", Why::LeastConnections),
+        ("datagram", Why::Datagram),
     ];
     let found = all.into_iter().find(|(word, _)| word.eq_ignore_ascii_case(value));
-    let rule = "must be one of table, leaving, pin, affinity, grace, redispatch";
+    let rule = "must be one of table, leaving, pin, affinity, grace, redispatch, standby, roundrobin, leastconnections, datagram";
     found.map(|(_, why)| why).ok_or(rule)
 }
 

@@ -124,7 +124,7 @@ fn what_cannot_be_read_is_named() {
         ("why>pin", "why: \"pin\": must be compared with = or !="),
         (
             "why=luck",
-            "must be one of table, leaving, pin, affinity, grace, redispatch",
+            "must be one of table, leaving, pin, affinity, grace, redispatch, standby, roundrobin, leastconnections, datagram",
         ),
         (
             "state=Open",
