@@ -79,7 +79,7 @@ def main() -> int:
     with testbed.isolated(options.cc) as directory:
         trials = [Trial(peer, directory, options.secs) for peer in peers]
         saved["environment"] = report.environment()
-        modes = {FIGURES[name][0] for name in options.names} or {"tcp", "udp", "sni"}
+        modes = {FIGURES[name][0] for name in options.names} or {"tcp", "udp", "sni", "tls"}
         for trial in [] if options.skip_check else trials:
             for mode in sorted(modes & set(trial.peer.modes)):
                 checks[f"{trial.peer.name}/{mode}"] = check(trial, mode)

@@ -47,12 +47,14 @@ def check(trial: Trial, mode: str) -> Json:
         return bed.load(f"check-{mode}")
 
 
-def tcp_bulk(trial: Trial) -> Json:
+def bulk(trial: Trial, mode: str, command: str) -> Json:
     """Download throughput."""
     variants = {}
     for connections in (1, 16):
-        with trial.start("tcp", (SOURCE,)) as bed:
-            result = bed.load("bulk", conns=connections, secs=trial.seconds or 3)
+        with trial.start(mode, (SOURCE,)) as bed:
+            result = bed.load(command, conns=connections, secs=trial.seconds or 3)
+        if result["broken"]:
+            raise RuntimeError(f"{result['broken']} of {connections} downloads ended early")
         variants[str(connections)] = {
             "GBps": result["bytes_per_s"] / 1e9,
             **cpu(result, "s_per_GB", result["bytes"], 1e9),
@@ -61,6 +63,31 @@ def tcp_bulk(trial: Trial) -> Json:
             "_raw": result,
         }
     return merge(variants)
+
+
+def tcp_bulk(trial: Trial) -> Json:
+    """Plain downloads."""
+    return bulk(trial, "tcp", "bulk")
+
+
+def tls_bulk(trial: Trial) -> Json:
+    """Downloads that the proxy encrypts."""
+    return bulk(trial, "tls", "tls-bulk")
+
+
+def tls_handshakes(trial: Trial, resume: bool) -> Json:
+    """TLS 1.3 handshakes that the proxy terminates, each followed by one byte each way."""
+    with trial.start("tls") as bed:
+        result = bed.load("tls", conc=32, resume=int(resume), secs=trial.seconds or 2.5)
+    if resume and result["resumed"] < 0.99 * result["n"]:
+        raise RuntimeError(f"only {result['resumed']} of {result['n']} handshakes were resumed")
+    return {
+        "handshakes_per_s": result["per_s"],
+        **cpu(result, "us_per_conn", result["n"]),
+        **pick(result, "p50_us", "p99_us", "failed"),
+        **utilization(result),
+        "_raw": result,
+    }
 
 
 def tcp_crr(trial: Trial) -> Json:
@@ -270,6 +297,9 @@ FIGURES: dict[str, tuple[str, Callable[[Trial], Json]]] = {
     "udp_rr": ("udp", udp_rr),
     "udp_flood": ("udp", udp_flood),
     "sni": ("sni", sni),
+    "tls_full": ("tls", lambda trial: tls_handshakes(trial, resume=False)),
+    "tls_resumed": ("tls", lambda trial: tls_handshakes(trial, resume=True)),
+    "tls_bulk": ("tls", tls_bulk),
     "idle_memory": ("tcp", idle_memory),
     "reload": ("tcp", reload),
     "failover": ("tcp", failover),

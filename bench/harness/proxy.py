@@ -24,7 +24,7 @@ class Route:
 class Spec:
     """What a proxy must be configured to do."""
 
-    # "tcp", "udp" or "sni".
+    # "tcp", "udp", "sni" (TLS passthrough) or "tls" (TLS termination).
     mode: str
     routes: list[Route]
     # An empty directory for this start.
@@ -35,6 +35,11 @@ class Spec:
     health: dict[str, int] | None = None
     # Whether a refused connection is retried on another backend.
     redispatch: bool = True
+
+    def certificate(self) -> str:
+        """The PEM of the certificate and its key, the same for every peer; empty unless the mode is "tls"."""
+        names = ("cert.pem", "key.pem") if self.mode == "tls" else ()
+        return "".join((self.work.parent / name).read_text() for name in names)
 
 
 class Proxy:

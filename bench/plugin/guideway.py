@@ -30,7 +30,7 @@ BINARY = Path(os.environ.get("GUIDEWAY_BIN", HERE.parents[2] / "target/release/g
 API_PORT = int(os.environ.get("GUIDEWAY_API_PORT", "7443"))
 CHANGE_SETS = "/apis/guideway.dev/v1alpha1/namespaces/default/changesets?fieldManager=bench"
 OBJECTS_AT_ONCE = 500
-PROTOCOLS = {"tcp": "TCP", "udp": "UDP", "sni": "TLS"}
+PROTOCOLS = {"tcp": "TCP", "udp": "UDP", "sni": "TLS", "tls": "TLS"}
 
 
 def split(address):
@@ -74,7 +74,7 @@ def health_check(inter_ms, fall, rise):
             "passive": {"consecutiveLocalOriginFailures": 1}}
 
 
-def manifests(number, mode, listen, backends, sni=None, everywhere=False, guarded=False, health=None):
+def manifests(number, mode, listen, backends, sni=None, everywhere=False, guarded=False, health=None, certificate=None):
     """The objects of one listener. It listens `everywhere`: on each node's own address."""
     name = f"route-{number}"
     host, port = split(listen)
@@ -82,12 +82,17 @@ def manifests(number, mode, listen, backends, sni=None, everywhere=False, guarde
         objects = [o for place, (hostname, to) in enumerate(sni.items())
                    for o in backend_and_route(f"{name}-{place}", mode, to, name, hostname)]
     else:
-        objects = backend_and_route(name, mode, backends, name)
+        objects = backend_and_route(name, mode, backends, name, "gwb.test" if certificate else None)
         if health:
             objects[0]["spec"]["healthCheck"] = health_check(**health)
     listener = {"name": "main", "protocol": PROTOCOLS[mode], "port": port}
     if mode == "sni":
         listener["tls"] = {"mode": "Passthrough"}
+    if certificate:
+        listener["tls"] = {"mode": "Terminate", "certificateRefs": [{"name": name}]}
+        chain, begin, key = certificate.partition("-----BEGIN PRIVATE KEY-----")
+        objects.append({"apiVersion": "v1", "kind": "Secret", "type": "kubernetes.io/tls", "metadata": {"name": name},
+                        "stringData": {"tls.crt": chain, "tls.key": begin + key}})
     gateway = {"apiVersion": "gateway.networking.k8s.io/v1", "kind": "Gateway", "metadata": {"name": name},
                "spec": {"gatewayClassName": "guideway", "listeners": [listener]}}
     if not everywhere:
@@ -183,7 +188,7 @@ def apply_file(path, nodes):
 
 class Guideway(Proxy):
     binary = str(BINARY)
-    modes = ("tcp", "udp", "sni")
+    modes = ("tcp", "udp", "sni", "tls")
     can_reload = True
     can_failover = True
 
@@ -208,7 +213,7 @@ class Guideway(Proxy):
 
     def files(self, s):
         routes = [{"mode": s.mode, "listen": r.listen, "backends": r.backends, "sni": r.sni, "everywhere": self.nodes > 1,
-                   "guarded": self.guarded, "health": s.health}
+                   "guarded": self.guarded, "health": s.health, "certificate": s.certificate()}
                   for r in s.routes]
         configs = {f"node-{number}.toml": self.config(s, number) for number in range(1, self.nodes + 1)}
         return {**configs, "routes.json": json.dumps(routes)}

@@ -10,10 +10,10 @@ from harness.proxy import Proxy, Spec
 
 class HAProxy(Proxy):
     binary = "haproxy"
-    modes = ("tcp", "sni")
 
     def __init__(self, name: str, splice: bool) -> None:
         self.name, self.splice = name, splice
+        self.modes = ("tcp", "sni") if splice else ("tcp", "sni", "tls")
         # These two figures do not depend on splicing.
         self.can_reload = self.can_failover = not splice
 
@@ -37,8 +37,9 @@ class HAProxy(Proxy):
             *(["  option splice-request", "  option splice-response"] if self.splice else []),
         ]
         check = " check inter {inter_ms}ms fall {fall} rise {rise}".format(**spec.health) if spec.health else ""
+        tls = f" ssl crt {spec.work}/tls.pem" if spec.mode == "tls" else ""
         for i, route in enumerate(spec.routes):
-            lines += [f"frontend f{i}", f"  bind {route.listen} backlog 16384"]
+            lines += [f"frontend f{i}", f"  bind {route.listen} backlog 16384{tls}"]
             if route.sni:
                 lines += ["  tcp-request inspect-delay 5s", "  tcp-request content accept if { req.ssl_hello_type 1 }"]
                 lines += [f"  use_backend b{i}_{j} if {{ req.ssl_sni -i {name} }}" for j, name in enumerate(route.sni)]
@@ -49,7 +50,7 @@ class HAProxy(Proxy):
             for group, backends in groups.items():
                 lines += [f"backend {group}", "  balance roundrobin"]
                 lines += [f"  server s{k} {backend}{check}" for k, backend in enumerate(backends)]
-        return {"haproxy.cfg": "\n".join(lines) + "\n"}
+        return {"haproxy.cfg": "\n".join(lines) + "\n", "tls.pem": spec.certificate()}
 
     def argv(self, spec: Spec) -> list[str]:
         return [self.binary, "-W", "-db", "-f", f"{spec.work}/haproxy.cfg"]

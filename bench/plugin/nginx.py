@@ -16,8 +16,7 @@ class Nginx(Proxy):
         self.name, self.buffer = name, buffer
         # Failover uses passive checks with the defaults: max_fails=1 fail_timeout=10s.
         self.can_reload = self.can_failover = not buffer
-        if buffer:
-            self.modes = ("tcp",)
+        self.modes = ("tcp", "tls") if buffer else ("tcp", "udp", "sni", "tls")
 
     def unavailable(self) -> str | None:
         if not os.path.exists(STREAM_MODULE):
@@ -43,6 +42,9 @@ class Nginx(Proxy):
             *([] if spec.redispatch else ["  proxy_next_upstream off;"]),
             *([f"  proxy_buffer_size {self.buffer};"] if self.buffer else []),
         ]
+        if spec.mode == "tls":
+            lines += [f"  {key} {spec.work}/tls.pem;" for key in ("ssl_certificate", "ssl_certificate_key")]
+            lines.append("  ssl_protocols TLSv1.2 TLSv1.3;")
         for i, route in enumerate(spec.routes):
             if route.sni:
                 lines.append(f"  map $ssl_preread_server_name $n{i} {{")
@@ -54,9 +56,9 @@ class Nginx(Proxy):
             for group, backends in groups.items():
                 servers = " ".join(f"server {backend};" for backend in backends)
                 lines.append(f"  upstream {group} {{ zone {group} 64k; {servers} }}")
-            option = "udp" if spec.mode == "udp" else "backlog=16384"
+            option = {"udp": "udp", "tls": "ssl backlog=16384"}.get(spec.mode, "backlog=16384")
             lines.append(f"  server {{ listen {route.listen} {option} reuseport; {target} }}")
-        return {"nginx.conf": "\n".join(lines) + "\n}\n"}
+        return {"nginx.conf": "\n".join(lines) + "\n}\n", "tls.pem": spec.certificate()}
 
     def argv(self, spec: Spec) -> list[str]:
         return [self.binary, "-c", f"{spec.work}/nginx.conf", "-e", f"{spec.work}/error.log"]

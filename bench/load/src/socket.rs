@@ -85,7 +85,7 @@ pub fn recv(fd: i32, b: &mut [u8], flags: i32) -> isize {
 }
 
 pub struct Ep {
-    fd: i32,
+    pub fd: i32,
     evs: Vec<libc::epoll_event>,
 }
 pub const IN: u32 = libc::EPOLLIN as u32;
