@@ -6,3 +6,4 @@ pub(crate) mod outcome;
 mod resolver;
 pub(crate) mod server;
 pub(crate) mod stream;
+mod tickets;

@@ -126,6 +126,8 @@ pub(super) fn flush(stream: &mut Stream, port: &mut Port) -> Flushed {
     if !port.ready.any(Ready::WRITABLE) {
         return Flushed::Some;
     }
+    // Sets TCP_NODELAY toward an endpoint, once. Otherwise the first record would wait for the delayed ACK of Finished.
+    port.before_send(0, false);
     match stream.flush(&mut Outlet(port)) {
         Ok(()) => Flushed::All,
         Err(error) if error.kind() == io::ErrorKind::WouldBlock => Flushed::Some,

@@ -3,14 +3,12 @@
 //! Made by the control thread when it gives a plan, never by a relay thread: parsing keys and reading the machine's
 //! authorities take their time. What the plan before had is taken over, so a change costs what has changed, and a
 //! session keeps what it began with for as long as it lives.
-//!
-//! Sessions are resumed with stateless tickets. Their key is this process's own and changes every 6 hours; a ticket of
-//! one node means nothing to another, whose client makes a full handshake there.
 
 use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 
+use guideway_maglev::Seed;
 use guideway_model::Plan;
 use guideway_model::plan::{
     BackendTls, Certificate, ClientSettings, Entry, ListenerService, Roots, Route, TlsHandling, TlsListener,
@@ -20,13 +18,13 @@ use rustls::client::Resumption;
 use rustls::crypto::CryptoProvider;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
-use rustls::server::ProducesTickets;
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::version::{TLS12, TLS13};
 use rustls::{ClientConfig, RootCertStore};
 
 use crate::tls::resolver::{Resolver, Served};
 use crate::tls::server::{Server, ServerSettings};
+use crate::tls::tickets::Ticketer;
 
 pub(crate) const VERSIONS: [&rustls::SupportedProtocolVersion; 2] = [&TLS13, &TLS12];
 /// Names of endpoints whose sessions may be resumed, for each BackendTLSPolicy; beyond them the oldest is forgotten.
@@ -42,7 +40,8 @@ type ClientKey = (BackendTls, Option<CertificateKey>);
 /// Certificates and trust of one plan.
 pub(crate) struct Credentials {
     provider: Arc<CryptoProvider>,
-    tickets: Option<Arc<dyn ProducesTickets>>,
+    /// Goes into the ticket keys.
+    seed: Seed,
     certificates: BTreeMap<CertificateKey, Option<Arc<Served>>>,
     servers: BTreeMap<ServerKey, Option<Arc<Server>>>,
     clients: BTreeMap<ClientKey, Option<Trust>>,
@@ -86,13 +85,9 @@ impl fmt::Debug for Credentials {
 impl Default for Credentials {
     /// Those of a plan without TLS.
     fn default() -> Credentials {
-        let tickets = rustls::crypto::aws_lc_rs::Ticketer::new();
-        if let Err(error) = &tickets {
-            tracing::error!(%error, "failed to create a session ticket key; TLS session resumption is disabled");
-        }
         Credentials {
             provider: Arc::new(rustls::crypto::aws_lc_rs::default_provider()),
-            tickets: tickets.ok(),
+            seed: Seed([0; 16]),
             certificates: BTreeMap::new(),
             servers: BTreeMap::new(),
             clients: BTreeMap::new(),
@@ -106,7 +101,7 @@ impl Credentials {
     pub(crate) fn renewed(&self, plan: &Plan) -> Credentials {
         let mut next = Credentials {
             provider: Arc::clone(&self.provider),
-            tickets: self.tickets.clone(),
+            seed: plan.seed,
             certificates: BTreeMap::new(),
             servers: BTreeMap::new(),
             clients: BTreeMap::new(),
@@ -147,8 +142,10 @@ impl Credentials {
         };
         let key: ServerKey = (keys(certificates), ServerSettings::of(&listener.settings));
         let served: Vec<Arc<Served>> = certificates.iter().filter_map(|one| self.load(one, previous)).collect();
-        let server = previous.servers.get(&key).cloned().unwrap_or_else(|| {
-            Server::new(Resolver::new(&served)?, &key.1, &self.provider, self.tickets.as_ref()).map(Arc::new)
+        let known = previous.servers.get(&key).filter(|_| previous.seed == self.seed);
+        let server = known.or_else(|| self.servers.get(&key)).cloned().unwrap_or_else(|| {
+            let tickets = Ticketer::new(self.seed, certificates.iter().map(|one| one.key.as_slice()));
+            Server::new(Resolver::new(&served)?, &key.1, &self.provider, tickets).map(Arc::new)
         });
         self.servers.insert(key, server);
         for (_, route) in &listener.routes {

@@ -28,7 +28,8 @@ impl Resolver {
     pub(super) fn new(certificates: &[Arc<Served>]) -> Option<Resolver> {
         let default = Arc::clone(&certificates.first()?.key);
         let mut named: BTreeMap<String, Vec<Arc<CertifiedKey>>> = BTreeMap::new();
-        for certificate in certificates {
+        // A single certificate is the choice for every name.
+        for certificate in certificates.iter().filter(|_| certificates.len() > 1) {
             for name in &certificate.names {
                 named
                     .entry(name.clone())
@@ -40,6 +41,7 @@ impl Resolver {
     }
 
     fn choose(&self, name: Option<&str>, schemes: &[SignatureScheme]) -> Arc<CertifiedKey> {
+        let name = name.filter(|_| !self.named.is_empty());
         let exact = name.map(str::to_ascii_lowercase);
         // A wildcard stands for one label (RFC 9525, 6.3).
         let wildcard = exact

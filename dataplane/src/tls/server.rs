@@ -7,10 +7,11 @@ use guideway_x509::ClientVerifier;
 use rustls::ServerConfig;
 use rustls::crypto::CryptoProvider;
 use rustls::pki_types::{CertificateDer, UnixTime};
-use rustls::server::{ClientHello, NoServerSessionStorage, ProducesTickets};
+use rustls::server::{ClientHello, NoServerSessionStorage};
 
 use crate::tls::credentials::VERSIONS;
 use crate::tls::resolver::Resolver;
+use crate::tls::tickets::Ticketer;
 
 /// The settings of a listener that go into its [`Server`].
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -52,7 +53,7 @@ impl Server {
         resolver: Resolver,
         settings: &ServerSettings,
         provider: &Arc<CryptoProvider>,
-        tickets: Option<&Arc<dyn ProducesTickets>>,
+        tickets: Ticketer,
     ) -> Option<Server> {
         let trusts = settings.trusts();
         let is_mandatory = trusts.iter().any(|trust| !trust.optional);
@@ -75,11 +76,12 @@ impl Server {
         };
         let mut config = builder.with_cert_resolver(Arc::new(resolver));
         config.session_storage = Arc::new(NoServerSessionStorage {});
-        match tickets {
-            // A resumed session would not show its certificate again, which may have been revoked since.
-            Some(tickets) if clients.is_none() => config.ticketer = Arc::clone(tickets),
-            Some(_) | None => config.send_tls13_tickets = 0,
+        // A resumed session would not show its certificate again, which may have been revoked since.
+        if clients.is_none() {
+            config.ticketer = Arc::new(tickets);
         }
+        // Every handshake, also a resumed one, replaces the ticket that it may have used.
+        config.send_tls13_tickets = usize::from(clients.is_none());
         let without_alpn = Arc::new(config.clone());
         config.alpn_protocols = settings
             .alpn_protocols

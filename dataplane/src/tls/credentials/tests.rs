@@ -63,9 +63,14 @@ fn the_same_certificates_give_the_same_configuration() {
     let third = second.renewed(&plan(&rotated));
     assert!(!Arc::ptr_eq(&config, &third.server(&rotated).expect("configuration")));
     assert!(third.server(&one).is_none(), "what no plan has any more is forgotten");
-    // One key for tickets: what was resumable stays so.
-    let rotated = third.server(&rotated).expect("configuration");
-    assert!(Arc::ptr_eq(&config.config.ticketer, &rotated.config.ticketer));
+    let ticket = config.config.ticketer.encrypt(b"session").expect("a ticket");
+    let resumed = |credentials: &Credentials, listener: &TlsListener| {
+        let server = credentials.server(listener).expect("configuration");
+        server.config.ticketer.decrypt(&ticket)
+    };
+    let other_node = Credentials::default().renewed(&plan(&one));
+    assert_eq!(resumed(&other_node, &one), Some(b"session".to_vec()));
+    assert_eq!(resumed(&third, &rotated), None, "a new private key ends old tickets");
 }
 
 #[test]
