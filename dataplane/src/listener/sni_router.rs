@@ -35,6 +35,8 @@ pub(crate) struct SniRouter {
     pub(crate) terms: Rc<SessionSettings>,
     /// Where PROXY headers are expected before the ClientHello: for all listeners of the port or for none.
     pub(crate) gate: Option<ProxyPolicy>,
+    /// Whether some listener has `startTLS`. The request comes before the name, so it is answered for all of them.
+    pub(crate) has_start_tls: bool,
     port: Arc<TlsPort>,
     socket: SocketKey,
     seed: Seed,
@@ -55,6 +57,8 @@ pub(crate) struct SniRouter {
 pub(crate) struct SniRoute {
     pub(crate) lane: Rc<ListenerState>,
     pub(crate) ending: Ending,
+    /// Whether its listener has `startTLS`.
+    pub(crate) has_start_tls: bool,
 }
 
 /// Where TLS ends.
@@ -101,6 +105,7 @@ impl SniRouter {
                 defaults,
             ),
             terms: Rc::new(SessionSettings::new(&settings, &BackendSettings::default(), defaults)),
+            has_start_tls: port.listeners.iter().any(|one| one.settings.start_tls.is_some()),
             port: Arc::clone(port),
             socket,
             seed,
@@ -208,6 +213,7 @@ impl SniRouter {
         lane.keep_credentials(|| Arc::clone(&self.credentials));
         SniRoute {
             lane,
+            has_start_tls: listener.settings.start_tls.is_some(),
             ending: match &listener.handling {
                 TlsHandling::Passthrough => Ending::Endpoint,
                 TlsHandling::Terminate { .. } => Ending::Here(self.credentials.server(listener)),
@@ -232,6 +238,7 @@ fn names(socket: SocketKey, port: &TlsPort) -> Names {
         _ => ListenerName::of_port(socket.port),
     };
     Names {
+        first_port: None,
         socket,
         listener: Arc::new(ListenerName {
             namespace: common(|name| &name.namespace),

@@ -21,6 +21,7 @@ use crate::listener::sni_router::{Ending, SniRoute};
 use crate::listener::{First, ListenerState};
 use crate::state::Shared;
 use crate::tcp::record::{Dial, Pending, Record};
+use crate::tcp::start_tls::{ClientStart, Preamble, SslRequest};
 use crate::tcp::stats::TcpStats;
 use crate::tcp::tls_state::Stage;
 use crate::tcp::tls_transfer::{Flushed, flush};
@@ -74,7 +75,8 @@ impl Preread<'_> {
     fn read_hello(&mut self) -> Option<Event> {
         loop {
             let record = &mut *self.record;
-            let Stage::Hello(_, reader) = &mut record.tls.as_mut()?.stage else {
+            let tls = record.tls.as_mut()?;
+            let Stage::Hello(_, reader) = &mut tls.stage else {
                 return None;
             };
             let scarce = self.transfer.shared.buffers.is_spent();
@@ -90,6 +92,11 @@ impl Preread<'_> {
                 Pulled::End => return Some(refused(CloseReason::BadHello, false)),
                 Pulled::Lost => return Some(Event::Reset { side: Side::Client }),
             };
+            match tls.client_start.read(&mut record.client, &scratch[..bytes]) {
+                Preamble::Absent => {}
+                Preamble::Consumed => continue,
+                Preamble::Failed(event) => return Some(event),
+            }
             let held = reader.taken();
             match reader.read(&scratch[..bytes]) {
                 Ok(None) => self.transfer.shared.buffers.take(bytes),
@@ -108,9 +115,15 @@ impl Preread<'_> {
     /// Takes what came after a PROXY header, and goes on with the greeting.
     pub(super) fn greet_after_header(&mut self, first: &[u8]) -> Option<Event> {
         let record = &mut *self.record;
-        let Stage::Hello(_, reader) = &mut record.tls.as_mut()?.stage else {
+        let tls = record.tls.as_mut()?;
+        let Stage::Hello(_, reader) = &mut tls.stage else {
             return None;
         };
+        match tls.client_start.read(&mut record.client, first) {
+            Preamble::Absent => {}
+            Preamble::Consumed => return self.read_hello(),
+            Preamble::Failed(event) => return Some(event),
+        }
         match reader.read(first) {
             Ok(None) => {
                 self.transfer.shared.buffers.take(first.len());
@@ -196,8 +209,17 @@ impl Preread<'_> {
     /// Gives a session to the listener and route that its ClientHello selects.
     fn route(&mut self, way: &SniRoute) -> Option<Result<(), CloseReason>> {
         let record = &mut *self.record;
-        record.tls.as_mut()?.stage = Stage::Settled;
+        let tls = record.tls.as_mut()?;
+        tls.stage = Stage::Settled;
         self.ledger.routed(&mut record.account, &way.lane.tally);
+        if way.has_start_tls {
+            tls.ssl_request = SslRequest::Due;
+            // Puts the session under epoll: io_uring would send the ClientHello together with the connect.
+            self.needs_room = true;
+        } else if tls.client_start == ClientStart::Requested {
+            // The request was accepted for another listener of the port.
+            return Some(Err(CloseReason::BadHello));
+        }
         let assigned = self.assign(&way.lane);
         if assigned.is_ok()
             && let Err(errno) = way.lane.client_tuning().tune(&self.record.client.socket)

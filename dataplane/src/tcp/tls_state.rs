@@ -8,10 +8,12 @@ use guideway_model::plan::BackendTls;
 
 use crate::core::client_hello::{Hello, HelloReader};
 use crate::core::close_reason::CloseReason;
+use crate::core::postgres::Negotiation;
 use crate::core::session::Side;
 use crate::core::time::Micros;
 use crate::listener::sni_router::SniRouter;
 use crate::tcp::record::{Port, Record};
+use crate::tcp::start_tls::{ClientStart, SslRequest};
 use crate::tls::server::Server;
 use crate::tls::stream::Stream;
 
@@ -19,6 +21,8 @@ use crate::tls::stream::Stream;
 #[derive(Debug)]
 pub(super) struct Tls {
     pub(super) stage: Stage,
+    pub(super) client_start: ClientStart,
+    pub(super) ssl_request: SslRequest,
     /// What the client asked for, once it has.
     pub(super) hello: Option<Arc<Hello>>,
     /// Whom the certificate is for that the client has shown.
@@ -48,12 +52,18 @@ pub(super) enum Stage {
 
 impl Tls {
     pub(super) fn new(door: &Rc<SniRouter>, now: Micros) -> Tls {
-        Tls::at(Stage::Hello(Rc::clone(door), Box::default()), now)
+        let mut tls = Tls::at(Stage::Hello(Rc::clone(door), Box::default()), now);
+        if door.has_start_tls {
+            tls.client_start = ClientStart::Negotiating(Negotiation::default());
+        }
+        tls
     }
 
     pub(super) fn at(stage: Stage, now: Micros) -> Tls {
         Tls {
             stage,
+            client_start: ClientStart::Direct,
+            ssl_request: SslRequest::Off,
             hello: None,
             identity: None,
             streams: [None, None],

@@ -17,6 +17,7 @@ use crate::validation::Faults;
 mod authorization;
 mod client_certificate;
 mod limits;
+mod port_range;
 mod proxy_protocol;
 mod tls;
 mod udp;
@@ -26,8 +27,9 @@ pub use self::client_certificate::ClientCertificate;
 pub use self::limits::{
     ClientConnection, ClientConnectionLimit, ClientIdentity, ClientRateLimit, ConnectionRate, RateUnit, RefusalAction,
 };
+pub use self::port_range::PortRange;
 pub use self::proxy_protocol::ClientProxyProtocol;
-pub use self::tls::ClientTls;
+pub use self::tls::{ClientTls, StartTls};
 pub use self::udp::{AmplificationGuard, ClientUdp, DatagramRateLimit};
 
 /// guideway.dev/v1alpha1 ClientTrafficPolicy.
@@ -78,9 +80,12 @@ pub struct ClientTrafficPolicySpec {
     /// Client certificate authentication (mTLS) where TLS is terminated; absent means that no certificate is requested.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub client_certificate: Option<ClientCertificate>,
-    /// The TLS handshake of listeners of mode Terminate.
+    /// The TLS handshake of listeners of protocol TLS.
     #[serde(default, skip_serializing_if = "is_default")]
     pub tls: ClientTls,
+    /// Extends each targeted TCP or UDP listener to a range of ports; every target needs a `sectionName`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub port_range: Option<PortRange>,
 }
 
 /// Timeouts toward clients.
@@ -139,6 +144,9 @@ impl ClientTrafficPolicySpec {
             gateway_clients: None,
             backend_certificate: None,
             alpn_protocols: self.tls.alpn_protocols.clone(),
+            start_tls: self.tls.start_tls,
+            // Whether it is in force depends on the other listeners.
+            port_range: None,
             guard: self.guard(sources),
         }
     }
@@ -195,6 +203,9 @@ impl Rules for ClientTrafficPolicy {
         }
         if let Some(authorization) = &spec.authorization {
             authorization.check("spec.authorization", faults);
+        }
+        if let Some(range) = spec.port_range {
+            range.check("spec.portRange", &spec.target_refs, faults);
         }
         spec.connection.check("spec.connection", faults);
         spec.tls.check("spec.tls", faults);

@@ -1,4 +1,4 @@
-//! The TLS handshake of listeners that terminate TLS.
+//! The TLS handshake of listeners of protocol TLS.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -9,15 +9,26 @@ use crate::validation::Faults;
 /// The longest protocol name (RFC 7301, 3.1).
 const NAME_BYTES: usize = 255;
 
-/// The TLS handshake of listeners of mode Terminate.
+/// The TLS handshake of listeners of protocol TLS.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct ClientTls {
-    /// Application protocols (ALPN), the preferred one first, such as `h2` or `postgresql`. A client that offers none of them is
-    /// served without ALPN. Default: none.
+    /// Application protocols (ALPN) in mode Terminate, the preferred one first, such as `h2` or `postgresql`. A client that offers
+    /// none of them is served without ALPN. Default: none.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 16))]
     pub alpn_protocols: Vec<String>,
+    /// The protocol whose clients may ask for TLS in plaintext before their ClientHello. Default: none.
+    #[serde(rename = "startTLS", skip_serializing_if = "Option::is_none")]
+    pub start_tls: Option<StartTls>,
+}
+
+/// A protocol that asks for TLS in plaintext.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub enum StartTls {
+    /// Answers PostgreSQL's SSLRequest, and sends one to endpoints that get TLS.
+    #[serde(rename = "PostgreSQL")]
+    PostgreSql,
 }
 
 impl ClientTls {
