@@ -7,6 +7,7 @@ pub(crate) mod capacity;
 mod group;
 mod pin_scan;
 pub mod plane;
+mod port_ranges;
 pub(crate) mod watchdog;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -43,6 +44,8 @@ pub(crate) struct Control {
     workers: Vec<JoinHandle<()>>,
     watchdog: Watchdog,
     groups: BTreeMap<SocketKey, Group>,
+    /// Of each group. Those that are published have one entry for a whole port range.
+    results: BTreeMap<SocketKey, BindResult>,
     /// Given to the relay threads, not yet taken by all.
     awaited: Option<Arc<Plan>>,
     /// To be given when that one is taken.
@@ -73,6 +76,7 @@ impl Control {
             observer,
             workers,
             groups: BTreeMap::new(),
+            results: BTreeMap::new(),
             awaited: None,
             next: None,
             plans_sent: 0,
@@ -89,7 +93,7 @@ impl Control {
         loop {
             let requests = self.shared.inbox.wait(self.patience());
             if let Some(plan) = requests.plan {
-                self.next = Some(plan);
+                self.next = Some(port_ranges::expand(plan));
             }
             if let Some(deadline) = requests.shutdown {
                 return self.shut_down(deadline);
@@ -167,6 +171,8 @@ impl Control {
             .groups
             .keys()
             .ne(plan.listeners.iter().map(|listener| &listener.socket))
+            // The same sockets may form other ranges.
+            || before.iter().chain([&plan]).any(|plan| port_ranges::are_in(plan))
         {
             self.regroup(&plan);
         }
@@ -181,7 +187,7 @@ impl Control {
     fn regroup(&mut self, plan: &Plan) {
         let wanted: BTreeSet<SocketKey> = plan.listeners.iter().map(|listener| listener.socket).collect();
         self.groups.retain(|key, _| wanted.contains(key));
-        let mut results = self.shared.binds().clone();
+        let mut results = std::mem::take(&mut self.results);
         results.retain(|key, _| wanted.contains(key));
         for key in wanted {
             if !self.groups.contains_key(&key) {
@@ -205,7 +211,7 @@ impl Control {
         if due.is_empty() {
             return;
         }
-        let mut results = self.shared.binds().clone();
+        let mut results = std::mem::take(&mut self.results);
         for (key, pause) in due {
             let result = self.open(key, (pause * 2).min(RETRY_LONGEST));
             results.insert(key, result);
@@ -261,7 +267,9 @@ impl Control {
         addresses.copied().collect()
     }
 
-    fn publish(&self, results: BTreeMap<SocketKey, BindResult>) {
+    fn publish(&mut self, results: BTreeMap<SocketKey, BindResult>) {
+        self.results = results;
+        let results = port_ranges::fold(self.awaited.as_deref().or(self.current.as_deref()), &self.results);
         self.shared.size();
         let mut binds = self.shared.binds();
         if *binds == results {

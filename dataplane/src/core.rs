@@ -18,6 +18,7 @@ pub mod flow_table;
 pub mod gso_batch;
 pub(crate) mod plan_change;
 pub mod port_set;
+pub mod postgres;
 pub mod proxy_protocol;
 pub mod retry_buffer;
 pub mod scheduler;

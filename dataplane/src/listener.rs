@@ -44,6 +44,7 @@ use crate::tls::credentials::{Credentials, Trust};
 #[derive(Debug)]
 pub(crate) struct ListenerState {
     pub(crate) tally: Rc<ListenerCounters>,
+    /// As flow keys have it; see [`Pool::key_socket`].
     socket: SocketKey,
     seed: Seed,
     pool: Option<Arc<Pool>>,
@@ -105,7 +106,9 @@ impl ListenerState {
         previous: Option<&Rc<ListenerState>>,
     ) -> Rc<ListenerState> {
         let pool = listener.route.as_ref().map(|route| &route.pool);
+        let range = listener.settings.port_range;
         let names = Names {
+            first_port: range.map(|range| range.start),
             socket,
             listener: Arc::new(listener.name.clone()),
             route: listener
@@ -125,7 +128,7 @@ impl ListenerState {
         }
         let lane = Rc::new(ListenerState {
             tally: same_names.map_or_else(|| Rc::new(ListenerCounters::new(names)), |lane| Rc::clone(&lane.tally)),
-            socket,
+            socket: pool.map_or(socket, |pool| pool.key_socket(socket, range)),
             seed,
             pool: pool.cloned(),
             settings: Arc::clone(&listener.settings),
@@ -207,7 +210,7 @@ impl ListenerState {
             let scope = || {
                 let listener = ListenerName::clone(&self.tally.names.listener);
                 let scopes = &shared.guards.scopes;
-                let scope = || scopes.scope(ScopeKey::Listener(self.socket, listener));
+                let scope = || scopes.scope(ScopeKey::Listener(self.tally.names.listener_socket(), listener));
                 Arc::clone(self.scope.get_or_init(scope))
             };
             let settings = &self.settings.guard;
@@ -341,6 +344,13 @@ impl ListenerState {
         shared: &Shared,
         limits: TryLimits,
     ) -> Option<Attempt> {
+        // Closed ports are normal in a range. Another endpoint would take over the client's affinity for all of them.
+        if self.settings.port_range.is_some()
+            && matches!(failure.0, ConnectFailure::Refused)
+            && self.pool()?.key_kind(self.socket.protocol) == KeyKind::Client
+        {
+            return None;
+        }
         let pool = self.pool.as_deref()?;
         let next = selection::next(pool, hash, failed, failure, &shared.sources, limits)?;
         let Some(is_avoided) = avoided(pool, shared, shared.clock.now()) else {

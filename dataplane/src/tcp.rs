@@ -13,6 +13,7 @@ mod record;
 mod replan;
 mod reserve;
 pub(crate) mod sessions;
+mod start_tls;
 mod stats;
 mod timers;
 mod tls_shutdown;

@@ -12,6 +12,7 @@ mod neighbour;
 mod proxy_header;
 mod raft;
 mod snapshot;
+mod ssl_request;
 
 /// One reader: its name, which is also that of its corpus, and its function.
 #[derive(Clone, Copy, Debug)]
@@ -23,7 +24,7 @@ pub struct Target {
 }
 
 /// Every reader.
-pub const TARGETS: [Target; 7] = [
+pub const TARGETS: [Target; 8] = [
     Target {
         name: "client_hello",
         enter: client_hello::enter,
@@ -51,6 +52,10 @@ pub const TARGETS: [Target; 7] = [
     Target {
         name: "neighbour",
         enter: neighbour::enter,
+    },
+    Target {
+        name: "ssl_request",
+        enter: ssl_request::enter,
     },
 ];
 

@@ -17,6 +17,7 @@ mod draft;
 mod guard;
 pub(crate) mod memory;
 pub(crate) mod pool;
+mod port_range;
 mod settings;
 mod sources;
 mod tables;

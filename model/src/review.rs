@@ -129,7 +129,16 @@ impl<'a> Reviewing<'a> {
             self.say(format!("{what} is not served: there is nothing to connect to"));
             return None;
         };
-        let socket = listener.socket;
+        let (mut socket, range) = (listener.socket, listener.port_range());
+        if let ReviewListener::Port { port, .. } = &self.request.listener {
+            socket.port = *port;
+        }
+        if let Some(range) = range {
+            self.say(format!(
+                "port {0} is in the port range {range}, so the session goes to port {0} of the endpoint",
+                socket.port
+            ));
+        }
         let route = match &listener.service {
             ListenerService::Opaque(opaque) => {
                 self.review.listener = Some(opaque.name.clone());
@@ -157,7 +166,7 @@ impl<'a> Reviewing<'a> {
             ListenerService::Tls(port) => self.by_name(socket, port),
         }?;
         self.review.route = Some(format!("{}/{}", route.namespace, route.name));
-        Some((socket, route))
+        Some((route.pool.key_socket(socket, range), route))
     }
 
     /// What stands before the listener.
@@ -180,7 +189,7 @@ impl<'a> Reviewing<'a> {
             .map(|listener| &**listener)
             .find(|listener| match &self.request.listener {
                 ReviewListener::Port { protocol, port } => {
-                    (listener.socket.protocol, listener.socket.port) == (*protocol, *port)
+                    listener.socket.protocol == *protocol && listener.ports().contains(port)
                 }
                 ReviewListener::Named(name) => match &listener.service {
                     ListenerService::Opaque(opaque) => opaque.name == *name,

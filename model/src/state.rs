@@ -42,6 +42,7 @@ mod members;
 mod names;
 mod nonlocal;
 pub(crate) mod pools;
+pub(crate) mod port_ranges;
 mod quotas;
 pub(crate) mod ramp;
 mod reconcile;

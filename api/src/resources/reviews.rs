@@ -136,7 +136,7 @@ fn at_port(
     let all = plan
         .listeners
         .iter()
-        .filter(|listener| (listener.socket.protocol, listener.socket.port) == (protocol, port));
+        .filter(|listener| listener.socket.protocol == protocol && listener.ports().contains(&port));
     let own = all.clone().flat_map(|listener| names(&listener.service));
     let mut own = own.filter(|name| name.namespace == namespace && name.gateway == gateway);
     let Some(name) = own.next() else {

@@ -13,6 +13,7 @@ use crate::io::token::Token;
 use crate::tcp::interest::Interest;
 use crate::tcp::record::{Pending, Port, Ready};
 use crate::tcp::sessions::Sessions;
+use crate::tcp::start_tls::SslRequest;
 use crate::tcp::stats::Sockets;
 use crate::tcp::tls_state::Stage;
 use crate::tcp::upstream::{Handshake, Upstream};
@@ -30,7 +31,7 @@ impl Sessions {
         dial.attempt = attempt;
         let hash = dial.hash;
         let reach = dial.lane.endpoint(attempt, &self.shared)?;
-        let address = reach.tally.address;
+        let (address, target) = (reach.tally.address, reach.tally.target());
         if record.account.tries == 0 {
             record.account.place = dial.lane.place(hash, self.ledger.generation);
         }
@@ -63,7 +64,7 @@ impl Sessions {
             sockets::prepare(&socket, source)?;
             let mut port = Port::endpoint(socket);
             if !is_for_ring {
-                sockets::connect(&port.socket, address)?;
+                sockets::connect(&port.socket, target)?;
                 port.watch(&self.epoll, token, Interest::Room)?;
             }
             Ok(port)
@@ -87,6 +88,10 @@ impl Sessions {
         };
         if record.is_sealed(Side::Endpoint) {
             let event = self.handshake(key, |upstream| upstream.secure());
+            return self.tell_if(key, event);
+        }
+        if record.ssl_request() == SslRequest::Sent {
+            let event = self.handshake(key, |upstream| upstream.read_ssl_response());
             return self.tell_if(key, event);
         }
         let Some(port) = &mut record.endpoint else { return };
@@ -147,8 +152,8 @@ impl Sessions {
             self.ledger
                 .relayed(&mut record.account, Side::Client, first.bytes.len());
         }
-        // TLS with the endpoint has it before it already.
-        if record.terms.proxy.is_some() && !record.is_sealed(Side::Endpoint) {
+        // It has been sent already before a TLS handshake or an SSLRequest.
+        if record.terms.proxy.is_some() && !record.is_sealed(Side::Endpoint) && record.ssl_request() != SslRequest::Accepted {
             self.upstream(key)?.lead();
         }
         let record = self.records.get_mut(key)?;
@@ -209,6 +214,7 @@ impl Sessions {
         }
         if let Some(tls) = &mut record.tls {
             tls.streams[Side::Endpoint.index()] = None;
+            tls.ssl_request = tls.ssl_request.retried();
         }
         self.ledger.dial_failed(&mut record.account, failure, errno);
         Some(Event::ConnectFailed {

@@ -8,6 +8,7 @@ use crate::core::slab::Key;
 use crate::core::time::Micros;
 use crate::state::Shared;
 use crate::tcp::record::Record;
+use crate::tcp::start_tls::SslRequest;
 use crate::tcp::stats::TcpStats;
 use crate::tcp::tls_state::{Stage, Tls};
 use crate::tcp::tls_transfer::{Flushed, flush};
@@ -16,7 +17,7 @@ use crate::tls::credentials::Trust;
 use crate::tls::outcome::Outcome;
 use crate::tls::stream::Stream;
 
-const CLOSED: &str = "the endpoint closed the connection";
+pub(super) const CLOSED: &str = "the endpoint closed the connection";
 
 /// One session whose endpoint has accepted, until the PROXY header and the TLS handshake toward it are done.
 pub(super) struct Upstream<'a> {
@@ -39,6 +40,9 @@ pub(super) enum Handshake {
 impl Upstream<'_> {
     /// An endpoint accepted: done, unless TLS goes on to it.
     pub(super) fn reached(&mut self) -> Option<Handshake> {
+        if self.record.owes_ssl_request() {
+            return self.send_ssl_request();
+        }
         let record = &mut *self.record;
         let Some(upstream) = record.endpoint_tls() else {
             return Some(Handshake::Done);
@@ -50,7 +54,7 @@ impl Upstream<'_> {
         // The endpoint is offered the protocol that the client has agreed on, since it gets that client's bytes.
         let client = tls.streams[Side::Client.index()].as_ref();
         let protocols = client.and_then(|client| client.protocol()).map(<[u8]>::to_vec);
-        let led = record.terms.proxy.is_some();
+        let led = record.terms.proxy.is_some() && tls.ssl_request != SslRequest::Accepted;
         let connection = trust.and_then(|Trust { name, config }| {
             ClientConnection::new_with_alpn(config, name, Vec::from_iter(protocols)).ok()
         });
@@ -97,7 +101,7 @@ impl Upstream<'_> {
         }
     }
 
-    fn secure_failed(&mut self, outcome: Outcome, error: &'static str) -> Option<Handshake> {
+    pub(super) fn secure_failed(&mut self, outcome: Outcome, error: &'static str) -> Option<Handshake> {
         let record = &mut *self.record;
         record.account.listener.symptoms.tls_failed(Side::Endpoint, error);
         let since = record.tls.as_ref()?.since;

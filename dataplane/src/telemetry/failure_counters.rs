@@ -215,6 +215,7 @@ mod tests {
 
     fn names((protocol, port): Port, listener: &str, route: &str) -> Names {
         Names {
+            first_port: None,
             socket: SocketKey {
                 protocol,
                 address: BindAddress::NodeDefault,

@@ -304,7 +304,7 @@ impl Flows {
             let endpoint = endpoint.ok_or((0, CloseReason::NoEndpoint))?.tally;
             let source = sources.choose(endpoint.address, choice, attempt.sources_tried);
             self.ledger.attempted(lane, &endpoint, attempt.number);
-            let errno = match self.shared.udp.ports.connect(endpoint.address, source, hash) {
+            let errno = match self.shared.udp.ports.connect(endpoint.target(), source, hash) {
                 Ok((socket, lease)) => {
                     return Ok(Dialed {
                         attempt,

@@ -82,10 +82,7 @@ impl UdpListenerState {
                 Some(previous) => Rc::clone(&previous.datagrams),
                 None => Rc::new(DatagramCounters::new(Arc::clone(&lane.tally.names), two_way)),
             },
-            census: match previous {
-                Some(previous) => Arc::clone(&previous.census),
-                None => shared.udp.registry.census(socket),
-            },
+            census: shared.udp.registry.census(lane.tally.names.listener_socket()),
             lane,
             limits,
         })

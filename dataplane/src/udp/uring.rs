@@ -159,7 +159,7 @@ impl Flows {
         drop(record.held);
         let leaving = Leaving {
             socket: record.socket,
-            endpoint: record.endpoint.address,
+            endpoint: record.endpoint.target(),
             lease: record.lease,
         };
         match ring.as_mut() {

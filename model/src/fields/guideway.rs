@@ -86,7 +86,12 @@ pub(super) const CLIENT_TRAFFIC_POLICY: &[Row] = &[
     ),
     applies("clientCertificate.caCertificateRefs[]", "group kind name namespace"),
     applies("clientCertificate.crlRefs[]", "group kind name namespace"),
-    noted("tls", "alpnProtocols", BY_PROTOCOL),
+    noted("tls", "alpnProtocols startTLS", BY_PROTOCOL),
+    noted(
+        "portRange",
+        "start end",
+        "If the range cannot be served, the policy's `Accepted` condition says why.",
+    ),
 ];
 
 pub(super) const BACKEND_TRAFFIC_POLICY: &[Row] = &[

@@ -222,6 +222,9 @@ impl Drawing<'_> {
         if let Some(Ok(secret)) = gateway_tls::backend_certificate(self.state, owner.gateway) {
             Arc::make_mut(&mut settings).backend_certificate = self.certificate(secret);
         }
+        if let Some(Ok(range)) = self.state.port_range(&owner.point(&listener.name)) {
+            Arc::make_mut(&mut settings).port_range = Some(*range);
+        }
         let service = self.state.generating_service(&owner.gateway.metadata);
         if let Some(ranges) = service.and_then(Service::source_filter) {
             let sources = &mut Arc::make_mut(&mut settings).guard.sources;

@@ -20,6 +20,7 @@ use crate::state::edges::Edges;
 use crate::state::host::HostKey;
 use crate::state::index::{AttachPoint, Claim, Drainer, Name, Seniority, target_key};
 use crate::state::pools::PoolRecord;
+use crate::state::port_ranges::Verdicts;
 
 /// The parts of the state that a plan was compiled from, and what was made of them. Everything is shared with the state;
 /// what it costs are the versions of objects that the state itself has dropped since.
@@ -38,6 +39,7 @@ pub(super) struct Memory {
     resolved: OrdMap<String, Arc<[IpAddr]>>,
     records: OrdMap<ObjectKey, Arc<PoolRecord>>,
     claims: Edges<SocketKey, Claim>,
+    port_ranges: Verdicts,
     carried: Edges<(AttachPoint, HostKey), Seniority>,
     drained: Edges<SocketAddr, Drainer>,
 }
@@ -73,6 +75,7 @@ impl Memory {
             resolved: state.all_resolved().clone(),
             records: state.pool_records().clone(),
             claims: state.index().claims.clone(),
+            port_ranges: Arc::clone(&state.index().port_ranges.verdicts),
             carried: state.index().carried.clone(),
             drained: state.index().drained.clone(),
         }
@@ -93,6 +96,7 @@ impl Memory {
             touched.routes.extend(self.made.keys().cloned());
         }
         let mut may_regroup = false;
+        touched.listeners |= self.port_ranges != state.index().port_ranges.verdicts;
         for difference in self.objects.diff(state.objects()) {
             let (old, new) = match difference {
                 DiffItem::Add(_, new) => (None, Some(new)),

@@ -7,6 +7,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use super::{Certificate, GuardSettings};
+use crate::resource::{PortRange, StartTls};
 use crate::session::Network;
 
 /// What a ClientTrafficPolicy sets for a listener; `None` leaves it to the node's configuration.
@@ -34,6 +35,10 @@ pub struct ClientSettings {
     pub gateway_clients: Option<Arc<ClientTrust>>,
     /// Application protocols that a listener offers where it terminates TLS, the preferred one first. Default: none.
     pub alpn_protocols: Vec<String>,
+    /// The protocol whose clients may ask for TLS in plaintext on a TLS listener. Default: none.
+    pub start_tls: Option<StartTls>,
+    /// The port range of a TCP or UDP listener, if one is in force. It starts at the listener's port.
+    pub port_range: Option<PortRange>,
     /// The client certificate toward endpoints under a BackendTLSPolicy. Default: none.
     pub backend_certificate: Option<Arc<Certificate>>,
     /// Whom it serves, and how much of it.

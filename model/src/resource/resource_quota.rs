@@ -31,7 +31,7 @@ pub struct ResourceQuota {
 #[serde(rename_all = "camelCase", default)]
 pub struct ResourceQuotaSpec {
     /// Limits by resource: `count/PLURAL.GROUP`, `services`, `services.loadbalancers`, `secrets`, `configmaps`,
-    /// `guideway.dev/objects`, `guideway.dev/bytes` and `guideway.dev/plan-size`.
+    /// `guideway.dev/objects`, `guideway.dev/bytes`, `guideway.dev/plan-size` and `guideway.dev/range-ports`.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     #[schemars(extend("maxProperties" = 64))]
     pub hard: BTreeMap<String, IntOrString>,

@@ -111,6 +111,10 @@ fn exposed(object: &Object) -> BTreeMap<Exposed, &'static str> {
                 found.extend(address.map(|address| (Exposed::Address(address.to_canonical()), field)));
             }
         }
+        Object::ClientTrafficPolicy(policy) => {
+            let ports = policy.spec.port_range.iter().flat_map(|range| range.ports());
+            found.extend(ports.map(|port| (Exposed::Port(port), "spec.portRange")));
+        }
         Object::TlsRoute(route) => {
             let hostnames = route.spec.hostnames.iter();
             found.extend(hostnames.map(|name| (Exposed::Hostname(HostKey::of(Some(name))), "spec.hostnames")));

@@ -128,6 +128,7 @@ impl State {
         let mut defaults = self.nodes().map(|(_, node)| node.facts.data_address);
         same_socket
             .map(|other| (*socket, other))
+            .or_else(|| self.range_incumbent(socket, claim))
             .or_else(|| match socket.address {
                 BindAddress::NodeDefault => defaults
                     .flatten()

@@ -11,6 +11,7 @@ use super::addresses::Allocations;
 use super::edges::Edges;
 use super::host::HostKey;
 use super::incumbents::HeldBack;
+use super::port_ranges::PortRanges;
 use crate::meta::UnixMillis;
 use crate::node::SocketKey;
 use crate::object::ObjectKey;
@@ -95,6 +96,8 @@ pub(crate) struct Index {
     pub(crate) allocations: Allocations,
     /// The stored set of listeners that are held back, by Gateway or ListenerSet.
     pub(super) held_back_of: OrdMap<ObjectKey, BTreeSet<HeldBack>>,
+    /// Port ranges, and which of them are in force.
+    pub(crate) port_ranges: PortRanges,
     /// What each namespace stores.
     pub(crate) usage: Usage,
     /// Gateways whose class is ours, and ListenerSets whose Gateway is.

@@ -49,6 +49,9 @@ impl State {
     /// The level that introduced standby endpoints, `loadBalancer`, affinity groups and per-datagram balancing.
     pub const BALANCING: u32 = 7;
 
+    /// The level that introduced `tls.startTLS` in a ClientTrafficPolicy.
+    pub const START_TLS: u32 = 7;
+
     /// Whether the cluster has reached [`State::ENFORCED_SETTINGS`].
     pub(crate) fn enforces_settings(&self) -> bool {
         self.level >= State::ENFORCED_SETTINGS
@@ -145,6 +148,8 @@ impl Object {
     /// The lowest cluster level whose binaries store this object without dropping a field.
     fn level(&self) -> u32 {
         match self {
+            Object::ClientTrafficPolicy(policy) if policy.spec.port_range.is_some() => State::PORT_RANGES,
+            Object::ClientTrafficPolicy(policy) if policy.spec.tls.start_tls.is_some() => State::START_TLS,
             Object::ClientTrafficPolicy(policy) if !policy.spec.tls.alpn_protocols.is_empty() => {
                 State::ENFORCED_SETTINGS
             }

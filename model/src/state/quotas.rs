@@ -16,10 +16,11 @@ use crate::resource::{AnyRoute, ResourceQuota, ResourceQuotaStatus};
 const ROUTE_SIZE: u64 = 64;
 
 /// The limits of a namespace whose ResourceQuotas set no other, and of all namespaces together.
-const DEFAULTS: [(Measure, u64, u64); 3] = [
+const DEFAULTS: [(Measure, u64, u64); 4] = [
     (Measure::Objects, 50_000, State::OBJECTS_KEPT as u64),
     (Measure::Bytes, 64 << 20, 1 << 30),
     (Measure::PlanSize, 1_000_000, 4_000_000),
+    (Measure::RangePorts, 50_000, 500_000),
 ];
 
 impl State {
@@ -156,6 +157,7 @@ impl State {
             Measure::LoadBalancers,
             Measure::Objects,
             Measure::Bytes,
+            Measure::RangePorts,
         ];
         for (measure, amount) in now.map_or(gone.map(|measure| (measure, 0)), measures) {
             self.record(key, measure, amount, restate);

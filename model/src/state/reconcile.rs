@@ -69,6 +69,8 @@ pub(super) struct Work {
     recertify: BTreeSet<ObjectKey>,
     /// Routes that may attach elsewhere than before.
     reattach: BTreeSet<ObjectKey>,
+    /// Whether other port ranges may be in force than before.
+    port_ranges: bool,
     /// Drains that may empty other endpoints than before.
     redrain: BTreeSet<ObjectKey>,
     /// Objects whose status may change, in the order in which their changes are published.
@@ -197,7 +199,10 @@ impl State {
         let mut moved: BTreeMap<SocketKey, Moved> = BTreeMap::new();
         self.merge(work);
         let mut round: Vec<ObjectKey> = std::mem::take(&mut work.reclaim).into_iter().collect();
-        if events.is_some_and(|events| events.members || !events.locality.is_empty()) {
+        // A listener that waits inside a port range does not know the range's first port, so all of them look again.
+        let has_ranges = events.is_some() && self.index.port_ranges.is_used();
+        let are_nodes_changed = events.is_some_and(|events| events.members || !events.locality.is_empty());
+        if are_nodes_changed || (has_ranges && work.port_ranges) {
             round.extend(self.waiting_for(None));
         }
         // Those who wait get what was given up, once all who give something up have.
@@ -214,8 +219,9 @@ impl State {
                 work.recertify.insert(key.clone());
                 work.restate.insert(key);
             }
-            round = self.waiting_for(Some(&ports));
+            round = self.waiting_for((!has_ranges || ports.is_empty()).then_some(&ports));
         }
+        work.port_ranges |= are_nodes_changed || !moved.is_empty();
         for (socket, moved) in &moved {
             self.restate_claimants(socket, moved, work);
         }
@@ -293,6 +299,12 @@ impl State {
                 work.restate.extend(routes);
             }
             work.restate.insert(pair.0.owner);
+        }
+        // Last, because the limit of a range depends on the listener's route.
+        if work.port_ranges {
+            for owner in self.judge_port_ranges() {
+                self.restate_policies(&owner, work);
+            }
         }
     }
 

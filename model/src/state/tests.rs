@@ -13,6 +13,7 @@ mod names;
 mod objects;
 mod oracle;
 mod phases;
+mod port_ranges;
 mod ramp;
 mod snapshots;
 mod tenancy;

@@ -243,7 +243,8 @@ impl Context<'_> {
             ("tcpKeepalive", spec.tcp_keepalive.is_some(), stream),
             ("proxyProtocol", spec.proxy_protocol.is_some(), stream),
             ("udp", spec.udp != Default::default(), udp),
-            ("tls", spec.tls != Default::default(), terminating),
+            ("tls", !spec.tls.alpn_protocols.is_empty(), terminating),
+            ("tls.startTLS", spec.tls.start_tls.is_some(), tls),
             (
                 "clientCertificate",
                 spec.client_certificate.as_ref().is_some_and(|asked| asked.optional),

@@ -79,6 +79,11 @@ fn accepted(state: &State, policy: &AnyPolicy<'_>, target: &PolicyTarget) -> Opt
     if let Some(rival) = rival(state, policy, target) {
         return Some(conflicted(&rival));
     }
+    if let Some(section) = &target.section_name
+        && let Some(Err((reason, message))) = state.port_range(&owner.point(section))
+    {
+        return Some(Derived::fails(ACCEPTED, reason, message.clone()));
+    }
     Some(Derived::holds(
         ACCEPTED,
         "Accepted",

@@ -53,6 +53,8 @@ fn every_field_of_a_client_policy_reaches_the_data_plane() {
         user_timeout: Some(Duration::from_secs(30)),
         max_flows: Some(1000),
         alpn_protocols: Vec::new(),
+        start_tls: None,
+        port_range: None,
         backend_certificate: None,
         gateway_clients: None,
         max_flows_per_client: Some(10),

@@ -33,28 +33,39 @@ impl OwnSockets {
     /// has. `clear` is a plan where none has: what is shared with it is not looked at.
     pub(crate) fn have_port_in(&self, plan: &Plan, clear: Option<&Plan>) -> bool {
         let ports = self.0.map(|(_, listen)| listen.port());
-        endpoints(plan, clear).any(|endpoint| ports.contains(&endpoint.port()))
+        let mut ranges = plan.unshared(clear).filter_map(Listener::port_range);
+        ranges.any(|range| ports.iter().any(|port| range.ports().contains(port)))
+            || endpoints(plan, clear).any(|endpoint| ports.contains(&endpoint.port()))
     }
 
     /// The plan with a refusal in the place of each endpoint that is one of them, and which those are. Where there is none it is the
     /// same plan.
-    pub(crate) fn refuse(&self, plan: Arc<Plan>) -> (Arc<Plan>, Refused) {
-        let refused: Refused = endpoints(&plan, None)
-            .filter_map(|endpoint| Some((endpoint, self.key_of(endpoint)?)))
-            .collect();
-        if refused.is_empty() {
-            return (plan, refused);
-        }
-        let mut plan = Plan::clone(&plan);
-        for listener in &mut plan.listeners {
-            if pools_of(listener).iter().any(|pool| has(pool, &refused)) {
-                let routes = Arc::make_mut(listener).service.routes_mut().into_iter();
-                for route in routes.filter(|route| has(&route.pool, &refused)) {
-                    route.pool = Arc::new(without(&route.pool, &refused));
-                }
+    pub(crate) fn refuse(&self, mut plan: Arc<Plan>) -> (Arc<Plan>, Refused) {
+        let found = plan.listeners.iter().map(|listener| self.reached_through(listener));
+        let found: Vec<(usize, Refused)> = found.enumerate().filter(|(_, refused)| !refused.is_empty()).collect();
+        for (index, refused) in &found {
+            let listener = Arc::make_mut(&mut Arc::make_mut(&mut plan).listeners[*index]);
+            let routes = listener.service.routes_mut().into_iter();
+            for route in routes.filter(|route| has(&route.pool, refused)) {
+                route.pool = Arc::new(without(&route.pool, refused));
             }
         }
-        (Arc::new(plan), refused)
+        (plan, found.into_iter().flat_map(|(_, refused)| refused).collect())
+    }
+
+    /// The endpoints of a listener that lead to one of them. Sessions of a port range go to any of its ports.
+    fn reached_through(&self, listener: &Listener) -> Refused {
+        let key_of = |endpoint: SocketAddr| match listener.port_range() {
+            None => self.key_of(endpoint),
+            Some(range) => {
+                let ports = self.0.iter().map(|(_, listen)| listen.port());
+                let mut ports = ports.filter(|port| range.ports().contains(port));
+                ports.find_map(|port| self.key_of(SocketAddr::new(endpoint.ip(), port)))
+            }
+        };
+        let entries = pools_of(listener).into_iter().flat_map(|pool| &pool.entries);
+        let endpoints = entries.filter_map(address);
+        endpoints.filter_map(|endpoint| Some((endpoint, key_of(endpoint)?))).collect()
     }
 
     /// Which of them a probe would ask. What is expected of an answer says, try by try, what the answer is.

@@ -9,6 +9,7 @@ use std::sync::Arc;
 
 use guideway_dataplane::DataPlane;
 use guideway_model::node::{BindFailure, BindResult, Protocol, SocketKey};
+use guideway_model::plan::Listener;
 use guideway_model::resource::Announce;
 use guideway_model::state::Applied;
 use guideway_model::{Plan, State};
@@ -146,19 +147,23 @@ impl ListenerFilter {
     fn on_reserved_ports(&self, plan: &Plan) -> Refused {
         let state = self.applied.borrow().state.clone();
         let reservations = self.reservations(&state);
-        let refuse = |socket: SocketKey| {
-            let mut all = reservations.iter();
-            let hit =
-                all.find(|other| other.protocol == socket.protocol && overlap(other.address, self.address(socket)))?;
+        let refuse = |listener: &Listener| {
+            let at = |port| self.address(SocketKey { port, ..listener.socket });
+            let hit = reservations.iter().find(|other| {
+                let port = other.address.port();
+                other.protocol == listener.socket.protocol && listener.ports().contains(&port) && overlap(other.address, at(port))
+            })?;
             let message = format!(
                 "EADDRINUSE: the port is reserved for {}; choose another port",
                 hit.purpose
             );
-            Some(self.failure(socket, Errno::ADDRINUSE, message))
+            let (socket, mut failure) = self.failure(listener.socket, Errno::ADDRINUSE, message);
+            failure.address = at(hit.address.port()).to_string();
+            Some((socket, failure))
         };
         plan.listeners
             .iter()
-            .filter_map(|listener| refuse(listener.socket))
+            .filter_map(|listener| refuse(listener))
             .collect()
     }
 
@@ -167,23 +172,28 @@ impl ListenerFilter {
         let limit = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
         let budget = limit - RESERVED_DESCRIPTORS.min(limit / 2);
         let threads = self.config.data.threads.get() as u64;
-        let cost = |socket: &SocketKey| threads * socket.address.resolve(self.config.data.address).map_or(2, |_| 1);
-        let mut sockets: Vec<SocketKey> = plan.listeners.iter().map(|listener| listener.socket).collect();
-        if sockets.iter().map(cost).sum::<u64>() <= budget {
+        let cost = |listener: &Listener| {
+            let addresses = listener.socket.address.resolve(self.config.data.address).map_or(2, |_| 1);
+            threads * addresses * listener.ports().len() as u64
+        };
+        let mut sockets: Vec<(SocketKey, u64)> = plan.listeners.iter().map(|listener| (listener.socket, cost(listener))).collect();
+        if sockets.iter().map(|(_, cost)| cost).sum::<u64>() <= budget {
             return Refused::new();
         }
         let binds = self.data_plane.binds();
-        sockets.sort_by_key(|socket| binds.get(socket) != Some(&BindResult::Bound));
+        // Then the smallest, so that a port range that grows displaces no other listener.
+        sockets.sort_by_key(|(socket, cost)| (binds.get(socket) != Some(&BindResult::Bound), *cost));
         let message = format!(
             "EMFILE: listeners may use {budget} of this node's {limit} file descriptors; raise LimitNOFILE or delete listeners"
         );
-        let mut used = 0;
-        let beyond = sockets.into_iter().filter(|socket| {
-            used += cost(socket);
-            used > budget
+        let mut used = 0_u64;
+        let beyond = sockets.into_iter().filter(|(_, cost)| {
+            let is_beyond = used + cost > budget;
+            used += if is_beyond { 0 } else { *cost };
+            is_beyond
         });
         beyond
-            .map(|socket| self.failure(socket, Errno::MFILE, message.clone()))
+            .map(|(socket, _)| self.failure(socket, Errno::MFILE, message.clone()))
             .collect()
     }
 }

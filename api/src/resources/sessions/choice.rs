@@ -34,7 +34,11 @@ pub(super) fn add_details(
             choice.drain = drain.filter(|_| why == Why::Leaving);
         }
         Why::Pin | Why::Affinity => {
-            let name = found.and_then(|(socket, pool)| {
+            let name = found.and_then(|(mut socket, pool)| {
+                // On a port range, the key of a flow has the port that its client has dialed.
+                if pool.key_kind(socket.protocol) == guideway_model::plan::KeyKind::Flow {
+                    socket.port = detail.local.map_or(socket.port, |local| local.port());
+                }
                 let flow = pool.flow_key(socket, detail.row.client);
                 pin_name(pool.pin_key(flow))
             });

@@ -23,7 +23,7 @@ impl RingRelay<'_> {
         }
         let record = self.sessions.records.get_mut(key)?;
         let is_plain = record.may_send_with_connect();
-        let (port, address) = (record.endpoint.as_mut()?, record.account.endpoint.as_ref()?.address);
+        let (port, address) = (record.endpoint.as_mut()?, record.account.endpoint.as_ref()?.target());
         let first: &[u8] = match &record.flights[Side::Client.index()] {
             Pending::Kept(kept) if is_plain && kept.bytes.len() <= Ring::FIRST_BYTES => &kept.bytes,
             _ => &[],

@@ -178,6 +178,7 @@ mod tests {
             time: SystemTime::UNIX_EPOCH + Duration::from_millis(1_700_000_000_007),
             protocol: Protocol::Tcp,
             names: Arc::new(Names {
+                first_port: None,
                 socket: SocketKey {
                     protocol: Protocol::Tcp,
                     address: BindAddress::NodeDefault,

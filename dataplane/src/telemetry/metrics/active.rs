@@ -24,7 +24,8 @@ impl FairShare {
     /// The counter of a listener, the same for all threads and plans.
     pub(crate) fn counter(&self, names: &Names) -> Arc<AtomicI64> {
         let mut counters = self.counters();
-        let known = counters.entry((names.socket, Arc::clone(&names.listener))).or_default();
+        let key = (names.listener_socket(), Arc::clone(&names.listener));
+        let known = counters.entry(key).or_default();
         let counter = known.upgrade().unwrap_or_default();
         *known = Arc::downgrade(&counter);
         counter

@@ -37,10 +37,22 @@ const FAILURES: usize = ConnectFailure::ALL.len();
 pub(crate) struct Names {
     /// Where the listener listens.
     pub(crate) socket: SocketKey,
+    /// The first port of the listener's range, if `socket` is part of one.
+    pub(crate) first_port: Option<u16>,
     /// The listener.
     pub(crate) listener: Arc<ListenerName>,
     /// `namespace/name` of the route; empty without one.
     pub(crate) route: Arc<str>,
+}
+
+impl Names {
+    /// The socket by which the listener's limits are counted: the same for every port of a range.
+    pub(crate) fn listener_socket(&self) -> SocketKey {
+        SocketKey {
+            port: self.first_port.unwrap_or(self.socket.port),
+            ..self.socket
+        }
+    }
 }
 
 /// Counters of one listener with its route.
@@ -329,6 +341,15 @@ impl ListenerCounters {
 }
 
 impl EndpointCounters {
+    /// Where sessions connect to: on a port range, the endpoint's address with the port that the client has dialed.
+    pub(crate) fn target(&self) -> SocketAddr {
+        let mut target = self.address;
+        if self.names.first_port.is_some() {
+            target.set_port(self.names.socket.port);
+        }
+        target
+    }
+
     pub(crate) fn new(names: Arc<Names>, address: SocketAddr, conduct: Option<Arc<Conduct>>) -> EndpointCounters {
         EndpointCounters {
             address,

@@ -189,6 +189,7 @@ mod tests {
     #[test]
     fn what_is_dropped_is_told() {
         let names = Arc::new(Names {
+            first_port: None,
             socket: SocketKey {
                 protocol: Protocol::Udp,
                 address: BindAddress::NodeDefault,

@@ -19,6 +19,8 @@ pub(crate) enum Measure {
     Bytes,
     /// Endpoints summed over routes, and a fixed amount for each route's table.
     PlanSize,
+    /// Ports of port ranges, summed over their targets.
+    RangePorts,
 }
 
 impl Measure {
@@ -35,6 +37,7 @@ impl Measure {
             Measure::Objects,
             Measure::Bytes,
             Measure::PlanSize,
+            Measure::RangePorts,
         ]
         .into_iter();
         kind.map(Measure::Count)
@@ -50,19 +53,26 @@ impl fmt::Display for Measure {
             Measure::LoadBalancers => f.write_str("services.loadbalancers"),
             Measure::Objects => f.write_str("guideway.dev/objects"),
             Measure::Bytes => f.write_str("guideway.dev/bytes"),
+            Measure::RangePorts => f.write_str("guideway.dev/range-ports"),
             Measure::PlanSize => f.write_str("guideway.dev/plan-size"),
         }
     }
 }
 
 /// What an object counts for by itself.
-pub(crate) fn measures(object: &Object) -> [(Measure, u64); 4] {
+pub(crate) fn measures(object: &Object) -> [(Measure, u64); 5] {
     // Without what the cluster changes by itself, so that an object measures the same before and after it is stored.
     let mut bare = subresources::with_fresh_status(object.clone());
     let meta = bare.meta_mut();
     (meta.resource_version, meta.generation, meta.creation_timestamp) = (0, 0, None);
     meta.uid.0.clear();
     let bytes = serde_json::to_vec(&bare).map_or(0, |json| json.len() as u64);
+    let range_ports = match object {
+        Object::ClientTrafficPolicy(policy) => {
+            policy.spec.port_range.map_or(0, |range| range.ports().len()) * policy.spec.target_refs.len()
+        }
+        _ => 0,
+    };
     let is_balanced =
         matches!(object, Object::Service(service) if service.spec.service_type == ServiceType::LoadBalancer);
     [
@@ -70,14 +80,15 @@ pub(crate) fn measures(object: &Object) -> [(Measure, u64); 4] {
         (Measure::LoadBalancers, u64::from(is_balanced)),
         (Measure::Objects, 1),
         (Measure::Bytes, bytes),
+        (Measure::RangePorts, range_ports as u64),
     ]
 }
 
 /// Amounts by object, by namespace and in all. Amounts of 0 have no entry.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct Usage {
-    /// In the order of [`measures`], then the plan size.
-    of_object: OrdMap<ObjectKey, [u64; 5]>,
+    /// By [`slot`].
+    of_object: OrdMap<ObjectKey, [u64; 6]>,
     /// The empty name stands for all namespaces together.
     of_namespace: OrdMap<(String, Measure), u64>,
 }
@@ -124,5 +135,6 @@ fn slot(measure: Measure) -> usize {
         Measure::Objects => 2,
         Measure::Bytes => 3,
         Measure::PlanSize => 4,
+        Measure::RangePorts => 5,
     }
 }

@@ -13,6 +13,7 @@ impl State {
     /// Moves the edges of one object, and notes who depends on it.
     pub(super) fn relink(&mut self, key: &ObjectKey, before: Option<&Object>, now: Option<&Object>, work: &mut Work) {
         self.index.relink(before, now);
+        work.port_ranges |= self.index.port_ranges.relink(key, now);
         self.measure(key, now, &mut work.restate);
         work.restate.insert(key.clone());
         let generation = |object: &Object| (object.meta().uid.clone(), object.meta().generation);

@@ -19,6 +19,7 @@ use guideway_model::node::SocketKey;
 use guideway_model::plan::{
     Entry, HostPattern, Listener, ListenerName, ListenerService, Route, Standing, TlsHandling, Upstream,
 };
+use guideway_model::resource::PortRange;
 use guideway_model::{NodeId, Plan, State};
 
 use self::components::components;
@@ -53,6 +54,8 @@ struct Hop<'a> {
     socket: SocketKey,
     listener: &'a ListenerName,
     route: &'a Route,
+    /// Its sessions go to these ports of an endpoint, and not to the endpoint's own.
+    range: Option<PortRange>,
     /// On a TLS port, the server names that it takes and where TLS ends.
     tls: Option<(&'a HostPattern, &'a TlsHandling)>,
 }
@@ -66,12 +69,13 @@ impl Loops {
         let mut edges = Vec::new();
         for hop in plan.listeners.iter().flat_map(|listener| hops(listener)) {
             for (endpoint, upstream) in endpoints(hop.route) {
-                if !reachability.has_port(hop.socket.protocol, endpoint.port()) {
+                if hop.range.is_none() && !reachability.has_port(hop.socket.protocol, endpoint.port()) {
                     continue;
                 }
                 loops.is_possible = true;
-                let listener = reachability.listener_at(hop.socket.protocol, endpoint);
-                if let Some(next) = listener.and_then(|listener| hop.next(upstream, listener)) {
+                let ports = hop.range.map_or(endpoint.port()..=endpoint.port(), PortRange::ports);
+                let listeners = reachability.listeners_at(hop.socket.protocol, endpoint.ip(), &ports);
+                for next in listeners.into_iter().filter_map(|listener| hop.next(upstream, listener)) {
                     graph.entry(Vertex::Socket(hop.socket)).or_default().push(hop.vertex());
                     graph.entry(hop.vertex()).or_default().push(next);
                     edges.push((hop, endpoint, next));
@@ -179,6 +183,7 @@ fn hops(listener: &Listener) -> impl Iterator<Item = Hop<'_>> {
             socket,
             listener: &opaque.name,
             route: opaque.route.as_ref()?,
+            range: opaque.settings.port_range,
             tls: None,
         })
     });
@@ -187,6 +192,7 @@ fn hops(listener: &Listener) -> impl Iterator<Item = Hop<'_>> {
             socket,
             listener: &listener.name,
             route,
+            range: None,
             tls: Some((names, &listener.handling)),
         })
     });

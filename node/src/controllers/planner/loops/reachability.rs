@@ -3,8 +3,9 @@
 use std::cell::LazyCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::ops::RangeInclusive;
 
-use guideway_model::node::{BindAddress, BindResult, NodeRecord, Protocol, SocketKey};
+use guideway_model::node::{BindAddress, BindResult, NodeRecord, Protocol};
 use guideway_model::plan::Listener;
 use guideway_model::{NodeId, Plan, State};
 
@@ -16,6 +17,8 @@ pub(super) struct Reachability<'a> {
     state: &'a State,
     own: NodeId,
     ports: BTreeSet<(Protocol, u16)>,
+    /// The listeners with a port range.
+    ranges: Vec<&'a Listener>,
     /// `None` where `AF_NETLINK` is forbidden: only loopback addresses are known to be local then.
     routing: LazyCell<Option<RoutingTable>>,
     local: BTreeMap<IpAddr, bool>,
@@ -24,7 +27,9 @@ pub(super) struct Reachability<'a> {
 impl<'a> Reachability<'a> {
     pub(super) fn new(plan: &'a Plan, state: &'a State, own: NodeId) -> Reachability<'a> {
         let sockets = plan.listeners.iter().map(|listener| listener.socket);
+        let listeners = plan.listeners.iter().map(|listener| &**listener);
         Reachability {
+            ranges: listeners.filter(|listener| listener.port_range().is_some()).collect(),
             plan,
             state,
             own,
@@ -35,37 +40,42 @@ impl<'a> Reachability<'a> {
     }
 
     pub(super) fn has_port(&self, protocol: Protocol, port: u16) -> bool {
-        self.ports.contains(&(protocol, port))
+        let has = |listener: &&Listener| listener.socket.protocol == protocol && listener.ports().contains(&port);
+        self.ports.contains(&(protocol, port)) || self.ranges.iter().any(has)
     }
 
-    /// The listener that receives what this node sends to `endpoint`. One that has exactly this address goes before a wildcard.
-    pub(super) fn listener_at(&mut self, protocol: Protocol, endpoint: SocketAddr) -> Option<&'a Listener> {
+    /// The listeners that receive what this node sends to `ports` of `ip`. For a single port, one that has exactly this address goes
+    /// before a wildcard.
+    pub(super) fn listeners_at(&mut self, protocol: Protocol, ip: IpAddr, ports: &RangeInclusive<u16>) -> Vec<&'a Listener> {
         let (listeners, state) = (&self.plan.listeners, self.state);
         // The kernel delivers what is sent to the unspecified address to the loopback.
-        let ip = match endpoint.ip().to_canonical() {
+        let ip = match ip.to_canonical() {
             IpAddr::V4(Ipv4Addr::UNSPECIFIED) => Ipv4Addr::LOCALHOST.into(),
             IpAddr::V6(Ipv6Addr::UNSPECIFIED) => Ipv6Addr::LOCALHOST.into(),
             ip => ip,
         };
-        [BindAddress::Exactly(ip), BindAddress::NodeDefault]
-            .into_iter()
-            .find_map(|address| {
-                let socket = SocketKey {
-                    protocol,
-                    address,
-                    port: endpoint.port(),
-                };
-                let place = listeners
-                    .binary_search_by_key(&socket, |listener| listener.socket)
-                    .ok()?;
-                let is_received = state.nodes().any(|(id, node)| self.receives(id, node, socket, ip));
-                is_received.then(|| listeners[place].as_ref())
-            })
+        let mut found = Vec::new();
+        for address in [BindAddress::Exactly(ip), BindAddress::NodeDefault] {
+            let (first, last) = ((protocol, address, *ports.start()), (protocol, address, *ports.end()));
+            let at = |listener: &Listener, port: u16| (listener.socket.protocol, listener.socket.address, port);
+            let before = listeners.partition_point(|listener| at(listener, *listener.ports().end()) < first);
+            let following = listeners[before..].iter().map(|listener| &**listener);
+            for listener in following.take_while(|listener| at(listener, listener.socket.port) <= last) {
+                if state.nodes().any(|(id, node)| self.receives(id, node, listener, ip)) {
+                    found.push(listener);
+                }
+            }
+            if first == last && !found.is_empty() {
+                break;
+            }
+        }
+        found
     }
 
-    fn receives(&mut self, id: NodeId, node: &NodeRecord, socket: SocketKey, ip: IpAddr) -> bool {
-        // Something else has the port there, such as the very server that the endpoint means.
-        if matches!(node.binds.get(&socket), Some(BindResult::Failed(_))) {
+    fn receives(&mut self, id: NodeId, node: &NodeRecord, listener: &Listener, ip: IpAddr) -> bool {
+        let socket = listener.socket;
+        // Something else has the port there, such as the very server that the endpoint means. A range still has its other ports.
+        if listener.port_range().is_none() && matches!(node.binds.get(&socket), Some(BindResult::Failed(_))) {
             return false;
         }
         match (socket.address, node.facts.data_address) {
