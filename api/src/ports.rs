@@ -1,16 +1,20 @@
 //! What the API needs from the cluster, in the model's words. `node` implements it over consensus; tests over a
 //! [`State`](guideway_model::State) in memory.
 
+use std::future::ready;
+
 use futures_util::future::BoxFuture;
 use guideway_model::node::NodeView;
 use guideway_model::sealing::Sealer;
 use guideway_model::state::Applied;
+use guideway_model::traffic::{ClosedQuery, StatsQuery};
 use guideway_model::{Command, Outcome};
 use tokio::sync::watch;
 
 mod audit;
 mod probes;
 mod sessions;
+mod traffic;
 mod user_events;
 
 pub use self::audit::{AuditLine, AuditLogs, AuditPage, AuditPlace, AuditQuery, AuditTest, FoundAuditLines};
@@ -18,6 +22,7 @@ pub use self::probes::{FoundProbes, Probes};
 pub use self::sessions::{
     ClosedSessions, FoundEvents, FoundSessions, NodeSilent, SessionImpact, Sessions, TriedChange,
 };
+pub use self::traffic::{FoundClosed, FoundStats};
 pub use self::user_events::{Deeds, FoundDeeds};
 
 /// The cluster as one node sees it.
@@ -42,6 +47,16 @@ pub trait Cluster: Sessions + Deeds + Probes + AuditLogs {
 
     /// What must hold before this node is ready; `/readyz` is 200 when every result is `Ok`.
     fn readiness(&self) -> Vec<ReadinessCheck>;
+
+    /// The traffic statistics of every live node. The default is that of a cluster without a data plane.
+    fn traffic_stats(&self, _query: StatsQuery) -> BoxFuture<'_, FoundStats> {
+        Box::pin(ready(FoundStats::default()))
+    }
+
+    /// The recently closed sessions of every live node. The default is that of a cluster without a data plane.
+    fn closed_sessions(&self, _query: ClosedQuery) -> BoxFuture<'_, FoundClosed> {
+        Box::pin(ready(FoundClosed::default()))
+    }
 }
 
 /// A backup on its way to whoever asked for it.

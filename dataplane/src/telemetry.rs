@@ -4,3 +4,4 @@ pub(crate) mod access_log;
 pub(crate) mod ejections;
 pub(crate) mod failure_counters;
 pub mod metrics;
+pub(crate) mod traffic;

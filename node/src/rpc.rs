@@ -1,4 +1,4 @@
-//! Requests between nodes for what is not replicated: sessions, probes and user Events.
+//! Requests between nodes for what is not replicated: sessions, traffic statistics, probes and user Events.
 //!
 //! Questions and answers are JSON over [`Consensus::ask`](guideway_consensus::Consensus::ask). They are answered on
 //! blocking threads, a few at a time; more wait, and those who ask lose patience by themselves. Who asks several
@@ -17,6 +17,7 @@ use guideway_model::impact::EffectCounts;
 use guideway_model::session::{
     LocalSessionId, Look, SessionDetail, SessionEventQuery, SessionEvents, SessionPage, SessionQuery,
 };
+use guideway_model::traffic::{ClosedQuery, ClosedSession, Stats, StatsQuery};
 use guideway_model::user_event::Deed;
 use guideway_model::{Command, Incarnation};
 use serde::{Deserialize, Serialize};
@@ -58,6 +59,10 @@ pub(crate) enum RpcRequest {
     AuditLines(AuditQuery),
     /// What it has met at an endpoint.
     Met(Watched),
+    /// Its traffic statistics.
+    TrafficStats(StatsQuery),
+    /// A page of its recently closed sessions.
+    ClosedSessions(ClosedQuery),
     /// What would become of them, were these commands applied.
     Impact {
         /// In their order.
@@ -89,6 +94,10 @@ pub(crate) enum RpcResponse {
     AuditLines(Option<AuditPage>),
     /// What it has met there.
     Met(Met),
+    /// One element for each key of the query.
+    TrafficStats(Vec<Option<Stats>>),
+    /// Newest first.
+    ClosedSessions(Vec<ClosedSession>),
     /// What would become of them.
     Impact(EffectCounts),
     /// It cannot say: its data plane does not run, or it is of another version, or some of its threads did not answer.

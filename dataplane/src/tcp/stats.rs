@@ -1,5 +1,6 @@
 //! Per-session statistics, and the worker's metrics and access-log lines for TCP.
 
+use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 use std::num::{NonZeroU16, NonZeroU64};
 use std::os::fd::OwnedFd;
@@ -31,6 +32,7 @@ use crate::telemetry::access_log::line::{Closing, Line};
 use crate::telemetry::ejections::Ejections;
 use crate::telemetry::metrics::counters::{Counters, EndpointCounters, ListenerCounters};
 use crate::telemetry::metrics::proxy::HeaderKind;
+use crate::telemetry::traffic::closed::ClosedRecord;
 use crate::tls::outcome::Outcome;
 
 /// Counters and log lines are handed on this often.
@@ -160,6 +162,9 @@ pub(crate) struct TcpStats {
     data_address: Option<IpAddr>,
     flushed: Micros,
     ejections: Arc<Ejections>,
+    /// The endpoints that did not accept a live session, by its client and its start. Few sessions have any, so they are not
+    /// part of every session's record. A session's entry goes when it closes.
+    failed_attempts: BTreeMap<(SocketAddr, Micros), Vec<SocketAddr>>,
 }
 
 impl TcpStats {
@@ -167,7 +172,7 @@ impl TcpStats {
         TcpStats {
             clock,
             generation: 0,
-            tallies: Counters::new(&shared.symptoms, &shared.guards.fair_share),
+            tallies: Counters::new(&shared.symptoms, &shared.guards.fair_share, &shared.traffic),
             log: shared
                 .log
                 .as_ref()
@@ -176,6 +181,7 @@ impl TcpStats {
             data_address: shared.config.data_address,
             flushed: Micros(0),
             ejections: Arc::clone(&shared.ejections),
+            failed_attempts: BTreeMap::new(),
         }
     }
 
@@ -232,6 +238,9 @@ impl TcpStats {
     pub(super) fn dialing(&mut self, account: &mut SessionStats, endpoint: Rc<EndpointCounters>, attempt: Attempt) {
         if attempt.number > account.tries.max(1) {
             self.tallies.redispatched(&account.listener);
+            if let Some(previous) = &account.endpoint {
+                self.tallies.redispatched_from(previous);
+            }
         }
         self.tallies.attempted(&endpoint);
         self.tallies.of(&account.listener, Basis::Attempts);
@@ -262,6 +271,9 @@ impl TcpStats {
             .and_then(NonZeroU16::new);
         if let Some(endpoint) = &account.endpoint {
             self.tallies.connect_failed(endpoint, failure);
+            self.tallies.attempt_failed(&account.listener);
+            let session = (account.client, account.opened);
+            self.failed_attempts.entry(session).or_default().push(endpoint.address);
             if failure.is_of_endpoint() {
                 self.met(account, Event::NotAccepted);
             }
@@ -279,6 +291,10 @@ impl TcpStats {
         self.tallies.served(&account.listener, 1);
         self.tallies
             .connected(&account.listener, self.clock.now().since(account.opened));
+        if let Some(endpoint) = &account.endpoint {
+            let took = self.clock.now().since(account.dialed);
+            self.tallies.attempt_succeeded(&account.listener, endpoint, took);
+        }
         self.met(account, Event::Accepted);
         if self.open_lines {
             self.write(account, sockets, None);
@@ -311,6 +327,9 @@ impl TcpStats {
         account.bytes[from.index()] += bytes;
         account.touched = self.clock.now();
         self.tallies.relayed(&account.listener, from, bytes);
+        if let Some(endpoint) = &account.endpoint {
+            self.tallies.relayed_at(endpoint, from, bytes);
+        }
     }
 
     /// The idle timeout ends a session whose client sends keepalive probes.
@@ -348,6 +367,7 @@ impl TcpStats {
     pub(crate) fn close(&mut self, account: &SessionStats, reason: CloseReason, sockets: Sockets<'_>) {
         let lasted = self.clock.now().since(account.opened);
         self.tallies.closed(&account.listener, reason, lasted);
+        self.record(account, reason, sockets);
         self.tallies.of(&account.listener, Basis::Sessions);
         if account.marks.any(Marks::CONNECTED) {
             self.tallies.served(&account.listener, -1);
@@ -372,13 +392,32 @@ impl TcpStats {
                 sockets,
                 Some(Closing {
                     to_endpoint,
-                    to_client,
+                    to_client: Some(to_client),
                     datagrams: None,
                     lasted,
                     reason,
                 }),
             );
         }
+    }
+
+    /// Adds a session to the recently closed ones.
+    fn record(&mut self, account: &SessionStats, reason: CloseReason, sockets: Sockets<'_>) {
+        let failed_attempts = self.failed_attempts.remove(&(account.client, account.opened));
+        let record = ClosedRecord {
+            endpoint: account.endpoint.as_ref().map(|endpoint| endpoint.address),
+            connected: account.marks.any(Marks::CONNECTED),
+            failed_attempts: failed_attempts.unwrap_or_default(),
+            tries: account.tries,
+            connect_errno: account.connect_errno.map(NonZeroU16::get),
+            sni: sockets.hello.and_then(|hello| hello.name.clone()),
+            bytes_from_client: account.bytes[Side::Client.index()],
+            bytes_from_endpoint: Some(account.bytes[Side::Endpoint.index()]),
+            duration: self.clock.now().since(account.opened),
+            ..ClosedRecord::new(Protocol::Tcp, account.client, reason)
+        };
+        self.tallies
+            .record(&account.listener, account.endpoint.as_ref(), record);
     }
 
     /// A session has met something at its endpoint.

@@ -5,6 +5,8 @@
 //! `connect_failed`, `no_endpoint`, `no_route`, `rejected_share` or `overload`; names that lead nowhere are those with
 //! `no_sni` or `no_sni_match`. A session of a TLS port counts as accepted when its listener is known. Where several
 //! listeners share the port, sessions that never tell count under the listener `*:` and the port.
+//!
+//! Longer than 600 lines because it is the one list of these metrics.
 
 pub(crate) mod active;
 pub(crate) mod counters;
@@ -500,6 +502,15 @@ metric!(
     "Listener and route pairs left out of diagnosis because the tracking table was full; counted per thread."
 );
 
+metric!(
+    STATS_UNTRACKED,
+    "stats_untracked_total",
+    Counter,
+    Count,
+    &[],
+    "Listeners, routes and endpoints that got no TrafficStats because the table was full; counted per thread."
+);
+
 /// Every metric of the data plane.
 pub const ALL: &[Metric] = &[
     SESSIONS_ACCEPTED,
@@ -557,6 +568,7 @@ pub const ALL: &[Metric] = &[
     PINS_NEEDED,
     PIN_CHANGES_WAITING,
     SESSION_EVENTS_MISSED,
+    STATS_UNTRACKED,
     SUBJECTS_UNWATCHED,
 ];
 

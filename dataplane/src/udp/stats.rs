@@ -25,6 +25,7 @@ use crate::telemetry::access_log::line::{Closing, Line};
 use crate::telemetry::ejections::Ejections;
 use crate::telemetry::metrics::counters::{Counters, EndpointCounters};
 use crate::telemetry::metrics::datagrams::UdpCounters;
+use crate::telemetry::traffic::closed::ClosedRecord;
 use crate::udp::Arrival;
 use crate::udp::listener_socket::UdpListenerState;
 use crate::udp::record::Record;
@@ -51,7 +52,7 @@ impl UdpStats {
         UdpStats {
             clock,
             generation: 0,
-            tallies: Counters::new(&shared.symptoms, &shared.guards.fair_share),
+            tallies: Counters::new(&shared.symptoms, &shared.guards.fair_share, &shared.traffic),
             datagrams: UdpCounters::new(&shared.symptoms),
             log: shared
                 .log
@@ -80,6 +81,7 @@ impl UdpStats {
         failure: ConnectFailure,
     ) {
         self.tallies.connect_failed(endpoint, failure);
+        self.tallies.attempt_failed(&lane.lane.tally);
         if failure.is_of_endpoint() {
             self.met(endpoint, Event::NotAccepted);
         }
@@ -93,6 +95,8 @@ impl UdpStats {
         self.tallies.accepted(&record.lane.lane.tally);
         self.tallies.served(&record.lane.lane.tally, 1);
         self.tallies.port_taken(&record.endpoint);
+        self.tallies
+            .relayed_at(&record.endpoint, Side::Client, record.bytes[Side::Client.index()]);
         if self.open_lines {
             self.write(record, None);
         }
@@ -100,8 +104,7 @@ impl UdpStats {
 
     /// A flow was admitted, but no endpoint could be connected to.
     pub(super) fn failed(&mut self, lane: &UdpListenerState, id: FlowId, tries: u8, reason: CloseReason) {
-        self.tallies.accepted(&lane.lane.tally);
-        self.tallies.closed(&lane.lane.tally, reason, Duration::ZERO);
+        self.tallies.unopened(&lane.lane.tally, reason);
         self.tallies.of(&lane.lane.tally, Basis::Sessions);
         if let Some(log) = &mut self.log {
             log.push(Line {
@@ -119,13 +122,24 @@ impl UdpStats {
                 identity: None,
                 closing: Some(Closing {
                     to_endpoint: 0,
-                    to_client: 0,
+                    to_client: Some(0),
                     datagrams: Some([0; 2]),
                     lasted: Duration::ZERO,
                     reason,
                 }),
             });
         }
+    }
+
+    /// A datagram opened no flow, whether it was denied or found no endpoint.
+    pub(super) fn rejected(&mut self, lane: &UdpListenerState, id: FlowId, reason: CloseReason) {
+        let record = ClosedRecord::new(Protocol::Udp, id.client(), reason);
+        self.tallies.rejected(&lane.lane.tally, record);
+    }
+
+    /// Counts bytes of an open flow for its endpoint.
+    pub(super) fn relayed_at(&mut self, endpoint: &Rc<EndpointCounters>, from: Side, bytes: usize) {
+        self.tallies.relayed_at(endpoint, from, bytes as u64);
     }
 
     /// A flow is over; its socket is about to be closed.
@@ -140,11 +154,22 @@ impl UdpStats {
             self.met(&record.endpoint, Event::Accepted);
         }
         let [to_endpoint, to_client] = record.bytes;
+        let closed = ClosedRecord {
+            endpoint: Some(record.endpoint.address),
+            connected: true,
+            tries: record.attempt.number,
+            bytes_from_client: to_endpoint,
+            bytes_from_endpoint: Some(to_client),
+            duration: lasted,
+            ..ClosedRecord::new(Protocol::Udp, record.id.client(), reason)
+        };
+        self.tallies
+            .record(&record.lane.lane.tally, Some(&record.endpoint), closed);
         self.write(
             record,
             Some(Closing {
                 to_endpoint,
-                to_client,
+                to_client: Some(to_client),
                 datagrams: Some(record.flow.datagrams()),
                 lasted,
                 reason,

@@ -1,20 +1,22 @@
 //! The API's view of the cluster, over consensus.
 
 mod sessions;
+mod traffic;
 
 use std::sync::Arc;
 
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use guideway_api::ports::{
-    AuditLogs, AuditQuery, BackupPieces, Cluster, Committed, Deeds, FoundAuditLines, FoundDeeds, FoundProbes, Probes,
-    ProposeFailure, ReadFailure, ReadinessCheck,
+    AuditLogs, AuditQuery, BackupPieces, Cluster, Committed, Deeds, FoundAuditLines, FoundClosed, FoundDeeds,
+    FoundProbes, FoundStats, Probes, ProposeFailure, ReadFailure, ReadinessCheck,
 };
 use guideway_consensus::{Consensus, ProposeError, Quorum, ReadError};
 use guideway_model::health::Watched;
 use guideway_model::node::NodeView;
 use guideway_model::sealing::Sealer;
 use guideway_model::state::Applied;
+use guideway_model::traffic::{ClosedQuery, StatsQuery};
 use guideway_model::user_event::{About, Act};
 use guideway_model::{Command, NodeId};
 use tokio::sync::watch;
@@ -172,6 +174,14 @@ impl Cluster for ConsensusCluster {
 
     fn readiness(&self) -> Vec<ReadinessCheck> {
         self.readiness.checks()
+    }
+
+    fn traffic_stats(&self, query: StatsQuery) -> BoxFuture<'_, FoundStats> {
+        traffic::stats(&self.asker, query).boxed()
+    }
+
+    fn closed_sessions(&self, query: ClosedQuery) -> BoxFuture<'_, FoundClosed> {
+        traffic::closed_sessions(&self.asker, query).boxed()
     }
 }
 

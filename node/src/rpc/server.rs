@@ -127,6 +127,8 @@ impl RpcServer {
             // No data plane is needed for it.
             RpcRequest::AuditLines(_) => None,
             RpcRequest::Met(watched) => Some(RpcResponse::Met(self.met(data_plane, &watched)?)),
+            RpcRequest::TrafficStats(query) => Some(RpcResponse::TrafficStats(data_plane.traffic_stats(&query))),
+            RpcRequest::ClosedSessions(query) => Some(RpcResponse::ClosedSessions(data_plane.closed_sessions(&query))),
             RpcRequest::Impact { commands } => self.impact(data_plane, commands),
         }
     }

@@ -40,7 +40,8 @@ pub(crate) struct Line {
 #[derive(Debug)]
 pub(crate) struct Closing {
     pub(crate) to_endpoint: u64,
-    pub(crate) to_client: u64,
+    /// `None` if replies bypass the node.
+    pub(crate) to_client: Option<u64>,
     /// Of a UDP flow: to the endpoint, to the client.
     pub(crate) datagrams: Option<[u64; 2]>,
     pub(crate) lasted: Duration,
@@ -97,7 +98,7 @@ struct JsonIdentity<'a> {
 #[derive(Serialize)]
 struct JsonClosing {
     bytes_to_endpoint: u64,
-    bytes_to_client: u64,
+    bytes_to_client: Option<u64>,
     #[serde(skip_serializing_if = "Option::is_none")]
     datagrams_to_endpoint: Option<u64>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -209,7 +210,7 @@ mod tests {
             })),
             closing: Some(Closing {
                 to_endpoint: 0,
-                to_client: 0,
+                to_client: Some(0),
                 datagrams: None,
                 lasted: Duration::from_micros(12_900),
                 reason: CloseReason::ConnectFailed,

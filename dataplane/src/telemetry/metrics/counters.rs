@@ -3,6 +3,8 @@
 //! Counting is an addition to a field of the thread's own; the recorder's atomics are touched only by [`Counters::flush`].
 //! A tally joins the dirty list with its first change, so a flush costs what has changed and not what there is.
 
+mod traffic;
+
 use std::cell::{Cell, OnceCell, RefCell};
 use std::net::SocketAddr;
 use std::rc::Rc;
@@ -24,6 +26,7 @@ use crate::telemetry::metrics as list;
 use crate::telemetry::metrics::active::FairShare;
 use crate::telemetry::metrics::handshakes::Handshakes;
 use crate::telemetry::metrics::proxy::{HeaderKind, Headers};
+use crate::telemetry::traffic::{TrafficBoard, TrafficCounters, now};
 use crate::tls::outcome::Outcome;
 
 /// Samples kept for a histogram between two flushes; a full one is flushed at once.
@@ -60,6 +63,7 @@ pub(crate) struct ListenerCounters {
     handshakes: Handshakes,
     pub(crate) symptoms: Symptoms,
     headers: Headers,
+    traffic: TrafficCounters,
     dirty: Cell<bool>,
     handles: OnceCell<ListenerHandles>,
 }
@@ -76,6 +80,7 @@ pub(crate) struct EndpointCounters {
     icmp: Cell<u64>,
     headers_rejected: Cell<u64>,
     failures: [Cell<u64>; FAILURES],
+    traffic: TrafficCounters,
     dirty: Cell<bool>,
     handles: OnceCell<EndpointHandles>,
 }
@@ -87,16 +92,18 @@ pub(crate) struct Counters {
     endpoints: Vec<Rc<EndpointCounters>>,
     board: Arc<FailureBoard>,
     fair_share: Arc<FairShare>,
+    traffic: Arc<TrafficBoard>,
 }
 
 impl Counters {
     /// Nothing has changed yet.
-    pub(crate) fn new(board: &Arc<FailureBoard>, fair_share: &Arc<FairShare>) -> Counters {
+    pub(crate) fn new(board: &Arc<FailureBoard>, fair_share: &Arc<FairShare>, traffic: &Arc<TrafficBoard>) -> Counters {
         Counters {
             listeners: Vec::new(),
             endpoints: Vec::new(),
             board: Arc::clone(board),
             fair_share: Arc::clone(fair_share),
+            traffic: Arc::clone(traffic),
         }
     }
 
@@ -132,6 +139,7 @@ impl Counters {
 
     pub(crate) fn accepted(&mut self, listener: &Rc<ListenerCounters>) {
         add(&listener.accepted, 1);
+        listener.traffic.count(|delta| delta.totals.sessions += 1);
         self.shift_active(listener, 1);
         self.mark(listener);
     }
@@ -142,7 +150,13 @@ impl Counters {
         self.mark(listener);
     }
 
-    /// Such a session is known to be accepted by `to`.
+    /// A session leaves this node without having ended.
+    pub(crate) fn released(&mut self, listener: &Rc<ListenerCounters>) {
+        self.shift_active(listener, -1);
+        self.mark(listener);
+    }
+
+    /// An awaited session is known to be accepted by `to`.
     pub(crate) fn routed(&mut self, from: &Rc<ListenerCounters>, to: &Rc<ListenerCounters>) {
         self.shift_active(from, -1);
         if !to.names.route.is_empty() {
@@ -156,6 +170,7 @@ impl Counters {
     /// Such a session ends without having told.
     pub(crate) fn unrouted(&mut self, listener: &Rc<ListenerCounters>) {
         add(&listener.accepted, 1);
+        listener.traffic.count(|delta| delta.totals.sessions += 1);
         self.mark(listener);
     }
 
@@ -181,6 +196,14 @@ impl Counters {
         self.mark(listener);
     }
 
+    /// A UDP flow reached no endpoint. Its traffic statistics come from [`Counters::rejected`].
+    pub(crate) fn unopened(&mut self, listener: &Rc<ListenerCounters>, reason: CloseReason) {
+        add(&listener.accepted, 1);
+        add(&listener.closed[reason.index()], 1);
+        listener.durations.push(Duration::ZERO);
+        self.mark(listener);
+    }
+
     pub(crate) fn connected(&mut self, listener: &Rc<ListenerCounters>, took: Duration) {
         listener.connects.push(took);
         self.mark(listener);
@@ -188,6 +211,7 @@ impl Counters {
 
     pub(crate) fn redispatched(&mut self, listener: &Rc<ListenerCounters>) {
         add(&listener.redispatches, 1);
+        listener.traffic.count(|delta| delta.totals.retries += 1);
         self.mark(listener);
     }
 
@@ -198,26 +222,34 @@ impl Counters {
 
     pub(crate) fn relayed(&mut self, listener: &Rc<ListenerCounters>, from: Side, bytes: u64) {
         add(&listener.bytes[from.index()], bytes);
+        listener
+            .traffic
+            .count(|delta| delta.totals.bytes[from.index()] += bytes);
         self.mark(listener);
     }
 
     pub(crate) fn attempted(&mut self, endpoint: &Rc<EndpointCounters>) {
         add(&endpoint.attempts, 1);
+        endpoint.traffic.count(|delta| delta.totals.sessions += 1);
         self.mark_endpoint(endpoint);
     }
 
     pub(crate) fn port_taken(&mut self, endpoint: &Rc<EndpointCounters>) {
         endpoint.ports.set(endpoint.ports.get() + 1);
-        self.mark_endpoint(endpoint);
+        self.shift_active_at(endpoint, 1);
     }
 
     pub(crate) fn port_freed(&mut self, endpoint: &Rc<EndpointCounters>) {
         endpoint.ports.set(endpoint.ports.get() - 1);
-        self.mark_endpoint(endpoint);
+        self.shift_active_at(endpoint, -1);
     }
 
     pub(crate) fn connect_failed(&mut self, endpoint: &Rc<EndpointCounters>, failure: ConnectFailure) {
         add(&endpoint.failures[failure as usize], 1);
+        endpoint.traffic.count(|delta| {
+            delta.totals.connect_failures += 1;
+            delta.totals.errors += 1;
+        });
         self.mark_endpoint(endpoint);
     }
 
@@ -231,18 +263,24 @@ impl Counters {
         !self.listeners.is_empty() || !self.endpoints.is_empty()
     }
 
-    /// Hands every change to the recorder.
+    /// Hands every change to the recorder and to the traffic statistics.
     pub(crate) fn flush(&mut self) {
+        let now = now();
         for tally in self.listeners.drain(..) {
+            tally.traffic.flush(&tally.names, None, &self.traffic, now);
             tally.flush(&self.board);
         }
         for tally in self.endpoints.drain(..) {
+            tally
+                .traffic
+                .flush(&tally.names, Some(tally.address), &self.traffic, now);
             tally.flush();
         }
     }
 
     fn shift_active(&self, listener: &ListenerCounters, change: i64) {
         listener.active.set(listener.active.get() + change);
+        listener.traffic.count(|delta| delta.totals.active += change);
         listener
             .active_on_node(&self.fair_share)
             .fetch_add(change, Ordering::Relaxed);
@@ -279,6 +317,7 @@ impl ListenerCounters {
             handshakes: Handshakes::default(),
             symptoms: Symptoms::default(),
             headers: Headers::default(),
+            traffic: TrafficCounters::default(),
             dirty: Cell::default(),
             handles: OnceCell::new(),
         }
@@ -339,6 +378,7 @@ impl EndpointCounters {
             icmp: Cell::default(),
             headers_rejected: Cell::default(),
             failures: Default::default(),
+            traffic: TrafficCounters::default(),
             dirty: Cell::default(),
             handles: OnceCell::new(),
         }

@@ -1,0 +1,67 @@
+//! The columns of `TrafficStats` and `ClosedSession`.
+
+use serde_json::Value;
+
+use super::Column;
+use super::cells::{age, few, items, plain, text};
+use super::kinds::{NAME, column, wide};
+
+/// Columns of `TrafficStats`.
+pub(super) static TRAFFIC_STATS: &[Column] = &[
+    NAME,
+    column("State", "Whether new sessions can be served.", |object| {
+        text(object, "/status/state")
+    }),
+    column("Active", "Open sessions.", |object| total(object, "activeSessions")),
+    column("Sessions", "Sessions since the nodes started.", |object| {
+        total(object, "sessions")
+    }),
+    column("Rate", "New sessions per second.", |object| {
+        total(object, "rates/sessions")
+    }),
+    column("Errors", "Sessions that ended with an error.", |object| {
+        total(object, "errors")
+    }),
+    column("Connect-Failures", "Failed connection attempts.", |object| {
+        total(object, "connectFailures")
+    }),
+    wide("Retries", "Redispatches to another endpoint.", |object| {
+        total(object, "retries")
+    }),
+    wide("Denials", "Sessions refused by an ACL or a limit.", |object| {
+        total(object, "denials")
+    }),
+    wide("Timeouts", "Sessions ended by a timeout.", |object| {
+        total(object, "timeouts")
+    }),
+    wide("Resets", "Sessions reset by either side.", |object| {
+        total(object, "resets")
+    }),
+];
+
+/// Columns of `ClosedSession`.
+pub(super) static CLOSED_SESSION: &[Column] = &[
+    NAME,
+    column("Ended", "Time since the session ended.", age),
+    column("Client", "Address of the client.", |object| {
+        text(object, "/spec/client")
+    }),
+    column("Route", "Route of the session.", |object| text(object, "/spec/route")),
+    column("Endpoint", "The last endpoint that was tried.", |object| {
+        text(object, "/spec/endpoint")
+    }),
+    column("Reason", "The close reason.", |object| {
+        text(object, "/status/closeReason")
+    }),
+    wide("Node", "Node that handled the session.", |object| {
+        text(object, "/spec/node")
+    }),
+    wide("Tries", "Connection attempts.", |object| text(object, "/status/tries")),
+    wide("Failed-Endpoints", "Endpoints that failed the session.", |object| {
+        few(items(object, "/status/failedEndpoints").map(plain))
+    }),
+];
+
+fn total(object: &Value, field: &str) -> Value {
+    text(object, &format!("/status/total/{field}"))
+}

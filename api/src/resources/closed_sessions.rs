@@ -1,0 +1,181 @@
+//! `ClosedSession` of `guideway.dev/v1alpha1`: the recently closed sessions of all nodes, newest first. The nodes apply the
+//! selector, so each sends at most one page.
+
+use axum::body::Body;
+use axum::http::{Response, StatusCode};
+use guideway_model::State;
+use guideway_model::meta::Timestamp;
+use guideway_model::node::Protocol;
+use guideway_model::traffic::{AddressMatch, ClosedField, ClosedId, ClosedQuery, ClosedSession, NameMatch, Outcome};
+use serde_json::Value;
+
+use crate::catalog::selector::FieldTerm;
+use crate::context::Server;
+use crate::http::blocking::blocking;
+use crate::http::names::{MISSING, node_name, not_answered};
+use crate::http::query::{Freshness, Parameters};
+use crate::http::response;
+use crate::http::status::Status;
+use crate::request::selection::Selection;
+use crate::request::target::Target;
+use crate::resources::computed::Listing;
+use crate::resources::traffic_stats::find_node;
+use crate::resources::types::closed_session::{ClosedBody, ClosedSpec, ClosedStatus};
+use crate::resources::types::{self, ListenerRef, Metadata};
+
+const FIELDS: &[&str] = &[
+    "metadata.name",
+    "metadata.namespace",
+    "spec.node",
+    "spec.protocol",
+    "spec.listener.gateway",
+    "spec.listener.name",
+    "spec.route",
+    "spec.client",
+    "spec.endpoint",
+    "status.closeReason",
+    "status.outcome",
+    "status.error",
+    "status.connectFailed",
+    "status.failedEndpoints",
+];
+
+/// Objects in a page.
+const PAGE_OBJECTS: usize = 1000;
+
+/// Answers `GET` on one.
+pub(crate) async fn get(server: &Server, target: &Target) -> Result<Response<Body>, Status> {
+    let tests = vec![(ClosedField::Name(target.name().to_owned()), true)];
+    let mut listing = page(server, target, tests, None, 1).await?;
+    let object = listing.items.pop();
+    let object = object.ok_or_else(|| Status::not_found(&target.resource, target.name()))?;
+    Ok(response::json(StatusCode::OK, &target.view.one(target, object)))
+}
+
+/// One page of the selected sessions.
+pub(crate) async fn find(server: &Server, target: &Target, parameters: &Parameters) -> Result<Listing, Status> {
+    let selection = Selection::read(parameters, FIELDS, server.limits.list_page.min(PAGE_OBJECTS))?;
+    let state = server.state(Freshness::Local).await?;
+    let tests = selection
+        .terms
+        .iter()
+        .map(|term| Ok((field(&state, term)?, term.equal)));
+    let tests = tests.collect::<Result<Vec<_>, Status>>()?;
+    let before = selection.continue_token.as_deref().map(decode_token).transpose()?;
+    let limit = if selection.nothing { 0 } else { selection.limit };
+    page(server, target, tests, before, limit).await
+}
+
+async fn page(
+    server: &Server,
+    target: &Target,
+    mut tests: Vec<(ClosedField, bool)>,
+    before: Option<ClosedId>,
+    limit: usize,
+) -> Result<Listing, Status> {
+    if let Some(namespace) = &target.namespace {
+        tests.push((ClosedField::Namespace(namespace.clone()), true));
+    }
+    // One more shows whether there is another page.
+    let query = ClosedQuery {
+        tests,
+        before,
+        limit: limit + 1,
+    };
+    let found = server.cluster.closed_sessions(query).await;
+    let state = server.state(Freshness::Local).await?;
+    let target = target.clone();
+    blocking(move || {
+        let mut sessions = found.sessions;
+        let has_more = sessions.len() > limit;
+        sessions.truncate(limit);
+        Listing {
+            next: sessions.last().filter(|_| has_more).map(|last| last.id.to_string()),
+            items: sessions
+                .into_iter()
+                .map(|session| encode(&target, &state, session))
+                .collect(),
+            warnings: Vec::from_iter(not_answered(&state, &found.silent, MISSING)),
+        }
+    })
+    .await
+}
+
+fn decode_token(text: &str) -> Result<ClosedId, Status> {
+    ClosedId::parse(text).ok_or_else(|| {
+        Status::bad_request(
+            "continue key is not valid: it was not issued by a list of ClosedSessions; restart the list without it",
+        )
+    })
+}
+
+fn field(state: &State, term: &FieldTerm) -> Result<ClosedField, Status> {
+    let (name, value) = (term.field.as_str(), term.value.as_str());
+    let invalid = |rule: &str| Status::bad_request(format!("fieldSelector: {name}: {value:?} must be {rule}"));
+    let address = || AddressMatch::parse(value).ok_or_else(|| invalid("an address, an address:port or a CIDR"));
+    let flag = || value.parse::<bool>().map_err(|_| invalid("true or false"));
+    Ok(match name {
+        "metadata.name" => ClosedField::Name(value.to_owned()),
+        "metadata.namespace" => ClosedField::Namespace(value.to_owned()),
+        "spec.node" => ClosedField::Node(find_node(state, value)?),
+        "spec.protocol" => ClosedField::Protocol(match value {
+            "TCP" => Protocol::Tcp,
+            "UDP" => Protocol::Udp,
+            _ => return Err(invalid("TCP or UDP")),
+        }),
+        "spec.listener.gateway" => ClosedField::Gateway(NameMatch(value.to_owned())),
+        "spec.listener.name" => ClosedField::Listener(value.to_owned()),
+        "spec.route" => ClosedField::Route(NameMatch(value.to_owned())),
+        "spec.client" => ClosedField::Client(address()?),
+        "spec.endpoint" => ClosedField::Endpoint(address()?),
+        "status.closeReason" => ClosedField::Reason(value.to_owned()),
+        "status.outcome" => ClosedField::Outcome(match value {
+            "Normal" => Outcome::Normal,
+            "Denied" => Outcome::Denied,
+            "Timeout" => Outcome::Timeout,
+            "Reset" => Outcome::Reset,
+            "Failed" => Outcome::Failed,
+            _ => return Err(invalid("Normal, Denied, Timeout, Reset or Failed")),
+        }),
+        "status.error" => ClosedField::Error(flag()?),
+        "status.connectFailed" => ClosedField::ConnectFailed(flag()?),
+        "status.failedEndpoints" => ClosedField::FailedEndpoint(address()?),
+        _ => {
+            return Err(Status::internal(format!(
+                "the field selector {name} is not implemented"
+            )));
+        }
+    })
+}
+
+fn encode(target: &Target, state: &State, session: ClosedSession) -> Value {
+    let closed_at = Timestamp::from(session.id.closed);
+    let uid = format!("closedsession-{}", session.id);
+    let metadata = Metadata {
+        creation_timestamp: Some(closed_at.to_string()),
+        ..Metadata::namespaced(session.namespace(), session.id.to_string(), uid)
+    };
+    let spec = ClosedSpec {
+        node: node_name(state, session.id.node),
+        protocol: session.protocol.into(),
+        listener: ListenerRef::from(&session.listener),
+        route: Some(session.route).filter(|route| !route.is_empty()),
+        client: session.client.to_string(),
+        endpoint: session.endpoint.map(|endpoint| endpoint.to_string()),
+        sni: session.sni,
+    };
+    let status = ClosedStatus {
+        closed_at,
+        close_reason: session.reason,
+        outcome: session.outcome.into(),
+        error: session.error,
+        connect_failed: session.connect_failed,
+        failed_endpoints: session.failed_endpoints.iter().map(ToString::to_string).collect(),
+        tries: session.tries,
+        connect_errno: session.connect_errno,
+        bytes_from_client: session.bytes_from_client,
+        bytes_from_endpoint: session.bytes_from_endpoint,
+        duration_milliseconds: session.duration_ms,
+    };
+    types::object(target, metadata, ClosedBody { spec, status })
+}

@@ -1,0 +1,281 @@
+//! `TrafficStats` of `guideway.dev/v1alpha1`. The objects come from this node's configuration, so idle routes are listed and
+//! no quorum is needed. Each page costs one request to every live node.
+
+use std::sync::Arc;
+
+use axum::body::Body;
+use axum::http::{Response, StatusCode};
+use guideway_model::meta::Timestamp;
+use guideway_model::traffic::{History, Item, Key, RouteName, Stats, StatsQuery, Window, inventory};
+use guideway_model::{NodeId, State, duration};
+use serde_json::Value;
+
+use crate::catalog::selector::FieldTerm;
+use crate::context::Server;
+use crate::http::blocking::blocking;
+use crate::http::clock::now;
+use crate::http::names::{node_name, not_answered, protocol_name};
+use crate::http::query::{Freshness, Parameters};
+use crate::http::response;
+use crate::http::status::Status;
+use crate::request::selection::Selection;
+use crate::request::target::Target;
+use crate::resources::computed::Listing;
+use crate::resources::types::traffic_stats::{
+    EndpointCounts, NodeCounters, StatsBody, StatsHistory, StatsScope, StatsSpec, StatsState, StatsStatus,
+};
+use crate::resources::types::{self, ListenerRef, Metadata};
+
+const FIELDS: &[&str] = &[
+    "metadata.name",
+    "metadata.namespace",
+    "spec.scope",
+    "spec.listener.gateway",
+    "spec.listener.name",
+    "spec.route",
+    "spec.protocol",
+    "spec.endpoint",
+    "status.state",
+];
+
+/// Objects in a page. Their keys must fit into one peer request.
+const PAGE_OBJECTS: usize = 1000;
+
+/// Steps of history in a page, over all its objects; a page with a long history has fewer objects.
+const PAGE_STEPS: usize = 60_000;
+
+/// Begins a `continue` token; the position of the page's last object follows.
+const FORMAT: &str = "stats.";
+
+/// An object without its statistics.
+struct Row {
+    name: String,
+    key: Key,
+    item: Item,
+}
+
+/// Answers `GET` on one.
+pub(crate) async fn get(server: &Server, target: &Target, parameters: &Parameters) -> Result<Response<Body>, Status> {
+    let selection = Selection {
+        freshness: Freshness::Local,
+        terms: vec![FieldTerm {
+            field: "metadata.name".to_owned(),
+            equal: true,
+            value: target.name().to_owned(),
+        }],
+        nothing: false,
+        limit: 1,
+        continue_token: None,
+    };
+    let mut listing = page(server, target, parameters, selection).await?;
+    let object = listing.items.pop();
+    let object = object.ok_or_else(|| Status::not_found(&target.resource, target.name()))?;
+    let mut response = response::json(StatusCode::OK, &target.view.one(target, object));
+    response::warn(&mut response, &listing.warnings);
+    Ok(response)
+}
+
+/// One page of the selected objects.
+pub(crate) async fn find(server: &Server, target: &Target, parameters: &Parameters) -> Result<Listing, Status> {
+    let selection = Selection::read(parameters, FIELDS, server.limits.list_page.min(PAGE_OBJECTS))?;
+    page(server, target, parameters, selection).await
+}
+
+async fn page(
+    server: &Server,
+    target: &Target,
+    parameters: &Parameters,
+    mut selection: Selection,
+) -> Result<Listing, Status> {
+    let state = server.state(Freshness::Local).await?;
+    let window = parameters.get("history").map(parse_window).transpose()?;
+    let only = parameters.get("node").map(|name| find_node(&state, name)).transpose()?;
+    if let Some(window) = window {
+        selection.limit = selection.limit.min(PAGE_STEPS / window.steps);
+    }
+    let after = selection.continue_token.as_deref().map(decode_token).transpose()?;
+    let (configured, plan, namespace) = (Arc::clone(&state), server.cluster.plan(), target.namespace.clone());
+    let (rows, next) = blocking(move || {
+        let all = inventory(&configured, plan.as_deref()).into_iter();
+        let visible = all.filter(|(key, _)| namespace.as_deref().is_none_or(|wanted| wanted == key.namespace()));
+        select(visible.map(Row::new), &selection, after.as_deref())
+    })
+    .await?;
+
+    let query = StatsQuery {
+        keys: rows.iter().map(|row| row.key.clone()).collect(),
+        history: window,
+    };
+    let asked = now();
+    let mut found = server.cluster.traffic_stats(query).await;
+    let is_wanted = |node: NodeId| only.is_none_or(|wanted| wanted == node);
+    found.nodes.retain(|(node, _)| is_wanted(*node));
+    found.silent.retain(|node| is_wanted(*node));
+    let warnings = Vec::from_iter(not_answered(&state, &found.silent, "their statistics are missing"));
+
+    let target = target.clone();
+    let items = blocking(move || {
+        let encode = |(place, row): (usize, &Row)| {
+            let nodes = found.nodes.iter();
+            let nodes = nodes.filter_map(|(node, all)| Some((node_name(&state, *node), all.get(place)?.as_ref()?)));
+            row.encode(&target, row.status(nodes, window, asked))
+        };
+        rows.iter().enumerate().map(encode).collect::<Vec<Value>>()
+    })
+    .await?;
+    Ok(Listing { items, warnings, next })
+}
+
+/// The rows of a page, with the token of the next.
+fn select(rows: impl Iterator<Item = Row>, selection: &Selection, after: Option<&str>) -> (Vec<Row>, Option<String>) {
+    let mut rows: Vec<Row> = rows
+        .filter(|row| selection.matches(|field| row.values(field)))
+        .filter(|row| after.is_none_or(|after| row.position().as_str() > after))
+        .collect();
+    rows.sort_by_cached_key(Row::position);
+    let has_more = rows.len() > selection.limit;
+    rows.truncate(selection.limit);
+    let last = rows.last().filter(|_| has_more);
+    let next = last.map(|row| format!("{FORMAT}{}", row.position()));
+    (rows, next)
+}
+
+fn parse_window(text: &str) -> Result<Window, Status> {
+    duration::parse(text).and_then(Window::covering).ok_or_else(|| {
+        Status::bad_request(format!(
+            "history: {text:?} must be a duration above zero and up to 24h, such as 10m or 1h"
+        ))
+    })
+}
+
+/// The member with a name.
+pub(super) fn find_node(state: &State, name: &str) -> Result<NodeId, Status> {
+    let found = state.nodes().find(|(_, record)| record.facts.name == name);
+    found.map(|(id, _)| id).ok_or_else(|| {
+        Status::bad_request(format!(
+            "no node is named {name:?}; `guideway status` lists the members"
+        ))
+    })
+}
+
+fn decode_token(text: &str) -> Result<String, Status> {
+    text.strip_prefix(FORMAT).map(str::to_owned).ok_or_else(|| {
+        Status::bad_request(
+            "continue key is not valid: it was not issued by a list of TrafficStats; restart the list without it",
+        )
+    })
+}
+
+impl Row {
+    fn new((key, item): (Key, Item)) -> Row {
+        let of_route =
+            |route: &RouteName| format!("route:{}:{}", route.name, protocol_name(route.protocol).to_lowercase());
+        let name = match &key {
+            Key::Cluster => "cluster".to_owned(),
+            Key::Namespace(_) => "namespace".to_owned(),
+            Key::Listener(name) => format!("listener:{}:{}", name.gateway, name.listener),
+            Key::Route(route) => of_route(route),
+            // Without the brackets of IPv6, which a URL would have to escape.
+            Key::Endpoint(route, address) => format!("{}:{}:{}", of_route(route), address.ip(), address.port()),
+        };
+        Row { name, key, item }
+    }
+
+    /// Sorts a route before its endpoints.
+    fn position(&self) -> String {
+        format!("{}/{}", self.key.namespace(), self.name)
+    }
+
+    fn spec(&self) -> StatsSpec {
+        let (scope, listener, route, endpoint) = match &self.key {
+            Key::Cluster => (StatsScope::Cluster, None, None, None),
+            Key::Namespace(_) => (StatsScope::Namespace, None, None, None),
+            Key::Listener(name) => (StatsScope::Listener, Some(ListenerRef::from(name)), None, None),
+            Key::Route(route) => (StatsScope::Route, None, Some(route), None),
+            Key::Endpoint(route, address) => (StatsScope::Endpoint, None, Some(route), Some(address.to_string())),
+        };
+        StatsSpec {
+            scope,
+            listener,
+            route: route.map(|route| format!("{}/{}", route.namespace, route.name)),
+            route_kind: self.item.route_kind.map(|kind| kind.info().name),
+            protocol: route.map(|route| route.protocol.into()),
+            endpoint,
+        }
+    }
+
+    /// The values of a selectable field. One that is absent equals the empty string.
+    fn values(&self, field: &str) -> Vec<String> {
+        let word = |value: Value| value.as_str().unwrap_or_default().to_owned();
+        match (field, &self.key) {
+            ("metadata.name", _) => vec![self.name.clone()],
+            ("metadata.namespace", key) => vec![key.namespace().to_owned()],
+            ("spec.scope", _) => vec![word(types::to_json(self.spec().scope))],
+            ("spec.listener.gateway", Key::Listener(name)) => vec![name.gateway.clone()],
+            ("spec.listener.name", Key::Listener(name)) => vec![name.listener.clone()],
+            ("spec.route", Key::Route(route) | Key::Endpoint(route, _)) => {
+                vec![route.name.clone(), format!("{}/{}", route.namespace, route.name)]
+            }
+            ("spec.protocol", Key::Route(route) | Key::Endpoint(route, _)) => {
+                vec![protocol_name(route.protocol).to_owned()]
+            }
+            ("spec.endpoint", Key::Endpoint(_, address)) => vec![address.to_string()],
+            ("status.state", _) => vec![word(types::to_json(StatsState::from(self.item.availability)))],
+            _ => vec![String::new()],
+        }
+    }
+
+    fn status<'a>(
+        &self,
+        reports: impl Iterator<Item = (String, &'a Stats)>,
+        window: Option<Window>,
+        asked: Timestamp,
+    ) -> StatsStatus {
+        let (mut sum, mut nodes) = (Stats::default(), Vec::new());
+        for (name, stats) in reports {
+            sum.merge(stats);
+            nodes.push(NodeCounters {
+                name,
+                total: stats.into(),
+            });
+        }
+        StatsStatus {
+            state: self.item.availability.into(),
+            endpoints: matches!(self.key, Key::Route(_)).then_some(EndpointCounts {
+                up: self.item.endpoints_up,
+                total: self.item.endpoints,
+            }),
+            total: (&sum).into(),
+            nodes,
+            history: window.map(|window| history(sum.history, window, asked)),
+        }
+    }
+
+    fn encode(&self, target: &Target, status: StatsStatus) -> Value {
+        let uid = format!("trafficstats-{}", self.position());
+        let metadata = Metadata::namespaced(self.key.namespace(), self.name.clone(), uid);
+        let spec = self.spec();
+        types::object(target, metadata, StatsBody { spec, status })
+    }
+}
+
+fn history(summed: History, window: Window, asked: Timestamp) -> StatsHistory {
+    // It is empty if no node has had traffic.
+    let padded = |mut values: Vec<u64>| {
+        values.resize(window.steps, 0);
+        values
+    };
+    let step_seconds = window.resolution.step_seconds();
+    let [from_client, from_endpoint] = summed.bytes;
+    StatsHistory {
+        end: Timestamp {
+            unix_seconds: asked.unix_seconds - asked.unix_seconds % step_seconds.cast_signed(),
+        },
+        step_seconds,
+        active_sessions: padded(summed.active),
+        sessions: padded(summed.sessions),
+        errors: padded(summed.errors),
+        bytes_from_client: padded(from_client),
+        bytes_from_endpoint: padded(from_endpoint),
+    }
+}

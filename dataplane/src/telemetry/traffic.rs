@@ -1,0 +1,186 @@
+//! Traffic statistics with their history, and recently closed sessions.
+//!
+//! A worker counts in its own [`TrafficCounters`], without locks or allocation, and flushes them to the node's
+//! [`TrafficBoard`] together with its metrics, four times a second. No thread lives here: the history is written by those
+//! flushes, and a step without one had no traffic.
+
+pub(crate) mod closed;
+pub(crate) mod delta;
+pub(crate) mod external;
+mod history;
+mod outcome;
+mod series;
+
+use std::cell::{OnceCell, RefCell};
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::UNIX_EPOCH;
+
+use guideway_model::NodeId;
+use guideway_model::meta::UnixMillis;
+use guideway_model::traffic::{ClosedQuery, ClosedSession, Key, RouteName, Stats, StatsQuery};
+use metrics::Counter;
+
+use self::closed::{ClosedLog, ClosedRecord, PendingRecords};
+use self::delta::Delta;
+use self::series::Series;
+use crate::io::clock::Clock;
+use crate::telemetry::metrics as list;
+use crate::telemetry::metrics::counters::Names;
+
+/// Keys that a node keeps statistics for. When the table is full, keys that no worker uses are evicted; if there are none, a
+/// new key gets no statistics, which is counted.
+const MAX_SERIES: usize = 16_384;
+
+/// Endpoints get no place in a table this full, so that they cannot crowd out routes and listeners.
+const MAX_SERIES_FOR_ENDPOINTS: usize = MAX_SERIES / 4 * 3;
+
+/// Minimum time between two scans for keys to evict.
+const SWEEP_INTERVAL_MS: u64 = 60_000;
+
+/// A key that no worker uses is evicted once its history is empty.
+const RETENTION_MS: u64 = 24 * 3600 * 1000;
+
+type SharedSeries = Arc<Mutex<Series>>;
+
+/// The statistics and closed sessions of all workers.
+#[derive(Debug)]
+pub(crate) struct TrafficBoard {
+    table: Mutex<Table>,
+    closed: ClosedLog,
+    untracked: Counter,
+}
+
+#[derive(Debug, Default)]
+struct Table {
+    series: BTreeMap<Key, SharedSeries>,
+    swept: UnixMillis,
+}
+
+/// What one worker has counted for a listener and route, or for an endpoint, since its last flush. Allocated on first use.
+#[derive(Debug, Default)]
+pub(crate) struct TrafficCounters(OnceCell<Box<RefCell<Pending>>>);
+
+#[derive(Debug, Default)]
+struct Pending {
+    delta: Delta,
+    closed: PendingRecords,
+    /// Resolved by the first flush.
+    series: Option<Vec<SharedSeries>>,
+}
+
+/// The wall clock, which aligns the steps of different nodes.
+pub(crate) fn now() -> UnixMillis {
+    let elapsed = Clock::time_of_day().duration_since(UNIX_EPOCH).unwrap_or_default();
+    UnixMillis(u64::try_from(elapsed.as_millis()).unwrap_or(u64::MAX))
+}
+
+impl TrafficBoard {
+    pub(crate) fn new() -> TrafficBoard {
+        TrafficBoard {
+            table: Mutex::default(),
+            closed: ClosedLog::default(),
+            untracked: metrics::counter!(list::STATS_UNTRACKED.name),
+        }
+    }
+
+    /// One element for each key; `None` where this node has had no traffic.
+    pub(crate) fn stats(&self, query: &StatsQuery, now: UnixMillis) -> Vec<Option<Stats>> {
+        let read = |key: &Key| {
+            let series = lock(&self.table).series.get(key).cloned()?;
+            let stats = lock(&series).read(query.history, now);
+            Some(stats)
+        };
+        query.keys.iter().map(read).collect()
+    }
+
+    pub(crate) fn closed_sessions(&self, node: NodeId, query: &ClosedQuery) -> Vec<ClosedSession> {
+        query.page(self.closed.snapshot(node))
+    }
+
+    /// The series that the counters of a listener and route, or of one of its endpoints, are added to.
+    fn resolve(&self, names: &Names, endpoint: Option<SocketAddr>, now: UnixMillis) -> Vec<SharedSeries> {
+        let route = names.route.split_once('/').map(|(namespace, name)| RouteName {
+            namespace: namespace.to_owned(),
+            name: name.to_owned(),
+            protocol: names.socket.protocol,
+        });
+        let (keys, limit) = match endpoint {
+            Some(address) => {
+                let key = route.map(|route| Key::Endpoint(route, address));
+                (key.into_iter().collect(), MAX_SERIES_FOR_ENDPOINTS)
+            }
+            None => {
+                let namespace = route
+                    .as_ref()
+                    .map_or(&names.listener.namespace, |route| &route.namespace);
+                let listener = Key::Listener((*names.listener).clone());
+                let mut keys = vec![Key::Cluster, Key::Namespace(namespace.clone()), listener];
+                keys.extend(route.map(Key::Route));
+                (keys, MAX_SERIES)
+            }
+        };
+        let mut table = lock(&self.table);
+        table.sweep(now);
+        let mut resolved = Vec::new();
+        for key in keys {
+            if table.series.len() < limit || table.series.contains_key(&key) {
+                resolved.push(Arc::clone(table.series.entry(key).or_default()));
+            } else {
+                self.untracked.increment(1);
+            }
+        }
+        resolved
+    }
+}
+
+impl Table {
+    fn sweep(&mut self, now: UnixMillis) {
+        if now.0.abs_diff(self.swept.0) < SWEEP_INTERVAL_MS {
+            return;
+        }
+        self.swept = now;
+        let is_full = self.series.len() >= MAX_SERIES_FOR_ENDPOINTS;
+        let retention = if is_full { SWEEP_INTERVAL_MS } else { RETENTION_MS };
+        self.series
+            .retain(|_, series| Arc::strong_count(series) > 1 || lock(series).idle_ms(now) < retention);
+    }
+}
+
+impl TrafficCounters {
+    pub(crate) fn count(&self, change: impl FnOnce(&mut Delta)) {
+        change(&mut self.pending().borrow_mut().delta);
+    }
+
+    pub(crate) fn record(&self, record: ClosedRecord) {
+        self.pending().borrow_mut().closed.push(record);
+    }
+
+    /// Adds what was counted to the board. `endpoint` is set if these are the counters of an endpoint.
+    pub(crate) fn flush(&self, names: &Names, endpoint: Option<SocketAddr>, board: &TrafficBoard, now: UnixMillis) {
+        let Some(pending) = self.0.get() else { return };
+        let mut pending = pending.borrow_mut();
+        let delta = std::mem::take(&mut pending.delta);
+        for series in pending
+            .series
+            .get_or_insert_with(|| board.resolve(names, endpoint, now))
+            .iter()
+        {
+            lock(series).add(&delta, now);
+        }
+        board.closed.append(names, &mut pending.closed);
+    }
+
+    fn pending(&self) -> &RefCell<Pending> {
+        self.0.get_or_init(Box::default)
+    }
+}
+
+/// The data is consistent between any two statements, so a poisoned lock is still usable.
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+#[cfg(test)]
+mod tests;

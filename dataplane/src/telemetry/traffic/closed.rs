@@ -1,0 +1,207 @@
+//! The node's recently closed sessions.
+//!
+//! Each [`Class`] has its own budget, so successes never evict failures. Within a class, the listeners and routes with the most
+//! records lose their oldest first, so a flood on one route does not evict the records of another.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::net::SocketAddr;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use guideway_model::NodeId;
+use guideway_model::meta::UnixMillis;
+use guideway_model::node::Protocol;
+use guideway_model::plan::ListenerName;
+use guideway_model::traffic::{ClosedId, ClosedSession, Outcome};
+
+use super::outcome::{is_error, outcome};
+use super::{lock, now};
+use crate::core::close_reason::CloseReason;
+use crate::telemetry::metrics::counters::Names;
+
+/// Records per class. Beyond it, records are evicted until three quarters remain.
+pub(super) const CAPACITY: usize = 4096;
+
+/// Records per class that a worker keeps for a listener and route between two flushes. Beyond it the oldest is dropped.
+const PENDING_CAPACITY: usize = 128;
+
+const CLASSES: usize = 3;
+
+/// Records that compete for one budget.
+#[derive(Clone, Copy)]
+enum Class {
+    Success,
+    /// Denials, client resets and idle timeouts.
+    Abnormal,
+    /// Errors, and sessions that met a failed connection attempt.
+    Failure,
+}
+
+/// A closed session, without the names that its queue holds.
+#[derive(Clone, Debug)]
+pub(crate) struct ClosedRecord {
+    pub(crate) closed: UnixMillis,
+    pub(crate) protocol: Protocol,
+    pub(crate) reason: CloseReason,
+    pub(crate) client: SocketAddr,
+    pub(crate) endpoint: Option<SocketAddr>,
+    /// Whether `endpoint` accepted the session.
+    pub(crate) connected: bool,
+    /// The endpoints of the attempts that failed.
+    pub(crate) failed_attempts: Vec<SocketAddr>,
+    pub(crate) tries: u8,
+    pub(crate) connect_errno: Option<u16>,
+    pub(crate) sni: Option<Arc<str>>,
+    pub(crate) bytes_from_client: u64,
+    pub(crate) bytes_from_endpoint: Option<u64>,
+    pub(crate) duration: Duration,
+}
+
+/// One worker's records of a listener and route that are not flushed yet. The buffers are reused.
+#[derive(Debug, Default)]
+pub(super) struct PendingRecords([VecDeque<ClosedRecord>; CLASSES]);
+
+/// The records of all workers.
+#[derive(Debug, Default)]
+pub(super) struct ClosedLog {
+    classes: [Mutex<Queues>; CLASSES],
+    next_serial: AtomicU64,
+}
+
+/// A listener and the `namespace/name` of a route.
+type Owner = (Arc<ListenerName>, Arc<str>);
+
+#[derive(Clone, Debug, Default)]
+struct Queues {
+    /// Records with their serials, oldest first; no queue is empty.
+    by_owner: BTreeMap<Owner, VecDeque<(u64, ClosedRecord)>>,
+    len: usize,
+}
+
+impl ClosedRecord {
+    /// A session that ends now, without having tried an endpoint.
+    pub(crate) fn new(protocol: Protocol, client: SocketAddr, reason: CloseReason) -> ClosedRecord {
+        ClosedRecord {
+            closed: now(),
+            protocol,
+            reason,
+            client,
+            endpoint: None,
+            connected: false,
+            failed_attempts: Vec::new(),
+            tries: 0,
+            connect_errno: None,
+            sni: None,
+            bytes_from_client: 0,
+            bytes_from_endpoint: Some(0),
+            duration: Duration::ZERO,
+        }
+    }
+
+    fn class(&self) -> Class {
+        if is_error(self.reason, self.protocol) || !self.failed_attempts.is_empty() {
+            Class::Failure
+        } else if outcome(self.reason, self.protocol) == Outcome::Normal {
+            Class::Success
+        } else {
+            Class::Abnormal
+        }
+    }
+
+    fn into_session(self, (listener, route): &Owner, node: NodeId, serial: u64) -> ClosedSession {
+        let error = is_error(self.reason, self.protocol);
+        let connect_failed = !self.failed_attempts.is_empty() || self.reason == CloseReason::ConnectFailed;
+        let mut failed_endpoints = self.failed_attempts;
+        failed_endpoints.extend(self.endpoint.filter(|_| error && self.connected));
+        failed_endpoints.dedup();
+        ClosedSession {
+            id: ClosedId {
+                closed: self.closed,
+                node,
+                serial,
+            },
+            protocol: self.protocol,
+            listener: ListenerName::clone(listener),
+            route: route.to_string(),
+            client: self.client,
+            endpoint: self.endpoint,
+            failed_endpoints,
+            connect_failed,
+            tries: self.tries,
+            connect_errno: self.connect_errno,
+            sni: self.sni.as_deref().map(str::to_owned),
+            bytes_from_client: self.bytes_from_client,
+            bytes_from_endpoint: self.bytes_from_endpoint,
+            duration_ms: u64::try_from(self.duration.as_millis()).unwrap_or(u64::MAX),
+            reason: self.reason.word().to_owned(),
+            outcome: outcome(self.reason, self.protocol),
+            error,
+        }
+    }
+}
+
+impl PendingRecords {
+    pub(super) fn push(&mut self, record: ClosedRecord) {
+        let queue = &mut self.0[record.class() as usize];
+        if queue.len() == PENDING_CAPACITY {
+            queue.pop_front();
+        }
+        queue.push_back(record);
+    }
+}
+
+impl ClosedLog {
+    /// Moves a worker's records here.
+    pub(super) fn append(&self, names: &Names, pending: &mut PendingRecords) {
+        for (class, records) in self.classes.iter().zip(&mut pending.0) {
+            if records.is_empty() {
+                continue;
+            }
+            let first = self.next_serial.fetch_add(records.len() as u64, Ordering::Relaxed);
+            let owner = (Arc::clone(&names.listener), Arc::clone(&names.route));
+            let mut queues = lock(class);
+            queues.len += records.len();
+            queues
+                .by_owner
+                .entry(owner)
+                .or_default()
+                .extend((first..).zip(records.drain(..)));
+            if queues.len > CAPACITY {
+                queues.evict();
+            }
+        }
+    }
+
+    /// Every record, in no order. Only the copy is made under the lock, because workers wait for it.
+    pub(super) fn snapshot(&self, node: NodeId) -> impl Iterator<Item = ClosedSession> + use<> {
+        let copies: Vec<Queues> = self.classes.iter().map(|class| lock(class).clone()).collect();
+        let queues = copies.into_iter().flat_map(|copy| copy.by_owner);
+        queues.flat_map(move |(owner, queue)| {
+            let records = queue.into_iter();
+            records.map(move |(serial, record)| record.into_session(&owner, node, serial))
+        })
+    }
+}
+
+impl Queues {
+    fn evict(&mut self) {
+        while self.len > CAPACITY / 4 * 3 {
+            let longest = self.by_owner.values().map(VecDeque::len).max().unwrap_or(0);
+            if longest > 1 {
+                let kept = longest * 3 / 4;
+                for queue in self.by_owner.values_mut().filter(|queue| queue.len() > kept) {
+                    queue.drain(..queue.len() - kept);
+                    queue.shrink_to(2 * kept);
+                }
+            } else {
+                // Every queue is down to one record, so the oldest quarter of the queues goes.
+                let mut serials: Vec<u64> = self.by_owner.values().map(|queue| queue[0].0).collect();
+                serials.sort_unstable();
+                let oldest_kept = serials[serials.len() / 4];
+                self.by_owner.retain(|_, queue| queue[0].0 >= oldest_kept);
+            }
+            self.len = self.by_owner.values().map(VecDeque::len).sum();
+        }
+    }
+}

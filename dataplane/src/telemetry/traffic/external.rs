@@ -1,0 +1,251 @@
+//! Accounts for sessions that no worker carries, such as those that the kernel forwards.
+
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+use guideway_model::node::SocketKey;
+use guideway_model::plan::ListenerName;
+
+use super::closed::ClosedRecord;
+use crate::core::close_reason::CloseReason;
+use crate::core::selection::ConnectFailure;
+use crate::core::session::Side;
+use crate::io::clock::Clock;
+use crate::telemetry::access_log::Batch;
+use crate::telemetry::access_log::line::{Closing, Line};
+use crate::telemetry::metrics::counters::{Counters, EndpointCounters, ListenerCounters, Names};
+
+/// A session that lives outside the workers.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ExternalSession {
+    /// Protocol, address and port of the listener.
+    pub socket: SocketKey,
+    /// The listener.
+    pub listener: Arc<ListenerName>,
+    /// `namespace/name` of the route; empty without one.
+    pub route: Arc<str>,
+    /// The client.
+    pub client: SocketAddr,
+    /// The address that the client connected to.
+    pub local: SocketAddr,
+    /// The source address toward the endpoint, if it is translated.
+    pub source: Option<SocketAddr>,
+    /// The endpoint; `None` for a session that was denied.
+    pub endpoint: Option<SocketAddr>,
+}
+
+/// What happened to an [`ExternalSession`]. Every `Opened` or `Resumed` needs one `Closed` or `Released` on the same node, with
+/// the same names and endpoint.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ExternalEvent {
+    /// A new session.
+    Opened,
+    /// The endpoint accepted it.
+    Connected {
+        /// Time since the first packet was sent to the endpoint.
+        took: Duration,
+    },
+    /// Bytes since the previous `Transferred`.
+    Transferred {
+        /// From the client.
+        to_endpoint: u64,
+        /// From the endpoint; `None` if replies bypass the node.
+        to_client: Option<u64>,
+    },
+    /// It ended. The totals go into the access log and the ClosedSession; only `Transferred` moves the byte counters.
+    Closed {
+        /// Why. `ConnectFailed` also counts as a failed connection attempt.
+        reason: CloseReason,
+        /// How long it lived.
+        duration: Duration,
+        /// All bytes from the client.
+        to_endpoint: u64,
+        /// All bytes from the endpoint; `None` if replies bypass the node.
+        to_client: Option<u64>,
+    },
+    /// It was refused, for example by an ACL or for lack of an endpoint. No other event is reported for it.
+    Denied {
+        /// Why.
+        reason: CloseReason,
+    },
+    /// This node took over a session that was opened elsewhere: it is active here, and not new.
+    Resumed,
+    /// The session continues elsewhere: it is no longer active here, and has not ended.
+    Released,
+}
+
+/// Counts one batch of events.
+pub(crate) struct ExternalBatch {
+    counters: Counters,
+    log: Option<Batch>,
+    open_lines: bool,
+    listeners: BTreeMap<ListenerKey, Rc<ListenerCounters>>,
+    endpoints: BTreeMap<(ListenerKey, SocketAddr), Rc<EndpointCounters>>,
+}
+
+type ListenerKey = (SocketKey, Arc<ListenerName>, Arc<str>);
+
+impl ExternalBatch {
+    pub(crate) fn new(counters: Counters, log: Option<Batch>, open_lines: bool) -> ExternalBatch {
+        ExternalBatch {
+            counters,
+            log,
+            open_lines,
+            listeners: BTreeMap::new(),
+            endpoints: BTreeMap::new(),
+        }
+    }
+
+    pub(crate) fn count(&mut self, session: &ExternalSession, event: ExternalEvent) {
+        let (listener, endpoint) = self.counters_of(session);
+        let counters = &mut self.counters;
+        match event {
+            ExternalEvent::Opened | ExternalEvent::Denied { .. } => counters.accepted(&listener),
+            ExternalEvent::Resumed => counters.awaited(&listener),
+            ExternalEvent::Released => counters.released(&listener),
+            ExternalEvent::Connected { took } => counters.connected(&listener, took),
+            ExternalEvent::Transferred { to_endpoint, to_client } => {
+                counters.relayed(&listener, Side::Client, to_endpoint);
+                counters.relayed(&listener, Side::Endpoint, to_client.unwrap_or(0));
+            }
+            ExternalEvent::Closed { .. } => {}
+        }
+        if let Some(endpoint) = &endpoint {
+            count_at_endpoint(counters, &listener, endpoint, event);
+        }
+        match closing_of(event) {
+            Some(closing) => {
+                counters.closed(&listener, closing.reason, closing.lasted);
+                let was_open = matches!(event, ExternalEvent::Closed { .. });
+                counters.record(
+                    &listener,
+                    endpoint.as_ref().filter(|_| was_open),
+                    record(session, &closing),
+                );
+                self.write(session, &listener, Some(closing));
+            }
+            None if event == ExternalEvent::Opened && self.open_lines => self.write(session, &listener, None),
+            None => {}
+        }
+    }
+
+    pub(crate) fn finish(mut self) {
+        self.counters.flush();
+        if let Some(log) = &mut self.log {
+            log.flush();
+        }
+    }
+
+    fn counters_of(&mut self, session: &ExternalSession) -> (Rc<ListenerCounters>, Option<Rc<EndpointCounters>>) {
+        let key = (
+            session.socket,
+            Arc::clone(&session.listener),
+            Arc::clone(&session.route),
+        );
+        let listener = Rc::clone(self.listeners.entry(key.clone()).or_insert_with(|| {
+            Rc::new(ListenerCounters::new(Names {
+                socket: session.socket,
+                listener: Arc::clone(&session.listener),
+                route: Arc::clone(&session.route),
+            }))
+        }));
+        let Some(address) = session.endpoint else {
+            return (listener, None);
+        };
+        let make = || Rc::new(EndpointCounters::new(Arc::clone(&listener.names), address, None));
+        let endpoint = Rc::clone(self.endpoints.entry((key, address)).or_insert_with(make));
+        (listener, Some(endpoint))
+    }
+
+    fn write(&mut self, session: &ExternalSession, listener: &ListenerCounters, closing: Option<Closing>) {
+        let Some(log) = &mut self.log else { return };
+        log.push(Line {
+            time: Clock::time_of_day(),
+            protocol: session.socket.protocol,
+            names: Arc::clone(&listener.names),
+            client: session.client,
+            peer: None,
+            local: session.local,
+            source: session.source,
+            endpoint: session.endpoint,
+            tries: u8::from(session.endpoint.is_some()),
+            connect_errno: None,
+            hello: None,
+            identity: None,
+            closing,
+        });
+    }
+}
+
+/// External sessions take no ephemeral port, so they change the endpoint's active sessions and not `local_ports_used`.
+fn count_at_endpoint(
+    counters: &mut Counters,
+    listener: &Rc<ListenerCounters>,
+    endpoint: &Rc<EndpointCounters>,
+    event: ExternalEvent,
+) {
+    match event {
+        ExternalEvent::Opened => {
+            counters.attempted(endpoint);
+            counters.shift_active_at(endpoint, 1);
+        }
+        ExternalEvent::Resumed => counters.shift_active_at(endpoint, 1),
+        ExternalEvent::Released => counters.shift_active_at(endpoint, -1),
+        ExternalEvent::Connected { took } => counters.attempt_succeeded(listener, endpoint, took),
+        ExternalEvent::Transferred { to_endpoint, to_client } => {
+            counters.relayed_at(endpoint, Side::Client, to_endpoint);
+            counters.relayed_at(endpoint, Side::Endpoint, to_client.unwrap_or(0));
+        }
+        ExternalEvent::Closed { reason, .. } => {
+            counters.shift_active_at(endpoint, -1);
+            if reason == CloseReason::ConnectFailed {
+                counters.connect_failed(endpoint, ConnectFailure::Other);
+                counters.attempt_failed(listener);
+            }
+        }
+        ExternalEvent::Denied { .. } => {}
+    }
+}
+
+fn closing_of(event: ExternalEvent) -> Option<Closing> {
+    let (reason, lasted, to_endpoint, to_client) = match event {
+        ExternalEvent::Closed {
+            reason,
+            duration,
+            to_endpoint,
+            to_client,
+        } => (reason, duration, to_endpoint, to_client),
+        ExternalEvent::Denied { reason } => (reason, Duration::ZERO, 0, Some(0)),
+        ExternalEvent::Opened
+        | ExternalEvent::Connected { .. }
+        | ExternalEvent::Transferred { .. }
+        | ExternalEvent::Resumed
+        | ExternalEvent::Released => return None,
+    };
+    Some(Closing {
+        to_endpoint,
+        to_client,
+        datagrams: None,
+        lasted,
+        reason,
+    })
+}
+
+fn record(session: &ExternalSession, closing: &Closing) -> ClosedRecord {
+    let failed = session
+        .endpoint
+        .filter(|_| closing.reason == CloseReason::ConnectFailed);
+    ClosedRecord {
+        endpoint: session.endpoint,
+        connected: session.endpoint.is_some() && failed.is_none(),
+        failed_attempts: failed.into_iter().collect(),
+        tries: u8::from(session.endpoint.is_some()),
+        bytes_from_client: closing.to_endpoint,
+        bytes_from_endpoint: closing.to_client,
+        duration: closing.lasted,
+        ..ClosedRecord::new(session.socket.protocol, session.client, closing.reason)
+    }
+}
