@@ -1,5 +1,6 @@
 //! Metrics, readiness, and reports to the cluster.
 
+pub(crate) mod collector;
 pub(crate) mod exporter;
 pub(crate) mod metrics;
 pub(crate) mod readiness;

@@ -87,8 +87,10 @@ async fn scrape(handle: PrometheusHandle, metrics: NodeMetrics) -> impl IntoResp
 
 /// The metrics as they are, as text.
 pub(crate) fn render(handle: &PrometheusHandle, metrics: &NodeMetrics) -> String {
-    metrics.refresh();
-    handle.render()
+    let process = metrics.refresh();
+    let mut text = handle.render();
+    text.push_str(&metrics.collector.render(process));
+    text
 }
 
 async fn upkeep(handle: PrometheusHandle, stop: watch::Receiver<bool>) {

@@ -46,11 +46,14 @@ use guideway_model::State;
 use metrics::{Counter, Gauge, Histogram, Unit};
 
 use crate::system::process;
+use crate::telemetry::collector::Collector;
 use crate::telemetry::reporter::Reporter;
 
 /// Handles, resolved once at start.
 #[derive(Clone)]
 pub(crate) struct NodeMetrics {
+    /// The metrics that are computed at each scrape.
+    pub collector: Collector,
     /// `guideway_node_ready`
     pub ready: Gauge,
     /// `guideway_node_plan_generation`
@@ -115,6 +118,7 @@ impl NodeMetrics {
         let batches = |result| metrics::counter!("guideway_node_pin_batches_total", "result" => result);
         let names = |result| metrics::counter!("guideway_node_name_reports_total", "result" => result);
         NodeMetrics {
+            collector: Collector::default(),
             ready: metrics::gauge!("guideway_node_ready"),
             plan_generation: metrics::gauge!("guideway_node_plan_generation"),
             plan_compile_seconds: metrics::histogram!("guideway_node_plan_compile_seconds"),
@@ -254,16 +258,15 @@ impl NodeMetrics {
     }
 
     /// Reads the process's own figures; called before each scrape.
-    pub(crate) fn refresh(&self) {
-        let Ok(figures) = process::Figures::read() else {
-            return;
-        };
+    pub(crate) fn refresh(&self) -> Option<process::Figures> {
+        let figures = process::Figures::read().ok()?;
         self.start_time.set(figures.start_time_seconds);
         self.cpu_seconds.set(figures.cpu_seconds);
         self.resident.set(figures.resident_bytes);
         self.open_fds.set(figures.open_fds);
         self.max_fds.set(figures.max_fds);
         self.threads.set(figures.threads);
+        Some(figures)
     }
 }
 

@@ -1,0 +1,251 @@
+# promtool test rules guideway-rules.test.yml
+# Every alert is silent at 15 minutes, close to its threshold where it has one, and fires at 35 minutes.
+rule_files:
+  - guideway-rules.yml
+evaluation_interval: 1m
+tests:
+  - interval: 1m
+    input_series:
+      - series: 'guideway_cluster_voters{job="guideway",instance="a"}'
+        values: 3x40
+      - series: 'guideway_cluster_voters_reachable{job="guideway",instance="a"}'
+        values: 2x19 1x20
+    alert_rule_test:
+      - {eval_time: 15m, alertname: GuidewayQuorumLost, exp_alerts: []}
+      - eval_time: 35m
+        alertname: GuidewayQuorumLost
+        exp_alerts:
+          - exp_labels: {severity: critical, job: guideway}
+            exp_annotations:
+              summary: No node reaches a majority of the voters. Configuration and endpoint health are frozen.
+              runbook_url: docs/runbook.md#guidewayquorumlost
+
+  - interval: 1m
+    input_series:
+      - series: 'guideway_consensus_is_leader{job="guideway",instance="a"}'
+        values: 1x19 0x20
+      - series: 'up{job="guideway",instance="a"}'
+        values: 1x40
+    alert_rule_test:
+      - {eval_time: 15m, alertname: GuidewayNoLeader, exp_alerts: []}
+      - eval_time: 35m
+        alertname: GuidewayNoLeader
+        exp_alerts:
+          - exp_labels: {severity: critical, job: guideway}
+            exp_annotations:
+              summary: Every node is running, and none is the Raft leader.
+              runbook_url: docs/runbook.md#guidewaynoleader
+
+  - interval: 1m
+    input_series:
+      - series: 'up{job="guideway",instance="a"}'
+        values: 1x19 0x20
+      - series: 'up{job="guideway",instance="b"}'
+        values: 1x40
+    alert_rule_test:
+      - {eval_time: 15m, alertname: GuidewayNodeDown, exp_alerts: []}
+      - eval_time: 35m
+        alertname: GuidewayNodeDown
+        exp_alerts:
+          - exp_labels: {severity: critical, job: guideway, instance: "a"}
+            exp_annotations:
+              summary: Prometheus cannot scrape node a.
+              runbook_url: docs/runbook.md#guidewaynodedown
+
+  - interval: 1m
+    input_series:
+      - series: 'guideway_cluster_node_live{job="guideway",instance="a",node="lb-2"}'
+        values: 1x19 0x20
+    alert_rule_test:
+      - {eval_time: 15m, alertname: GuidewayNodeNotLive, exp_alerts: []}
+      - eval_time: 35m
+        alertname: GuidewayNodeNotLive
+        exp_alerts:
+          - exp_labels: {severity: warning, job: guideway, node: "lb-2"}
+            exp_annotations:
+              summary: The cluster does not consider node lb-2 live.
+              runbook_url: docs/runbook.md#guidewaynodenotlive
+
+  - interval: 1m
+    input_series:
+      - series: 'guideway_cluster_address_owners{job="guideway",instance="a",address="192.0.2.100",pool="public"}'
+        values: 1x19 0x20
+    alert_rule_test:
+      - {eval_time: 15m, alertname: GuidewayAddressWithoutOwner, exp_alerts: []}
+      - eval_time: 35m
+        alertname: GuidewayAddressWithoutOwner
+        exp_alerts:
+          - exp_labels: {severity: critical, job: guideway, address: "192.0.2.100", pool: "public"}
+            exp_annotations:
+              summary: No node announces the floating address 192.0.2.100.
+              runbook_url: docs/runbook.md#guidewayaddresswithoutowner
+
+  - interval: 1m
+    input_series:
+      - series: 'guideway_cluster_route_endpoints_up{job="guideway",instance="a",route="shop/db",protocol="tcp"}'
+        values: 1x19 0x20
+    alert_rule_test:
+      - {eval_time: 15m, alertname: GuidewayRouteWithoutEndpoints, exp_alerts: []}
+      - eval_time: 35m
+        alertname: GuidewayRouteWithoutEndpoints
+        exp_alerts:
+          - exp_labels: {severity: critical, job: guideway, route: "shop/db", protocol: "tcp"}
+            exp_annotations:
+              summary: Route shop/db has no endpoint that is up.
+              runbook_url: docs/runbook.md#guidewayroutewithoutendpoints
+
+  - interval: 1m
+    input_series:
+      - series: 'guideway_dataplane_sessions_closed_total{job="guideway",instance="a",route="shop/db",reason="client_fin"}'
+        values: 0+100x40
+      - series: 'guideway_dataplane_sessions_closed_total{job="guideway",instance="a",route="shop/db",reason="acl_denied"}'
+        values: 0+100x40
+      - series: 'guideway_dataplane_sessions_closed_total{job="guideway",instance="a",route="shop/db",reason="connect_failed"}'
+        values: 0+1x19 50+50x20
+      - series: 'guideway_dataplane_sessions_closed_total{job="guideway",instance="a",route="shop/quiet",reason="connect_failed"}'
+        values: 0+1x40
+    alert_rule_test:
+      - {eval_time: 15m, alertname: GuidewayHighErrorRate, exp_alerts: []}
+      - eval_time: 35m
+        alertname: GuidewayHighErrorRate
+        exp_alerts:
+          - exp_labels: {severity: warning, job: guideway, route: "shop/db"}
+            exp_annotations:
+              summary: More than 5% of the sessions of route shop/db end with an error.
+              runbook_url: docs/runbook.md#guidewayhigherrorrate
+
+  - interval: 1m
+    input_series:
+      - series: 'process_open_fds{job="guideway",instance="a"}'
+        values: 790x19 810x20
+      - series: 'process_max_fds{job="guideway",instance="a"}'
+        values: 1000x40
+    alert_rule_test:
+      - {eval_time: 15m, alertname: GuidewayFileDescriptorsHigh, exp_alerts: []}
+      - eval_time: 35m
+        alertname: GuidewayFileDescriptorsHigh
+        exp_alerts:
+          - exp_labels: {severity: warning, job: guideway, instance: "a"}
+            exp_annotations:
+              summary: Node a uses more than 80% of its file descriptors.
+              runbook_url: docs/runbook.md#guidewayfiledescriptorshigh
+
+  - interval: 1m
+    input_series:
+      - series: 'guideway_dataplane_local_ports_used{job="guideway",instance="a",route="shop/a",endpoint="10.0.0.1:80"}'
+        values: 500x40
+      - series: 'guideway_dataplane_local_ports_used{job="guideway",instance="a",route="shop/b",endpoint="10.0.0.1:80"}'
+        values: 290x19 310x20
+      - series: 'guideway_dataplane_flow_ports_capacity{job="guideway",instance="a",family="ipv4"}'
+        values: 1000x40
+      - series: 'guideway_dataplane_flow_ports_capacity{job="guideway",instance="a",family="ipv6"}'
+        values: 1000x40
+    alert_rule_test:
+      - {eval_time: 15m, alertname: GuidewayEphemeralPortsHigh, exp_alerts: []}
+      - eval_time: 35m
+        alertname: GuidewayEphemeralPortsHigh
+        exp_alerts:
+          - exp_labels: {severity: warning, job: guideway, instance: "a", endpoint: "10.0.0.1:80"}
+            exp_annotations:
+              summary: Node a uses more than 80% of its ephemeral ports toward 10.0.0.1:80.
+              runbook_url: docs/runbook.md#guidewayephemeralportshigh
+
+  - interval: 1m
+    input_series:
+      - series: 'guideway_dataplane_connect_failures_total{job="guideway",instance="a",endpoint="10.0.0.1:80",cause="no_local_port"}'
+        values: _x33 7x7
+      - series: 'guideway_dataplane_connect_failures_total{job="guideway",instance="a",endpoint="10.0.0.2:80",cause="refused"}'
+        values: 0+5x40
+    alert_rule_test:
+      - {eval_time: 15m, alertname: GuidewayEphemeralPortsExhausted, exp_alerts: []}
+      - eval_time: 35m
+        alertname: GuidewayEphemeralPortsExhausted
+        exp_alerts:
+          - exp_labels: {severity: critical, job: guideway, instance: "a", endpoint: "10.0.0.1:80"}
+            exp_annotations:
+              summary: Node a found no free ephemeral port toward 10.0.0.1:80.
+              runbook_url: docs/runbook.md#guidewayephemeralportsexhausted
+
+  - interval: 1m
+    input_series:
+      - series: 'guideway_forwarding_nat_ports_used_ratio{job="guideway",instance="a"}'
+        values: 0.79x19 0.81x20
+    alert_rule_test:
+      - {eval_time: 15m, alertname: GuidewayNATPortsHigh, exp_alerts: []}
+      - eval_time: 35m
+        alertname: GuidewayNATPortsHigh
+        exp_alerts:
+          - exp_labels: {severity: warning, job: guideway, instance: "a"}
+            exp_annotations:
+              summary: Node a uses more than 80% of the NAT ports toward an endpoint.
+              runbook_url: docs/runbook.md#guidewaynatportshigh
+
+  - interval: 1m
+    input_series:
+      - series: 'guideway_forwarding_nat_ports_exhausted_total{job="guideway",instance="a"}'
+        values: 0x19 1+1x20
+    alert_rule_test:
+      - {eval_time: 15m, alertname: GuidewayNATPortsExhausted, exp_alerts: []}
+      - eval_time: 35m
+        alertname: GuidewayNATPortsExhausted
+        exp_alerts:
+          - exp_labels: {severity: critical, job: guideway, instance: "a"}
+            exp_annotations:
+              summary: Node a dropped new connections because it had no free NAT port.
+              runbook_url: docs/runbook.md#guidewaynatportsexhausted
+
+  - interval: 1m
+    input_series:
+      - series: 'guideway_consensus_free_bytes{job="guideway",instance="a"}'
+        values: 600000000x19 500000000x20
+    alert_rule_test:
+      - {eval_time: 15m, alertname: GuidewayDiskSpaceLow, exp_alerts: []}
+      - eval_time: 35m
+        alertname: GuidewayDiskSpaceLow
+        exp_alerts:
+          - exp_labels: {severity: warning, job: guideway, instance: "a"}
+            exp_annotations:
+              summary: Node a has less than 512 MiB free in its data directory.
+              runbook_url: docs/runbook.md#guidewaydiskspacelow
+
+  - interval: 1m
+    input_series:
+      - series: 'guideway_consensus_store_healthy{job="guideway",instance="a"}'
+        values: 1x19 0x20
+    alert_rule_test:
+      - {eval_time: 15m, alertname: GuidewayStoreFailed, exp_alerts: []}
+      - eval_time: 35m
+        alertname: GuidewayStoreFailed
+        exp_alerts:
+          - exp_labels: {severity: critical, job: guideway, instance: "a"}
+            exp_annotations:
+              summary: The Raft store of node a has failed.
+              runbook_url: docs/runbook.md#guidewaystorefailed
+
+  - interval: 1m
+    input_series:
+      - series: 'guideway_cluster_certificate_expires_seconds{job="guideway",instance="a",secret="shop/tls"}'
+        values: 1210800x40
+    alert_rule_test:
+      - {eval_time: 15m, alertname: GuidewayCertificateExpiring, exp_alerts: []}
+      - eval_time: 35m
+        alertname: GuidewayCertificateExpiring
+        exp_alerts:
+          - exp_labels: {severity: warning, job: guideway, secret: "shop/tls"}
+            exp_annotations:
+              summary: The certificate in Secret shop/tls expires within 14 days, or has expired.
+              runbook_url: docs/runbook.md#guidewaycertificateexpiring
+
+  - interval: 1m
+    input_series:
+      - series: 'guideway_consensus_certificate_expires_seconds{job="guideway",instance="a"}'
+        values: 606000x40
+    alert_rule_test:
+      - {eval_time: 15m, alertname: GuidewayNodeCertificateExpiring, exp_alerts: []}
+      - eval_time: 35m
+        alertname: GuidewayNodeCertificateExpiring
+        exp_alerts:
+          - exp_labels: {severity: warning, job: guideway, instance: "a"}
+            exp_annotations:
+              summary: The certificate of node a expires within 7 days.
+              runbook_url: docs/runbook.md#guidewaynodecertificateexpiring

@@ -1,0 +1,141 @@
+# Alerts for Guideway. Each links to its entry in docs/runbook.md. If you publish that page, put its URL in place of the path.
+groups:
+  - name: guideway
+    rules:
+      - alert: GuidewayQuorumLost
+        expr: max by (job) (2 * guideway_cluster_voters_reachable - guideway_cluster_voters) <= 0
+        for: 30s
+        labels: {severity: critical}
+        annotations:
+          summary: No node reaches a majority of the voters. Configuration and endpoint health are frozen.
+          runbook_url: docs/runbook.md#guidewayquorumlost
+
+      - alert: GuidewayNoLeader
+        expr: |
+          max by (job) (guideway_consensus_is_leader) == 0
+          and on (job) min by (job) (up) == 1
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: Every node is running, and none is the Raft leader.
+          runbook_url: docs/runbook.md#guidewaynoleader
+
+      - alert: GuidewayNodeDown
+        expr: up{job=~"guideway.*"} == 0
+        for: 30s
+        labels: {severity: critical}
+        annotations:
+          summary: Prometheus cannot scrape node {{ $labels.instance }}.
+          runbook_url: docs/runbook.md#guidewaynodedown
+
+      - alert: GuidewayNodeNotLive
+        expr: min by (job, node) (guideway_cluster_node_live) == 0
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: The cluster does not consider node {{ $labels.node }} live.
+          runbook_url: docs/runbook.md#guidewaynodenotlive
+
+      - alert: GuidewayAddressWithoutOwner
+        expr: max by (job, address, pool) (guideway_cluster_address_owners) == 0
+        for: 30s
+        labels: {severity: critical}
+        annotations:
+          summary: No node announces the floating address {{ $labels.address }}.
+          runbook_url: docs/runbook.md#guidewayaddresswithoutowner
+
+      - alert: GuidewayRouteWithoutEndpoints
+        expr: max by (job, route, protocol) (guideway_cluster_route_endpoints_up) == 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: Route {{ $labels.route }} has no endpoint that is up.
+          runbook_url: docs/runbook.md#guidewayroutewithoutendpoints
+
+      - alert: GuidewayHighErrorRate
+        expr: |
+          sum by (job, route) (rate(guideway_dataplane_sessions_closed_total{
+            route!="",
+            reason=~"backend_rst|connect_failed|no_endpoint|rejected_share|overload|handshake_failed|first_byte_timeout|endpoint_limit|ports_exhausted"
+          }[5m]))
+          / sum by (job, route) (rate(guideway_dataplane_sessions_closed_total[5m])) > 0.05
+          and sum by (job, route) (rate(guideway_dataplane_sessions_closed_total[5m])) > 0.1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: More than 5% of the sessions of route {{ $labels.route }} end with an error.
+          runbook_url: docs/runbook.md#guidewayhigherrorrate
+
+      - alert: GuidewayFileDescriptorsHigh
+        expr: process_open_fds{job=~"guideway.*"} / process_max_fds > 0.8
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: Node {{ $labels.instance }} uses more than 80% of its file descriptors.
+          runbook_url: docs/runbook.md#guidewayfiledescriptorshigh
+
+      - alert: GuidewayEphemeralPortsHigh
+        expr: |
+          sum by (job, instance, endpoint) (guideway_dataplane_local_ports_used)
+          / on (job, instance) group_left max by (job, instance) (guideway_dataplane_flow_ports_capacity) > 0.8
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: Node {{ $labels.instance }} uses more than 80% of its ephemeral ports toward {{ $labels.endpoint }}.
+          runbook_url: docs/runbook.md#guidewayephemeralportshigh
+
+      - alert: GuidewayEphemeralPortsExhausted
+        expr: |
+          sum by (job, instance, endpoint) (increase(guideway_dataplane_connect_failures_total{cause="no_local_port"}[5m])) > 0
+          or sum by (job, instance, endpoint) (guideway_dataplane_connect_failures_total{cause="no_local_port"} unless guideway_dataplane_connect_failures_total{cause="no_local_port"} offset 5m) > 0
+        labels: {severity: critical}
+        annotations:
+          summary: Node {{ $labels.instance }} found no free ephemeral port toward {{ $labels.endpoint }}.
+          runbook_url: docs/runbook.md#guidewayephemeralportsexhausted
+
+      - alert: GuidewayNATPortsHigh
+        expr: guideway_forwarding_nat_ports_used_ratio > 0.8
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: Node {{ $labels.instance }} uses more than 80% of the NAT ports toward an endpoint.
+          runbook_url: docs/runbook.md#guidewaynatportshigh
+
+      - alert: GuidewayNATPortsExhausted
+        expr: increase(guideway_forwarding_nat_ports_exhausted_total[5m]) > 0
+        labels: {severity: critical}
+        annotations:
+          summary: Node {{ $labels.instance }} dropped new connections because it had no free NAT port.
+          runbook_url: docs/runbook.md#guidewaynatportsexhausted
+
+      - alert: GuidewayDiskSpaceLow
+        expr: guideway_consensus_free_bytes < 512 * 1024 * 1024
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: Node {{ $labels.instance }} has less than 512 MiB free in its data directory.
+          runbook_url: docs/runbook.md#guidewaydiskspacelow
+
+      - alert: GuidewayStoreFailed
+        expr: guideway_consensus_store_healthy == 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: The Raft store of node {{ $labels.instance }} has failed.
+          runbook_url: docs/runbook.md#guidewaystorefailed
+
+      - alert: GuidewayCertificateExpiring
+        expr: min by (job, secret) (guideway_cluster_certificate_expires_seconds) - time() < 14 * 86400
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: The certificate in Secret {{ $labels.secret }} expires within 14 days, or has expired.
+          runbook_url: docs/runbook.md#guidewaycertificateexpiring
+
+      - alert: GuidewayNodeCertificateExpiring
+        expr: guideway_consensus_certificate_expires_seconds - time() < 7 * 86400
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: The certificate of node {{ $labels.instance }} expires within 7 days.
+          runbook_url: docs/runbook.md#guidewaynodecertificateexpiring

@@ -1,0 +1,249 @@
+//! Metrics that are computed at each scrape: the standard `process_*` family, and the cluster as this node sees it.
+//!
+//! They bypass the recorder, which cannot drop the series of a deleted object and has no counters with fractions.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+
+use guideway_consensus::Consensus;
+use guideway_dataplane::metrics::{Metric, MetricKind};
+use guideway_model::certificate::certificate_facts;
+use guideway_model::node::Protocol;
+use guideway_model::plan::{ListenerService, TlsHandling};
+use guideway_model::resource::Announce;
+use guideway_model::traffic::{Availability, Key, inventory};
+use guideway_model::{Kind, Object, ObjectKey, Plan, State};
+use metrics::Unit;
+
+use crate::shared::data_plane::DataPlaneSlot;
+use crate::system::process::Figures;
+
+const fn gauge(name: &'static str, unit: Unit, labels: &'static [&'static str], help: &'static str) -> Metric {
+    Metric {
+        name,
+        kind: MetricKind::Gauge,
+        unit,
+        labels,
+        help,
+    }
+}
+
+const CPU: Metric = Metric {
+    kind: MetricKind::Counter,
+    ..gauge(
+        "process_cpu_seconds_total",
+        Unit::Seconds,
+        &[],
+        "User and system CPU time",
+    )
+};
+const OPEN_FDS: Metric = gauge("process_open_fds", Unit::Count, &[], "Open file descriptors");
+const MAX_FDS: Metric = gauge("process_max_fds", Unit::Count, &[], "File descriptor limit");
+const RESIDENT: Metric = gauge("process_resident_memory_bytes", Unit::Bytes, &[], "Resident memory");
+const VIRTUAL: Metric = gauge("process_virtual_memory_bytes", Unit::Bytes, &[], "Virtual memory");
+const START_TIME: Metric = gauge(
+    "process_start_time_seconds",
+    Unit::Seconds,
+    &[],
+    "Unix time at which the process started",
+);
+const THREADS: Metric = gauge("process_threads", Unit::Count, &[], "Threads");
+const VOTERS: Metric = gauge("guideway_cluster_voters", Unit::Count, &[], "Voting members");
+const VOTERS_REACHABLE: Metric = gauge(
+    "guideway_cluster_voters_reachable",
+    Unit::Count,
+    &[],
+    "Voting members that this node reaches, itself included",
+);
+const NODE_LIVE: Metric = gauge(
+    "guideway_cluster_node_live",
+    Unit::Count,
+    &["node"],
+    "1 if the cluster considers the member live, otherwise 0",
+);
+const ADDRESS_OWNERS: Metric = gauge(
+    "guideway_cluster_address_owners",
+    Unit::Count,
+    &["address", "pool"],
+    "Nodes that announce a floating address of a Layer2 or BGP pool",
+);
+const ROUTE_ENDPOINTS: Metric = gauge(
+    "guideway_cluster_route_endpoints",
+    Unit::Count,
+    &["route", "protocol"],
+    "Endpoints of a route that a listener serves",
+);
+const ROUTE_ENDPOINTS_UP: Metric = gauge(
+    "guideway_cluster_route_endpoints_up",
+    Unit::Count,
+    &["route", "protocol"],
+    "Endpoints of a route that take new sessions: not down, draining or on standby",
+);
+const CERTIFICATE_EXPIRES: Metric = gauge(
+    "guideway_cluster_certificate_expires_seconds",
+    Unit::Seconds,
+    &["secret"],
+    "Expiry of a certificate that a listener presents to clients or endpoints, as a Unix timestamp",
+);
+
+/// Every metric of this module.
+pub(super) const ALL: &[Metric] = &[
+    CPU,
+    OPEN_FDS,
+    MAX_FDS,
+    RESIDENT,
+    VIRTUAL,
+    START_TIME,
+    THREADS,
+    VOTERS,
+    VOTERS_REACHABLE,
+    NODE_LIVE,
+    ADDRESS_OWNERS,
+    ROUTE_ENDPOINTS,
+    ROUTE_ENDPOINTS_UP,
+    CERTIFICATE_EXPIRES,
+];
+
+/// Renders the metrics. Clones share their sources.
+#[derive(Clone, Default)]
+pub(crate) struct Collector(Arc<Mutex<Option<(Consensus, DataPlaneSlot)>>>);
+
+/// Samples in the text exposition format, by metric name.
+#[derive(Default)]
+struct Page(BTreeMap<&'static str, String>);
+
+impl Collector {
+    /// From now on the cluster's metrics are rendered too.
+    pub(crate) fn follow(&self, consensus: Consensus, slot: DataPlaneSlot) {
+        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = Some((consensus, slot));
+    }
+
+    pub(super) fn render(&self, process: Option<Figures>) -> String {
+        let mut page = Page::default();
+        if let Some(figures) = process {
+            page.process(&figures);
+        }
+        let sources = self.0.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        if let Some((consensus, slot)) = sources {
+            let quorum = consensus.quorum();
+            page.add(&VOTERS, &[], quorum.voters as f64);
+            page.add(&VOTERS_REACHABLE, &[], quorum.reachable as f64);
+            let state = Arc::clone(&consensus.watch().borrow().state);
+            page.members(&state);
+            if let Some(plan) = slot.plan() {
+                page.routes(&state, &plan);
+                page.certificates(&state, &plan);
+            }
+        }
+        page.0.into_values().collect()
+    }
+}
+
+impl Page {
+    fn process(&mut self, figures: &Figures) {
+        // Each reading differs by some milliseconds, which `changes()` would take for a restart.
+        static STARTED: OnceLock<f64> = OnceLock::new();
+        self.add(&START_TIME, &[], *STARTED.get_or_init(|| figures.start_time_seconds));
+        self.add(&CPU, &[], figures.cpu_seconds);
+        self.add(&OPEN_FDS, &[], figures.open_fds);
+        self.add(&MAX_FDS, &[], figures.max_fds);
+        self.add(&RESIDENT, &[], figures.resident_bytes);
+        self.add(&VIRTUAL, &[], figures.virtual_bytes);
+        self.add(&THREADS, &[], figures.threads);
+    }
+
+    /// The members, and the floating addresses that they own.
+    fn members(&mut self, state: &State) {
+        for (_, record) in state.nodes() {
+            self.add(
+                &NODE_LIVE,
+                &[record.facts.name.as_str()],
+                f64::from(u8::from(record.live)),
+            );
+        }
+        for object in state.list(Kind::FloatingAddress, None, None) {
+            if let Object::FloatingAddress(address) = object
+                && address.status.announce != Announce::None
+            {
+                let labels = [address.metadata.name.as_str(), address.status.pool.as_str()];
+                self.add(&ADDRESS_OWNERS, &labels, address.status.nodes.len() as f64);
+            }
+        }
+    }
+
+    fn routes(&mut self, state: &State, plan: &Plan) {
+        for (key, item) in inventory(state, Some(plan)) {
+            if let Key::Route(route) = key
+                && item.availability != Availability::Inactive
+            {
+                let name = format!("{}/{}", route.namespace, route.name);
+                let protocol = match route.protocol {
+                    Protocol::Tcp => "tcp",
+                    Protocol::Udp => "udp",
+                };
+                let labels = [name.as_str(), protocol];
+                self.add(&ROUTE_ENDPOINTS, &labels, item.endpoints as f64);
+                self.add(&ROUTE_ENDPOINTS_UP, &labels, item.endpoints_up as f64);
+            }
+        }
+    }
+
+    /// Only Secrets that a Gateway uses: whoever may read metrics need not be allowed to list Secrets.
+    fn certificates(&mut self, state: &State, plan: &Plan) {
+        let mut used = Vec::new();
+        for listener in &plan.listeners {
+            match &listener.service {
+                ListenerService::Opaque(opaque) => used.extend(opaque.settings.backend_certificate.iter()),
+                ListenerService::Tls(port) => {
+                    for tls in &port.listeners {
+                        used.extend(tls.settings.backend_certificate.iter());
+                        if let TlsHandling::Terminate { certificates } = &tls.handling {
+                            used.extend(certificates.iter());
+                        }
+                    }
+                }
+            }
+        }
+        let origins: BTreeSet<&str> = used.into_iter().map(|used| used.origin.as_str()).collect();
+        for origin in origins {
+            if let Some(expiry) = expiry_seconds(state, origin) {
+                self.add(&CERTIFICATE_EXPIRES, &[origin], expiry as f64);
+            }
+        }
+    }
+
+    /// `values` are those of the metric's labels, in their order.
+    fn add(&mut self, metric: &Metric, values: &[&str], sample: f64) {
+        let name = metric.name;
+        let text = self.0.entry(name).or_insert_with(|| {
+            let kind = if metric.kind == MetricKind::Counter {
+                "counter"
+            } else {
+                "gauge"
+            };
+            format!("# HELP {name} {}\n# TYPE {name} {kind}\n", metric.help)
+        });
+        let labels = metric.labels.iter().zip(values).map(|(label, value)| {
+            let escaped = value.replace('\\', "\\\\").replace('"', "\\\"").replace('\n', "\\n");
+            format!("{label}=\"{escaped}\"")
+        });
+        *text += &match labels.collect::<Vec<String>>().join(",").as_str() {
+            "" => format!("{name} {sample}\n"),
+            labels => format!("{name}{{{labels}}} {sample}\n"),
+        };
+    }
+}
+
+/// `secret` is `namespace/name`.
+fn expiry_seconds(state: &State, secret: &str) -> Option<i64> {
+    let (namespace, name) = secret.split_once('/')?;
+    let key = ObjectKey {
+        kind: Kind::Secret,
+        namespace: namespace.to_owned(),
+        name: name.to_owned(),
+    };
+    let Object::Secret(secret) = state.get(&key)? else {
+        return None;
+    };
+    Some(certificate_facts(secret).ok()?.not_after?.unix_seconds)
+}
