@@ -57,6 +57,10 @@ pub(crate) enum Computed {
     Pool,
     /// What is agreed on about endpoints that are checked.
     EndpointHealth,
+    /// Traffic statistics of listeners, routes and endpoints.
+    TrafficStats,
+    /// Sessions that ended recently.
+    ClosedSession,
     /// Where one client would go.
     RouteReview,
     /// What an object would do to the tables.
@@ -147,7 +151,7 @@ const fn access(
 
 const AUTHORIZATION: &str = "authorization.k8s.io";
 
-const COMPUTED: [Resource; 19] = [
+const COMPUTED: [Resource; 21] = [
     Resource {
         group: "apiextensions.k8s.io",
         version: "v1",
@@ -183,6 +187,8 @@ const COMPUTED: [Resource; 19] = [
         &[],
     ),
     computed(Computed::Pool, "Pool", "pools", "pool", &[]),
+    computed(Computed::TrafficStats, "TrafficStats", "trafficstats", "trafficstats", &[]),
+    computed(Computed::ClosedSession, "ClosedSession", "closedsessions", "closedsession", &[]),
     computed(
         Computed::EndpointHealth,
         "EndpointHealth",
@@ -311,6 +317,7 @@ impl Resource {
             }
             Source::Computed(Computed::Pin | Computed::CustomResourceDefinition) => READ_VERBS,
             Source::Computed(Computed::SessionGroup) => GROUP_VERBS,
+            Source::Computed(Computed::TrafficStats | Computed::ClosedSession) => READ_VERBS,
             Source::Computed(Computed::AuditRecord) => LIST_VERBS,
             Source::Computed(Computed::Revision) => READ_VERBS,
             Source::Computed(Computed::Rollback) => REVIEW_VERBS,

@@ -3,6 +3,7 @@
 mod access_reviews;
 mod audit_records;
 mod change_sets;
+mod closed_sessions;
 pub(crate) mod computed;
 mod custom_resources;
 mod endpoint_health;
@@ -14,5 +15,6 @@ mod reviews;
 mod revisions;
 mod rollbacks;
 mod sessions;
+mod traffic_stats;
 pub(crate) mod types;
 pub(crate) mod workloads;

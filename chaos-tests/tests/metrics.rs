@@ -36,8 +36,8 @@ fn each_node_serves_documented_metrics() {
         });
         for name in names(&samples) {
             assert!(
-                name.starts_with("guideway_"),
-                "{url}: {name} does not begin with guideway_"
+                name.starts_with("guideway_") || name.starts_with("process_"),
+                "{url}: {name} begins with neither guideway_ nor process_"
             );
             assert!(
                 documented.contains(&format!("`{name}`")),

@@ -35,3 +35,4 @@ pub use crate::core::close_reason::CloseReason;
 pub use crate::io::driver::Running;
 pub use crate::state::descriptors::open_descriptors;
 pub use crate::state::watch::{SessionEvent, SessionWatch, Watched};
+pub use crate::telemetry::traffic::external::{ExternalEvent, ExternalSession};

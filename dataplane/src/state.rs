@@ -45,6 +45,7 @@ use crate::telemetry::access_log::AccessLog;
 use crate::telemetry::ejections::Ejections;
 use crate::telemetry::failure_counters::FailureBoard;
 use crate::telemetry::metrics::node::NodeMetrics;
+use crate::telemetry::traffic::TrafficBoard;
 use crate::tls::credentials::Credentials;
 
 /// Read by all threads; what changes in it is touched once per session at most.
@@ -96,6 +97,7 @@ pub(crate) struct Shared {
     pub(crate) inbox: Inbox,
     pub(crate) idle_warnings: IdleWarnings,
     pub(crate) symptoms: Arc<FailureBoard>,
+    pub(crate) traffic: Arc<TrafficBoard>,
 }
 
 impl Shared {

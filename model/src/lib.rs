@@ -39,6 +39,7 @@ pub mod sealing;
 pub mod session;
 pub mod state;
 pub mod status;
+pub mod traffic;
 pub mod user_event;
 mod validation;
 pub mod wire;

@@ -39,6 +39,7 @@ pub(crate) mod index;
 mod join_tokens;
 mod level;
 mod members;
+mod monitoring_role;
 mod names;
 mod nonlocal;
 pub(crate) mod pools;

@@ -22,6 +22,7 @@ mod recover;
 mod selection;
 mod sessions;
 mod setup;
+mod stats;
 pub(crate) mod status;
 mod tokens;
 mod wait;
@@ -104,6 +105,8 @@ enum Command {
     History(history::Task),
     /// List and close active sessions across the cluster
     Sessions(Box<SessionsArgs>),
+    /// Show traffic statistics and failures of routes and endpoints
+    Stats(Box<StatsArgs>),
     /// Create, list and revoke API tokens
     Token(TokenArgs),
     /// Print firewall rules that allow traffic from the nodes to the endpoints
@@ -225,6 +228,14 @@ struct ApplyCommand {
 }
 
 #[derive(Debug, Args)]
+struct StatsArgs {
+    #[command(flatten)]
+    server: ServerArgs,
+    #[command(flatten)]
+    stats: stats::Arguments,
+}
+
+#[derive(Debug, Args)]
 struct SessionsArgs {
     #[command(flatten)]
     server: ServerArgs,
@@ -335,6 +346,10 @@ async fn execute(command: Command, parts: Arc<dyn Parts>) -> Result<(), Failure>
             let report = apply::execute(access(&args.server)?, &args.objects).await?;
             client::warn(&report.warnings);
             print(&report.text)
+        }
+        Command::Stats(args) => {
+            let table = stats::execute(access(&args.server)?, &args.stats).await;
+            print(&table.map_err(Failure::Stats)?)
         }
         Command::Sessions(args) => Ok(sessions::execute(access(&args.server)?, args.task).await?),
         Command::Token(args) => Ok(tokens::execute(access(&args.server)?, args.task).await?),

@@ -72,6 +72,8 @@ fn body(source: Computed) -> Value {
         Computed::Pin => derived::<pin::PinBody>(),
         Computed::SessionGroup => derived::<session_group::GroupBody>(),
         Computed::Pool => derived::<pool::PoolBody>(),
+        Computed::TrafficStats => derived::<types::traffic_stats::StatsBody>(),
+        Computed::ClosedSession => derived::<types::closed_session::ClosedBody>(),
         Computed::EndpointHealth => derived::<endpoint_health::HealthBody>(),
         Computed::CustomResourceDefinition => derived::<custom_resource::DefinitionBody>(),
         Computed::RouteReview => create_only::<review::RouteReviewSpec, review::RouteReviewStatus>(

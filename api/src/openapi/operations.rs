@@ -109,6 +109,7 @@ impl Operations<'_> {
             Source::Computed(Computed::Session) if selects => &[SESSION, SESSION_ORDER],
             Source::Computed(Computed::Revision) if verb == Verb::Get => &[REVISION],
             Source::Computed(Computed::SessionGroup) if selects => &[SESSION, SESSION_GROUPS],
+            Source::Computed(Computed::TrafficStats) => &[TRAFFIC_STATS],
             Source::Computed(_) | Source::Stored(_) => &[],
         };
         let own = own.iter().copied().flatten().map(described);
@@ -188,6 +189,11 @@ const SESSION_GROUPS: &[Parameter] = &[(
     STRING,
     "Comma-separated list of client, endpoint, listener, node, protocol and route. Defaults to route,endpoint.",
 )];
+
+const TRAFFIC_STATS: &[Parameter] = &[
+    ("history", STRING, "Include the history of this duration, such as 5m. At most 24h."),
+    ("node", STRING, "Only the traffic of the node with this name."),
+];
 
 fn described((name, kind, text): &Parameter) -> Value {
     json!({ "name": name, "in": "query", "description": text, "schema": { "type": kind, "uniqueItems": true } })

@@ -19,6 +19,7 @@ use crate::http::shutdown::ShutdownSignal;
 use crate::http::status::Status;
 use crate::request::target::Target;
 use crate::resources::{
+    closed_sessions, traffic_stats,
     revisions, rollbacks,
     access_reviews, audit_records, change_sets, custom_resources, endpoint_health, events, nodes, pins, pools, reviews,
     sessions,
@@ -61,6 +62,8 @@ async fn find(server: &Server, target: &Target, source: Computed, parameters: &P
         Computed::Node => nodes::find(server, target, parameters).await,
         Computed::Event => events::find(server, target, parameters).await,
         Computed::Pool => pools::find(server, target, parameters).await,
+        Computed::TrafficStats => traffic_stats::find(server, target, parameters).await,
+        Computed::ClosedSession => closed_sessions::find(server, target, parameters).await,
         Computed::SessionGroup => sessions::groups::find(server, target, parameters).await,
         Computed::EndpointHealth => endpoint_health::find(server, target, parameters).await,
         _ => Err(Status::internal(format!(
@@ -99,6 +102,8 @@ pub(crate) async fn handle(
         (Computed::Pin, Verb::List) => pins::list(server, target, parameters).await,
         (Computed::Pool, Verb::Get) => pools::get(server, target, parameters).await,
         (Computed::EndpointHealth, Verb::Get) => endpoint_health::get(server, target, parameters).await,
+        (Computed::TrafficStats, Verb::Get) => traffic_stats::get(server, target, parameters).await,
+        (Computed::ClosedSession, Verb::Get) => closed_sessions::get(server, target).await,
         (Computed::Session, Verb::Get) => sessions::get(server, target).await,
         (Computed::Session, Verb::List) => sessions::list(server, target, parameters).await,
         (_, Verb::List) => find(server, target, source, parameters).await?.answer(target).await,

@@ -5,6 +5,7 @@
 
 pub(crate) mod access;
 pub(crate) mod change_set;
+pub(crate) mod closed_session;
 pub(crate) mod custom_resource;
 pub(crate) mod endpoint_health;
 pub(crate) mod event;
@@ -15,6 +16,7 @@ pub(crate) mod review;
 pub(crate) mod revision;
 pub(crate) mod session;
 pub(crate) mod session_group;
+pub(crate) mod traffic_stats;
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;

@@ -148,6 +148,8 @@ async fn every_kind_is_listed_explained_and_has_a_table() {
         "pins.guideway.dev",
         "sessiongroups.guideway.dev",
         "pools.guideway.dev",
+        "trafficstats.guideway.dev",
+        "closedsessions.guideway.dev",
         "endpointhealths.guideway.dev",
         "routereviews.guideway.dev",
         "poolreviews.guideway.dev",

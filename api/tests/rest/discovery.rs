@@ -93,6 +93,8 @@ async fn resources_list_only_what_works() {
         ("pools", json!(["get", "list", "watch"])),
         ("sessiongroups", json!(["list", "watch"])),
         ("poolreviews", json!(["create"])),
+        ("trafficstats", json!(["get", "list"])),
+        ("closedsessions", json!(["get", "list"])),
         ("endpointhealths", json!(["get", "list", "watch"])),
         (
             "sessions",

@@ -62,6 +62,8 @@ const ROWS: &[Row] = &[
     row("pins.guideway.dev", "caevo", ""),
     row("sessiongroups.guideway.dev", "caevo", ""),
     row("pools.guideway.dev", "caevo", ""),
+    row("trafficstats.guideway.dev", "caevo", ""),
+    row("closedsessions.guideway.dev", "caevo", ""),
     row("endpointhealths.guideway.dev", "caevo", ""),
     row("routereviews.guideway.dev", "", "caevo"),
     row("poolreviews.guideway.dev", "", "caevo"),

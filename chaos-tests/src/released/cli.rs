@@ -105,7 +105,7 @@ pub(super) fn metrics(facts: &mut Inventory) {
         let ["", name, kind, unit, ..] = cells.as_slice() else {
             continue;
         };
-        if !name.starts_with("guideway_") {
+        if !name.starts_with("guideway_") && !name.starts_with("process_") {
             continue;
         }
         facts.insert(format!("metric {name}: {kind} {unit}").trim_end().to_owned());

@@ -1,6 +1,7 @@
 //! The running data plane, as the node sees it.
 
 mod sessions;
+mod traffic;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -36,6 +37,7 @@ use crate::state::{Budget, Inbox, Shared, WorkerCommand, WorkerHandle};
 use crate::telemetry::access_log::AccessLog;
 use crate::telemetry::failure_counters::FailureBoard;
 use crate::telemetry::metrics::node::NodeMetrics;
+use crate::telemetry::traffic::TrafficBoard;
 use crate::worker;
 
 pub use self::sessions::Answer;
@@ -308,6 +310,7 @@ pub(crate) fn share(config: Config) -> Result<Shared, StartError> {
         inbox: Inbox::default(),
         idle_warnings: Default::default(),
         symptoms: Arc::new(FailureBoard::new()),
+        traffic: Arc::new(TrafficBoard::new()),
         config,
     })
 }

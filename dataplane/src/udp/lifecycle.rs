@@ -96,6 +96,7 @@ impl Flows {
         let record = self.records.get_mut(key)?;
         record.pin_serial = self.shared.pin_serial.load(Ordering::Acquire);
         record.bytes[Side::Client.index()] += arrival.place.len() as u64;
+        self.ledger.relayed_at(&record.endpoint, Side::Client, arrival.place.len());
         self.ledger.asked(&record.lane, !record.flow.is_unanswered(), arrival);
         if record.pin == Pin::Later {
             self.pin_proven(key);
@@ -155,6 +156,7 @@ impl Flows {
                 self.shared.udp.directory.release(arrival.id, hash);
                 let datagrams = arrival.datagrams() as usize;
                 self.ledger.dropped(&lane, DropReason::refused(reason), datagrams);
+                self.ledger.rejected(&lane, arrival.id, reason);
                 None
             }
         }

@@ -26,6 +26,7 @@ impl Flows {
         if !serves {
             let datagrams = arrival.datagrams() as usize;
             self.ledger.dropped(lane, DropReason::AclDenied, datagrams);
+            self.ledger.rejected(lane, arrival.id, CloseReason::AclDenied);
         }
         serves
     }
@@ -110,6 +111,7 @@ impl Record {
             ledger.met(&self.endpoint, Event::Accepted);
         }
         self.bytes[Side::Endpoint.index()] += bytes as u64;
+        ledger.relayed_at(&self.endpoint, Side::Endpoint, bytes);
         ledger.taken(&self.lane, Side::Endpoint, datagrams, bytes);
     }
 }

@@ -7,6 +7,9 @@ use crate::state::State;
 /// Their names, from the mightiest down.
 pub const BUILT_IN_ROLES: [&str; 5] = ["cluster-admin", "admin", "edit", "view", "operator"];
 
+/// One more built-in role, from [`State::MONITORING`] on. It reads `/metrics` and nothing else.
+pub const MONITORING_ROLE: &str = "system:monitoring";
+
 const READ: &[&str] = &["get", "list", "watch"];
 const WRITE: &[&str] = &[
     "create",
@@ -65,6 +68,9 @@ pub fn rules_of(name: &str, level: u32) -> Vec<PolicyRule> {
             if level >= State::FLOATING_ADDRESSES {
                 rules.push(rule(READ, &[OWN_GROUP], &["ipaddresspools", "floatingaddresses"]));
             }
+            if level >= State::MONITORING {
+                rules.push(rule(&["get", "list"], &[OWN_GROUP], &["closedsessions", "trafficstats"]));
+            }
             if level >= State::TENANCY {
                 rules.push(rule(READ, &[""], &["resourcequotas"]));
                 rules.push(rule(READ, &[OWN_GROUP], &["exposurepolicies"]));
@@ -76,6 +82,11 @@ pub fn rules_of(name: &str, level: u32) -> Vec<PolicyRule> {
             });
             rules
         }
+        MONITORING_ROLE if level >= State::MONITORING => vec![PolicyRule {
+            verbs: words(&["get"]),
+            non_resource_urls: words(&["/metrics"]),
+            ..PolicyRule::default()
+        }],
         "operator" => {
             let mut rules = rules_of("view", level);
             rules.push(rule(WRITE, &[OWN_GROUP], &["drains"]));

@@ -283,6 +283,7 @@ impl State {
         class.spec.description = Some("The Gateways of this cluster.".to_owned());
         self.insert_new(batch, Object::GatewayClass(Arc::new(class)), class_uid);
         self.add_built_in_roles(batch);
+        self.add_monitoring_role(batch);
         self.join_node(node)
     }
 
@@ -351,6 +352,7 @@ impl State {
                     return Err(Refusal::Invalid { key, causes });
                 }
                 check_built_in_role(stored, &object)?;
+                self.check_monitoring_role(stored, Some(&object))?;
                 self.admit_drain(&object, Some(stored))?;
                 self.admit_addresses(&object, Some(stored))?;
                 self.admit_exposure(&object, Some(stored))?;
@@ -373,6 +375,7 @@ impl State {
     ) -> Result<(), Refusal> {
         self.admit_address_deletion(self.expect(key, expected, uid)?)?;
         check_not_built_in(key)?;
+        self.check_monitoring_role(self.expect(key, expected, uid)?, None)?;
         if key.kind == Kind::Namespace {
             for content in self.contents_of(&key.name) {
                 self.remove(batch, &content);

@@ -12,7 +12,7 @@ use crate::rbac::built_in::{BUILT_IN_ROLES, rules_of};
 use crate::resource::ClusterRole;
 
 /// Marks the ClusterRoles that every cluster has.
-const BUILT_IN_LABEL: &str = "guideway.dev/built-in";
+pub(super) const BUILT_IN_LABEL: &str = "guideway.dev/built-in";
 
 impl State {
     /// Adds the built-in ClusterRoles to a new cluster. Their uids follow from the cluster's,

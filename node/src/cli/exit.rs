@@ -24,6 +24,7 @@ use crate::cli::setup::SetupError;
 use crate::cli::status::StatusError;
 use crate::cli::tokens::TokensError;
 use crate::client::AccessError;
+use crate::client::RequestError;
 use crate::config::LoadError;
 use crate::demo::DemoError;
 use crate::lifecycle::StartError;
@@ -114,6 +115,8 @@ pub(super) enum Failure {
     #[error(transparent)]
     Sessions(#[from] SessionsError),
     #[error(transparent)]
+    Stats(RequestError),
+    #[error(transparent)]
     Tokens(#[from] TokensError),
     #[error(transparent)]
     Host(#[from] HostError),
@@ -155,6 +158,7 @@ impl Failure {
             Failure::Kubeconfig(KubeconfigError::Admin(_)) => FAILED,
             Failure::Owner(_) => DATA_FOLDER,
             Failure::UnknownNode(_) => CLUSTER,
+            Failure::Stats(_) => CLUSTER,
             Failure::Setup(SetupError::Invalid { .. }) => USAGE,
             Failure::Setup(SetupError::NotLocal { .. }) => ADDRESS,
             Failure::Setup(SetupError::Conflict { .. } | SetupError::Write { .. }) => CONFIGURATION,

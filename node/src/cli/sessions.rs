@@ -4,7 +4,7 @@ mod filter;
 mod kill;
 mod list;
 mod live;
-mod size;
+pub(super) mod size;
 mod top;
 
 use std::io;

@@ -77,6 +77,7 @@ impl Node {
         let audit = audit(config)?;
         book.get_or_init(|| audit.clone());
         slot.follow(consensus.node_id(), consensus.watch());
+        metrics.collector.follow(consensus.clone(), slot.clone());
         tracing::info!(node = %config.name, id = %consensus.node_id(), peer = %config.peer_listen, "opened the Raft log");
         catch_up(config, &consensus, &readiness, &mut workers).await;
 

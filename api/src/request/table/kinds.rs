@@ -40,6 +40,8 @@ pub(super) fn columns(resource: &Resource) -> &'static [Column] {
         ("guideway.dev", "Session") => live::SESSION,
         ("guideway.dev", "SessionGroup") => live::SESSION_GROUP,
         ("guideway.dev", "Pool") => live::POOL,
+        ("guideway.dev", "TrafficStats") => super::traffic::TRAFFIC_STATS,
+        ("guideway.dev", "ClosedSession") => super::traffic::CLOSED_SESSION,
         ("guideway.dev", "ClientTrafficPolicy" | "BackendTrafficPolicy") => POLICY,
         _ => PLAIN,
     }

@@ -3,7 +3,7 @@
 const UNITS: [&str; 6] = ["Ki", "Mi", "Gi", "Ti", "Pi", "Ei"];
 
 /// Bytes in at most five characters, such as `1.5Ki`.
-pub(super) fn bytes(bytes: u64) -> String {
+pub(crate) fn bytes(bytes: u64) -> String {
     let mut whole = bytes;
     let mut tenths = 0;
     let mut unit = "";
