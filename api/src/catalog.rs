@@ -187,8 +187,20 @@ const COMPUTED: [Resource; 21] = [
         &[],
     ),
     computed(Computed::Pool, "Pool", "pools", "pool", &[]),
-    computed(Computed::TrafficStats, "TrafficStats", "trafficstats", "trafficstats", &[]),
-    computed(Computed::ClosedSession, "ClosedSession", "closedsessions", "closedsession", &[]),
+    computed(
+        Computed::TrafficStats,
+        "TrafficStats",
+        "trafficstats",
+        "trafficstats",
+        &[],
+    ),
+    computed(
+        Computed::ClosedSession,
+        "ClosedSession",
+        "closedsessions",
+        "closedsession",
+        &[],
+    ),
     computed(
         Computed::EndpointHealth,
         "EndpointHealth",
@@ -330,7 +342,8 @@ impl Resource {
 
     /// Whether creating one only asks a question and changes nothing.
     pub(crate) fn is_only_asked(&self) -> bool {
-        self.verbs() == REVIEW_VERBS && !matches!(self.source, Source::Computed(Computed::ChangeSet | Computed::Rollback))
+        self.verbs() == REVIEW_VERBS
+            && !matches!(self.source, Source::Computed(Computed::ChangeSet | Computed::Rollback))
     }
 
     /// Whether it can be listed and not followed.

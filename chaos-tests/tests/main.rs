@@ -80,7 +80,7 @@ mod sticky;
 mod systemd_unit;
 mod tenant;
 mod three_boxes;
-mod traffic_stats;
 mod token_roles;
+mod traffic_stats;
 mod user_text;
 mod weights;

@@ -17,7 +17,10 @@ fn a_new_user_gets_from_a_route_to_a_killed_node() {
         done.unwrap_or_else(|failure| panic!("{failure}"))
     };
 
-    let (endpoint, port) = (Endpoint::start("mine", cluster.addresses().endpoint(0)), cluster.free_port());
+    let (endpoint, port) = (
+        Endpoint::start("mine", cluster.addresses().endpoint(0)),
+        cluster.free_port(),
+    );
     let expose = block(&readme, "guideway expose")
         .replace("--port 18000", &format!("--port {port}"))
         .replace("127.0.0.1:8000", &endpoint.address().to_string());

@@ -172,7 +172,8 @@ impl ListenerState {
 
     /// Whether the endpoint of an attempt takes new sessions.
     pub(crate) fn takes(&self, attempt: Attempt) -> bool {
-        self.pool().is_some_and(|pool| pool.is_ready(attempt.entry) || pool.is_standby(attempt.entry))
+        self.pool()
+            .is_some_and(|pool| pool.is_ready(attempt.entry) || pool.is_standby(attempt.entry))
     }
 
     /// The same attempt in the lane that came after.

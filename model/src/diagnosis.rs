@@ -92,6 +92,16 @@ pub enum Cause {
     /// An endpoint is a listener of this cluster that leads back to the route. It is found in the plan and not in traffic, so it is not
     /// in [`Cause::ALL`] and has no place in [`Counts`].
     ForwardingLoop,
+    /// The route asks for kernel forwarding with a setting that rules it out, and serves nobody.
+    ForwardingNotSupported,
+    /// The kernel cannot forward to an endpoint from this node.
+    EndpointNotForwardable,
+    /// A DirectReturn endpoint does not answer at the listener's address.
+    DirectReturnNotConfigured,
+    /// No NAT source port toward an endpoint was free.
+    NatPortsExhausted,
+    /// The flow table of kernel forwarding, or its share for half-open connections, was full.
+    FlowTableFull,
 }
 
 /// What a number of [`Cause`]s is out of.
@@ -161,8 +171,21 @@ impl Cause {
     pub const fn level(self) -> u32 {
         match self {
             Cause::ForwardingLoop => State::FORWARDING_LOOPS,
+            _ if self.is_of_kernel_forwarding() => State::KERNEL_FORWARDING,
             _ => State::DIAGNOSED,
         }
+    }
+
+    /// Whether the forwarder reports it. Such a cause is not in [`Cause::ALL`], and its finding has a detail in place of numbers.
+    pub const fn is_of_kernel_forwarding(self) -> bool {
+        matches!(
+            self,
+            Cause::ForwardingNotSupported
+                | Cause::EndpointNotForwardable
+                | Cause::DirectReturnNotConfigured
+                | Cause::NatPortsExhausted
+                | Cause::FlowTableFull
+        )
     }
 
     /// The reason of the condition.
@@ -204,6 +227,11 @@ impl Cause {
             Cause::NoLocalPort => "NoLocalPort",
             Cause::TlsTooOld => "TLSTooOld",
             Cause::ForwardingLoop => "ForwardingLoop",
+            Cause::ForwardingNotSupported => "ForwardingNotSupported",
+            Cause::EndpointNotForwardable => "EndpointNotForwardable",
+            Cause::DirectReturnNotConfigured => "DirectReturnNotConfigured",
+            Cause::NatPortsExhausted => "NATPortsExhausted",
+            Cause::FlowTableFull => "FlowTableFull",
         }
     }
 
@@ -251,7 +279,12 @@ impl Cause {
             | Cause::EndpointClosesIdle
             | Cause::IdleTimeoutTooShort
             | Cause::TlsTooOld
-            | Cause::ForwardingLoop => Basis::Sessions,
+            | Cause::ForwardingLoop
+            | Cause::ForwardingNotSupported
+            | Cause::EndpointNotForwardable
+            | Cause::DirectReturnNotConfigured
+            | Cause::NatPortsExhausted
+            | Cause::FlowTableFull => Basis::Sessions,
         }
     }
 
@@ -265,7 +298,12 @@ impl Cause {
             Cause::RepliesFromElsewhere | Cause::RepliesWithheld => 50,
             // Hosts limit how many ICMP errors they send.
             Cause::DatagramsRefused => 1,
-            Cause::ForwardingLoop => 0,
+            Cause::ForwardingLoop
+            | Cause::ForwardingNotSupported
+            | Cause::EndpointNotForwardable
+            | Cause::DirectReturnNotConfigured
+            | Cause::NatPortsExhausted
+            | Cause::FlowTableFull => 0,
             Cause::NoReplies
             | Cause::ClientsDenied
             | Cause::SessionLimit
@@ -369,8 +407,13 @@ pub struct Finding {
 mod tests {
     use super::*;
 
-    /// Reasons that follow from the objects and from binds, without traffic.
-    const WITHOUT_TRAFFIC: [&str; 7] = [
+    /// Reasons that the data plane does not count.
+    const WITHOUT_TRAFFIC: [&str; 12] = [
+        "ForwardingNotSupported",
+        "EndpointNotForwardable",
+        "DirectReturnNotConfigured",
+        "NATPortsExhausted",
+        "FlowTableFull",
         "AddressNotUsable",
         "BackendTLSNotValid",
         "ForwardingLoop",

@@ -51,6 +51,8 @@ pub enum MoveReason {
     Requested,
     /// The owner stopped following the replicated log, so its configuration was out of date.
     OwnerBehind,
+    /// A NAT source address went back to its home node.
+    ReturnedHome,
 }
 
 impl fmt::Display for MoveReason {
@@ -62,6 +64,7 @@ impl fmt::Display for MoveReason {
             MoveReason::Shutdown => "Shutdown",
             MoveReason::Requested => "Requested",
             MoveReason::OwnerBehind => "OwnerBehind",
+            MoveReason::ReturnedHome => "ReturnedHome",
         })
     }
 }
@@ -123,6 +126,6 @@ pub struct Assignment {
     pub owner: Option<NodeId>,
     /// The highest recorded epoch.
     pub epoch: u32,
-    /// Where an operator wants it.
+    /// Where an operator wants it, or the home node of a source address.
     pub move_to: Option<NodeId>,
 }

@@ -172,7 +172,11 @@ pub fn effect(
     let standing = after.entry(endpoint).and_then(|entry| after.standing(entry));
     match (standing, kind) {
         (Some(Standing::Standby), _) if !after.entry(endpoint).is_some_and(|entry| after.serves(entry)) => {
-            if relayed { Effect::Closed } else { Effect::Moved }
+            if relayed {
+                Effect::Closed
+            } else {
+                Effect::Moved
+            }
         }
         (Some(Standing::Standby), KeyKind::Relayed) => Effect::Stays,
         (Some(Standing::Ready | Standing::Draining | Standing::Closing), KeyKind::Relayed)

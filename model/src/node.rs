@@ -137,6 +137,11 @@ pub struct BindFailure {
     pub message: String,
 }
 
+impl BindFailure {
+    /// The `errno` of a listener that this node cannot forward in the kernel; no system call has it.
+    pub const NOT_FORWARDED: i32 = -1;
+}
+
 /// What a member is in the Raft group at this moment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]

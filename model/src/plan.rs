@@ -28,8 +28,8 @@ pub use self::choice::{Affinity, AffinityKind, Choice, KeyKind, NoChoice, Phase,
 pub(crate) use self::compile::compile_after;
 pub use self::compile::{Means, compile, compile_on, compile_opened, compile_with};
 pub use self::guard::{Amplification, ClientPrefix, DatagramBounds, GuardSettings, Rate, Refusal};
-pub use self::pool::{AffinityGroup, Algorithm, Balancing, Standby};
 pub(crate) use self::pool::undrained;
+pub use self::pool::{AffinityGroup, Algorithm, Balancing, Standby};
 pub use self::pool::{Entry, Pool, PoolId, Standing, Upstream};
 pub use self::settings::{
     BackendSettings, ClientSettings, ClientTrust, Keepalive, ProxyIn, ProxyOut, ProxyVersion, UdpSettings,

@@ -49,11 +49,13 @@ pub use self::backend::{BackendStandby, Failback, StandbyMode};
 pub use self::backend_tls_policy::{
     BackendTlsPolicy, BackendTlsPolicySpec, BackendTlsValidation, SubjectAltName, SubjectAltNameType,
 };
-pub use self::backend_traffic_policy::{BackendLoadBalancer, LoadBalancerType, UdpBalancing};
 pub use self::backend_traffic_policy::{
     AffinityReplication, AffinityType, BackendAffinity, BackendProxyProtocol, BackendProxyUdp, BackendProxyVersion,
     BackendTcpTimeout, BackendTimeout, BackendTrafficPolicy, BackendTrafficPolicySpec, BackendUdp, CircuitBreaker,
     ClientIpAffinity, PerEndpointCircuitBreaker, UdpMode,
+};
+pub use self::backend_traffic_policy::{
+    BackendForwarding, BackendLoadBalancer, ForwardingMode, LoadBalancerType, UdpBalancing,
 };
 pub use self::blob::Blob;
 pub use self::cidr::{Cidr, NotACidr};

@@ -11,6 +11,7 @@ use serde::{Deserialize, Serialize};
 use crate::certificate::ClientIdentity;
 use crate::node::{Incarnation, NodeId, Protocol};
 use crate::plan::{ListenerName, Why};
+use crate::resource::ForwardingMode;
 
 mod events;
 mod filter;
@@ -45,6 +46,31 @@ pub struct LocalSessionId {
     pub index: u32,
     /// Tells apart those that had the place one after another.
     pub generation: u32,
+}
+
+impl LocalSessionId {
+    /// The seats that stand for the kernel, which no worker thread has.
+    const FORWARDED: [(u16, ForwardingMode); 2] =
+        [(0xffff, ForwardingMode::Nat), (0xfffe, ForwardingMode::DirectReturn)];
+
+    /// The seat of sessions that the kernel forwards in this mode; 0 for [`ForwardingMode::Proxy`].
+    pub fn seat_of(mode: ForwardingMode) -> u16 {
+        let mut seats = LocalSessionId::FORWARDED.into_iter();
+        seats.find(|(_, other)| *other == mode).map_or(0, |(seat, _)| seat)
+    }
+
+    /// How the session is carried.
+    pub fn forwarding(&self) -> ForwardingMode {
+        let mut seats = LocalSessionId::FORWARDED.into_iter();
+        seats
+            .find(|(seat, _)| *seat == self.seat)
+            .map_or(ForwardingMode::Proxy, |(_, mode)| mode)
+    }
+
+    /// Whether it is a proxied TCP connection, which no other node can take over.
+    pub fn is_proxied_connection(&self) -> bool {
+        self.protocol == Protocol::Tcp && self.forwarding() == ForwardingMode::Proxy
+    }
 }
 
 /// What a session is doing.

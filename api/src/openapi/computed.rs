@@ -6,8 +6,8 @@ use serde_json::{Map, Value, json};
 use crate::audit::AuditEntry;
 use crate::catalog::{AccessReview, Computed, Resource};
 use crate::resources::types::{
-    revision,
-    self, access, change_set, custom_resource, endpoint_health, event, node, pin, pool, review, session, session_group,
+    self, access, change_set, custom_resource, endpoint_health, event, node, pin, pool, review, revision, session,
+    session_group,
 };
 
 /// Begins the name of every component here.

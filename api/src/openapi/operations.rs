@@ -191,7 +191,11 @@ const SESSION_GROUPS: &[Parameter] = &[(
 )];
 
 const TRAFFIC_STATS: &[Parameter] = &[
-    ("history", STRING, "Include the history of this duration, such as 5m. At most 24h."),
+    (
+        "history",
+        STRING,
+        "Include the history of this duration, such as 5m. At most 24h.",
+    ),
     ("node", STRING, "Only the traffic of the node with this name."),
 ];
 

@@ -8,8 +8,8 @@ mod cells;
 mod health;
 mod kinds;
 mod live;
-mod traffic;
 mod revisions;
+mod traffic;
 
 use serde_json::{Value, json};
 

@@ -134,7 +134,9 @@ async fn say_down(engine: &Engine, state: &State, node: NodeId, patience: Durati
     // Without a majority it cannot be agreed; the others must be listened to meanwhile.
     match tokio::time::timeout(engine.timeouts.for_log(patience), engine.propose(&down)).await {
         Ok(Ok(_)) => {}
-        Ok(Err(error)) => tracing::debug!(node = engine.name_of(node), error = %engine.named(&error), "failed to mark node DOWN"),
+        Ok(Err(error)) => {
+            tracing::debug!(node = engine.name_of(node), error = %engine.named(&error), "failed to mark node DOWN")
+        }
         Err(_) => tracing::debug!(node = engine.name_of(node), "timeout while marking node DOWN"),
     }
 }

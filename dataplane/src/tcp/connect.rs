@@ -153,7 +153,10 @@ impl Sessions {
                 .relayed(&mut record.account, Side::Client, first.bytes.len());
         }
         // It has been sent already before a TLS handshake or an SSLRequest.
-        if record.terms.proxy.is_some() && !record.is_sealed(Side::Endpoint) && record.ssl_request() != SslRequest::Accepted {
+        if record.terms.proxy.is_some()
+            && !record.is_sealed(Side::Endpoint)
+            && record.ssl_request() != SslRequest::Accepted
+        {
             self.upstream(key)?.lead();
         }
         let record = self.records.get_mut(key)?;

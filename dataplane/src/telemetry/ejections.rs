@@ -127,7 +127,8 @@ impl Ejections {
             else {
                 continue;
             };
-            let counts = matches!(standing, Standing::Ready | Standing::Down | Standing::Standby) && Some(origin) == own;
+            let counts =
+                matches!(standing, Standing::Ready | Standing::Down | Standing::Standby) && Some(origin) == own;
             let is_gone = *address == endpoint || *standing == Standing::Down || out.has(*address);
             all += usize::from(counts);
             gone += usize::from(counts && is_gone);

@@ -96,7 +96,8 @@ impl Flows {
         let record = self.records.get_mut(key)?;
         record.pin_serial = self.shared.pin_serial.load(Ordering::Acquire);
         record.bytes[Side::Client.index()] += arrival.place.len() as u64;
-        self.ledger.relayed_at(&record.endpoint, Side::Client, arrival.place.len());
+        self.ledger
+            .relayed_at(&record.endpoint, Side::Client, arrival.place.len());
         self.ledger.asked(&record.lane, !record.flow.is_unanswered(), arrival);
         if record.pin == Pin::Later {
             self.pin_proven(key);

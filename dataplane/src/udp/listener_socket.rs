@@ -92,7 +92,9 @@ impl UdpListenerState {
     pub(super) fn succeeds(&self, older: &UdpListenerState) -> bool {
         let id = |lane: &UdpListenerState| lane.lane.pool().map(|pool| pool.id.clone());
         self.lane.is_per_datagram() == older.lane.is_per_datagram()
-            && self.lane.tally.names == older.lane.tally.names && id(self).is_some() && id(self) == id(older)
+            && self.lane.tally.names == older.lane.tally.names
+            && id(self).is_some()
+            && id(self) == id(older)
     }
 
     /// The entry of an endpoint that flows may stay with; `None` if the pool has it no more.

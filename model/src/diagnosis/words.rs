@@ -10,6 +10,18 @@ pub fn explain(finding: &Finding) -> String {
         let what = what_happened(finding.cause);
         return format!("{seen} of {of} endpoints{} {what}", example.unwrap_or_default());
     }
+    if finding.cause.is_of_kernel_forwarding() {
+        let endpoint = finding
+            .endpoint
+            .map(|endpoint| format!("endpoint {endpoint} "))
+            .unwrap_or_default();
+        let detail = finding
+            .detail
+            .as_ref()
+            .map(|detail| format!(" ({detail})"))
+            .unwrap_or_default();
+        return format!("{endpoint}{}{detail}", what_happened(finding.cause));
+    }
     let things = match finding.cause.basis() {
         Basis::Sessions => "sessions",
         Basis::Attempts => "connection attempts",
@@ -86,6 +98,13 @@ fn what_happened(cause: Cause) -> &'static str {
             "failed: the node ran out of ephemeral ports toward the endpoint, or does not have the source address"
         }
         Cause::TlsTooOld => "began with a ClientHello of TLS 1.1 or older",
+        Cause::ForwardingNotSupported => "sessions are refused because the kernel cannot forward them",
+        Cause::EndpointNotForwardable => "gets no sessions because the kernel cannot forward to it",
+        Cause::DirectReturnNotConfigured => "does not answer TCP probes for the listener's address",
+        Cause::NatPortsExhausted => "new sessions were dropped because no NAT source port was free",
+        Cause::FlowTableFull => {
+            "new sessions were dropped because the flow table, or its share for half-open connections, was full"
+        }
         Cause::ForwardingLoop => "are listeners of this cluster that loop back to this route, and get no sessions",
     }
 }
@@ -225,6 +244,17 @@ pub fn advice(cause: Cause) -> &'static str {
             "too many connections go from one source address to one endpoint: add addresses to data.source_addresses, add \
              endpoints, or widen net.ipv4.ip_local_port_range; also check that `ip address` on that node shows every address \
              in data.source_addresses"
+        }
+        Cause::ForwardingNotSupported => "correct that, or set forwarding.mode of the BackendTrafficPolicy to Proxy",
+        Cause::EndpointNotForwardable => {
+            "correct the endpoint's address or the node's routes, or choose another forwarding.mode"
+        }
+        Cause::DirectReturnNotConfigured => {
+            "run the output of `guideway endpoint-config` on the endpoint, and check that it is up and that its firewall admits the nodes"
+        }
+        Cause::NatPortsExhausted => "add addresses to the IPAddressPool with purpose Source, or add endpoints",
+        Cause::FlowTableFull => {
+            "raise forwarding.max_flows on every node; if guideway_forwarding_half_open_flows is high, look for a SYN flood"
         }
         Cause::ForwardingLoop => {
             "point the Backend or EndpointSlice at the servers, not at the address and port of a Gateway; if an endpoint is a \

@@ -9,7 +9,11 @@ pub(super) const BACKEND: &[Row] = &[
     warns(
         "",
         "standby",
-        |found| !select(found.object, "spec.endpoints[].backup").into_iter().any(|backup| backup == true),
+        |found| {
+            !select(found.object, "spec.endpoints[].backup")
+                .into_iter()
+                .any(|backup| backup == true)
+        },
         "has no effect without an endpoint that has backup: true",
     ),
     applies("standby", "mode"),
@@ -117,6 +121,7 @@ pub(super) const BACKEND_TRAFFIC_POLICY: &[Row] = &[
     applies("loadBalancer", "type"),
     applies("affinity.clientIP", "group"),
     applies("affinity", "type replication"),
+    applies("forwarding", "mode"),
     applies("affinity.clientIP", "ipv4PrefixLength ipv6PrefixLength timeout"),
     applies("proxyProtocol", "version udp checksum"),
     applies("circuitBreaker", "maxPendingRequests"),

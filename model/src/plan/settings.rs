@@ -7,6 +7,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use super::{Certificate, GuardSettings};
+use crate::resource::ForwardingMode;
 use crate::resource::{PortRange, StartTls};
 use crate::session::Network;
 
@@ -67,6 +68,8 @@ pub struct BackendSettings {
     pub max_connections: Option<u32>,
     /// Of these at most so many wait for one endpoint that has as many as it may.
     pub max_waiting: u32,
+    /// Whether sessions are proxied or forwarded in the kernel.
+    pub forwarding: ForwardingMode,
     /// UDP flows.
     pub udp: UdpSettings,
 }

@@ -69,6 +69,15 @@ impl SourceFilter {
         }
     }
 
+    /// Whether the lowest address of a family is served, and the addresses at which the answer flips, ascending.
+    pub fn boundaries(&self, is_ipv4: bool) -> (bool, Vec<IpAddr>) {
+        let boundaries = match is_ipv4 {
+            true => self.v4.iter().map(|bits| IpAddr::V4((*bits).into())).collect(),
+            false => self.v6.iter().map(|bits| IpAddr::V6((*bits).into())).collect(),
+        };
+        (self.admits, boundaries)
+    }
+
     /// Whether a client is served. IPv4-mapped addresses count as IPv4.
     pub fn admits(&self, client: IpAddr) -> bool {
         let changes = match client.to_canonical() {

@@ -69,7 +69,11 @@ pub fn rules_of(name: &str, level: u32) -> Vec<PolicyRule> {
                 rules.push(rule(READ, &[OWN_GROUP], &["ipaddresspools", "floatingaddresses"]));
             }
             if level >= State::MONITORING {
-                rules.push(rule(&["get", "list"], &[OWN_GROUP], &["closedsessions", "trafficstats"]));
+                rules.push(rule(
+                    &["get", "list"],
+                    &[OWN_GROUP],
+                    &["closedsessions", "trafficstats"],
+                ));
             }
             if level >= State::TENANCY {
                 rules.push(rule(READ, &[""], &["resourcequotas"]));

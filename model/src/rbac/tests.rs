@@ -334,7 +334,17 @@ fn a_new_cluster_has_the_built_in_roles() {
         .list(Kind::ClusterRole, None, None)
         .map(|role| role.meta().name.clone())
         .collect();
-    assert_eq!(names, ["admin", "cluster-admin", "edit", "operator", "system:monitoring", "view"]);
+    assert_eq!(
+        names,
+        [
+            "admin",
+            "cluster-admin",
+            "edit",
+            "operator",
+            "system:monitoring",
+            "view"
+        ]
+    );
 }
 
 #[test]

@@ -15,11 +15,13 @@ use crate::validation::Faults;
 
 mod affinity;
 mod circuit_breaker;
+mod forwarding;
 mod load_balancer;
 mod proxy_protocol;
 
 pub use self::affinity::{AffinityReplication, AffinityType, BackendAffinity, ClientIpAffinity};
 pub use self::circuit_breaker::{CircuitBreaker, PerEndpointCircuitBreaker};
+pub use self::forwarding::{BackendForwarding, ForwardingMode};
 pub use self::load_balancer::{BackendLoadBalancer, LoadBalancerType, UdpBalancing};
 pub use self::proxy_protocol::{BackendProxyProtocol, BackendProxyUdp, BackendProxyVersion};
 
@@ -68,6 +70,9 @@ pub struct BackendTrafficPolicySpec {
     /// Connection limits per endpoint; absent means unlimited.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub circuit_breaker: Option<CircuitBreaker>,
+    /// Whether sessions are proxied or forwarded in the kernel.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub forwarding: BackendForwarding,
 }
 
 /// Timeouts toward endpoints.
@@ -147,6 +152,7 @@ impl BackendTrafficPolicySpec {
             proxy: self.proxy_protocol.as_ref().map(BackendProxyProtocol::settings),
             max_connections,
             max_waiting,
+            forwarding: self.forwarding.mode,
             udp: UdpSettings {
                 idle_timeout: length(&self.udp.idle_timeout),
                 one_way: self.udp.mode == UdpMode::OneWay,

@@ -50,6 +50,9 @@ pub struct FloatingAddressStatus {
     /// The objects that use it.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub users: Vec<AddressUser>,
+    /// Of a NAT source address: the only node that allocates its ports. The address returns there whenever it can.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub home: Option<String>,
     /// Layer2: the node that answers for it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub owner: Option<String>,
@@ -77,10 +80,10 @@ pub struct FloatingAddressStatus {
 pub struct AddressUser {
     /// Kind of the object.
     pub kind: AddressUserKind,
-    /// Its namespace; absent for the API.
+    /// Its namespace; absent for the API and NAT.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub namespace: String,
-    /// Its name; for the API, the name of the pool.
+    /// Its name; for the API and NAT, the name of the pool.
     pub name: String,
 }
 
@@ -94,6 +97,9 @@ pub enum AddressUserKind {
     /// The API and the dashboard, through a pool's `apiAddress`.
     #[serde(rename = "API")]
     Api,
+    /// Kernel forwarding, as a source address from a pool with purpose Source.
+    #[serde(rename = "NAT")]
+    Nat,
 }
 
 /// A change of owner.

@@ -74,7 +74,7 @@ pub enum PoolPurpose {
     /// Clients connect to them.
     #[default]
     Listener,
-    /// They are reserved as source addresses and never assigned to listeners.
+    /// They are the source addresses of NAT toward endpoints. Each node needs one for each address family in use.
     Source,
 }
 
@@ -94,6 +94,9 @@ fn enabled() -> bool {
 }
 
 impl IpAddressPool {
+    /// Most addresses in a pool with purpose Source, all of which are in use.
+    pub const MAX_SOURCES: usize = 128;
+
     /// Whether the pool has this address.
     pub fn contains(&self, address: IpAddr) -> bool {
         self.spec.addresses.iter().any(|range| range.contains(address))
@@ -149,6 +152,20 @@ impl Rules for IpAddressPool {
     fn check(&self, _version: &str, faults: &mut Faults) {
         let spec = &self.spec;
         spec.check_ranges(faults);
+        let size = spec
+            .addresses
+            .iter()
+            .map(AddressRange::size)
+            .fold(0, u128::saturating_add);
+        if spec.purpose == PoolPurpose::Source && size > IpAddressPool::MAX_SOURCES as u128 {
+            let limit = IpAddressPool::MAX_SOURCES;
+            faults.forbidden(
+                "spec.addresses",
+                format!(
+                    "must have at most {limit} addresses when purpose is Source, because the nodes announce all of them"
+                ),
+            );
+        }
         if let Some(selector) = &spec.namespace_selector {
             selector.check("spec.namespaceSelector", faults);
         }

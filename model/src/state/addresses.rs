@@ -8,6 +8,7 @@ mod allocate;
 mod reports;
 pub(crate) mod requests;
 pub(crate) mod services;
+mod sources;
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::sync::Arc;
@@ -103,10 +104,11 @@ pub(crate) fn address_key(address: IpAddr) -> ObjectKey {
 }
 
 impl AddressUser {
-    fn of(key: &ObjectKey) -> AddressUser {
+    fn of(key: &ObjectKey, is_source: bool) -> AddressUser {
         AddressUser {
             kind: match key.kind {
                 Kind::Service => AddressUserKind::Service,
+                Kind::IpAddressPool if is_source => AddressUserKind::Nat,
                 Kind::IpAddressPool => AddressUserKind::Api,
                 _ => AddressUserKind::Gateway,
             },
@@ -120,7 +122,7 @@ impl AddressUser {
         Name::new(&self.namespace, &self.name).key(match self.kind {
             AddressUserKind::Gateway => Kind::Gateway,
             AddressUserKind::Service => Kind::Service,
-            AddressUserKind::Api => Kind::IpAddressPool,
+            AddressUserKind::Api | AddressUserKind::Nat => Kind::IpAddressPool,
         })
     }
 }

@@ -151,9 +151,14 @@ impl State {
                 events.members = true;
                 Ok(Effect::Member(id))
             }
-            Command::CreateJoinToken { id, secret, expires, nodes } => {
-                self.create_join_token(id, secret, expires, nodes).map(|()| Effect::Nothing)
-            }
+            Command::CreateJoinToken {
+                id,
+                secret,
+                expires,
+                nodes,
+            } => self
+                .create_join_token(id, secret, expires, nodes)
+                .map(|()| Effect::Nothing),
             Command::RevokeJoinToken { id } => self.revoke_join_token(&id).map(|()| Effect::Nothing),
             Command::Admit {
                 node,

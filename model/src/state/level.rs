@@ -11,6 +11,7 @@ use crate::kind::Kind;
 use crate::node::NodeFacts;
 use crate::object::Object;
 use crate::outcome::Refusal;
+use crate::resource::ForwardingMode;
 
 /// Each supported level with the first version of Guideway that has it, ascending.
 const VERSIONS: [(u32, &str); 2] = [(State::OLDEST_LEVEL, "0.1.0"), (State::LEVEL, "0.2.0")];
@@ -153,6 +154,9 @@ impl Object {
             Object::ClientTrafficPolicy(policy) if policy.spec.tls.start_tls.is_some() => State::START_TLS,
             Object::ClientTrafficPolicy(policy) if !policy.spec.tls.alpn_protocols.is_empty() => {
                 State::ENFORCED_SETTINGS
+            }
+            Object::BackendTrafficPolicy(policy) if policy.spec.forwarding.mode != ForwardingMode::Proxy => {
+                State::KERNEL_FORWARDING
             }
             Object::Backend(backend) if backend.spec.sets_standby() => State::BALANCING,
             Object::BackendTrafficPolicy(policy) if policy.spec.sets_balancing() => State::BALANCING,

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use super::condition::enumerate;
 use super::floating_address::{PENDING, announced};
-use crate::node::{BindAddress, BindResult, NodeRecord, SocketKey};
+use crate::node::{BindAddress, BindFailure, BindResult, NodeRecord, SocketKey};
 use crate::state::State;
 
 /// What the live nodes have reported about some socket groups.
@@ -69,6 +69,11 @@ impl Binds {
         for socket in sockets {
             match node.binds.get(socket) {
                 Some(BindResult::Bound) => {}
+                Some(BindResult::Failed(failure)) if failure.errno == BindFailure::NOT_FORWARDED => {
+                    let (name, address) = (&node.facts.name, &failure.address);
+                    self.failed
+                        .push(format!("node {name:?} cannot forward {address}: {}", failure.message));
+                }
                 Some(BindResult::Failed(failure)) => self.failed.push(format!(
                     "node {:?} cannot bind {}: {} (errno {})",
                     node.facts.name, failure.address, failure.message, failure.errno

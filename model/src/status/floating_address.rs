@@ -21,6 +21,8 @@ pub(crate) fn derive(state: &State, stored: &FloatingAddress, mut moment: Moment
     let status = &mut derived.status;
     status.pool.clone_from(&pool.metadata.name);
     status.announce = pool.spec.announce;
+    let home = state.home_of(address);
+    status.home = home.map(|home| name(state, home));
     let assignment = state.assignment(address);
     let holders = holders(state, address);
     status.nodes = holders.iter().map(|node| name(state, *node)).collect();
@@ -44,6 +46,7 @@ pub(crate) fn derive(state: &State, stored: &FloatingAddress, mut moment: Moment
             // A node that starts cold may not know that the address had an owner before.
             let reason = match owner.reason {
                 MoveReason::Assigned if from.is_some() => MoveReason::OwnerLost,
+                MoveReason::Requested if home.is_some() => MoveReason::ReturnedHome,
                 reason => reason,
             };
             let time = moment.now;

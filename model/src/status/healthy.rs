@@ -226,12 +226,10 @@ fn told(state: &State, owner: &Owner<'_>, concerns: impl Fn(&Subject) -> bool, n
             }
         }
     }
-    // A loop that is broken also shows as a lack of endpoints.
-    let is_loop = found.contains_key(&Cause::ForwardingLoop);
-    let Some(worst) = is_loop
-        .then_some(Cause::ForwardingLoop)
-        .or(found.keys().next().copied())
-    else {
+    // These also show as a lack of endpoints, or as failed connections.
+    let mut causes = found.keys().copied();
+    let root = causes.find(|cause| *cause == Cause::ForwardingLoop || cause.is_of_kernel_forwarding());
+    let Some(worst) = root.or(found.keys().next().copied()) else {
         return Derived::holds(HEALTHY, "Healthy", nothing);
     };
     let messages: Vec<String> = found

@@ -77,6 +77,7 @@ pub(crate) fn table(addresses: &[FloatingAddress]) -> String {
         let (name, status) = (&address.metadata.name, &address.status);
         let users = status.users.iter().map(|user| match user.kind {
             AddressUserKind::Api => "API".to_owned(),
+            AddressUserKind::Nat => "NAT".to_owned(),
             AddressUserKind::Gateway | AddressUserKind::Service => user.key().to_string(),
         });
         let last = status.last_move.as_ref();

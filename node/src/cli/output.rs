@@ -40,7 +40,11 @@ pub(super) fn initialised(config: &Config, file: &Path, node: NodeId) -> String 
 
 /// The token is the only line on standard output that is not a comment, so that a script can take it.
 pub(super) fn invited(token: &JoinToken, minutes: u32, nodes: u8) -> String {
-    let nodes = if nodes == 1 { "one node".to_owned() } else { format!("{nodes} nodes") };
+    let nodes = if nodes == 1 {
+        "one node".to_owned()
+    } else {
+        format!("{nodes} nodes")
+    };
     format!(
         "# Join token for {nodes}, valid for {minutes} minutes. Run this on a new node's host:\n\
          #   guideway join --name NAME --address IP --token TOKEN\n\

@@ -60,7 +60,9 @@ impl DrainTask {
                         tracing::info!(%to, "transferred leadership because this node is being drained");
                     }
                     Err(TransferError::NotLeader { .. } | TransferError::NoSuccessor) => {}
-                    Err(error) => tracing::warn!(error = %self.consensus.named(&error), "leadership transfer failed; retrying"),
+                    Err(error) => {
+                        tracing::warn!(error = %self.consensus.named(&error), "leadership transfer failed; retrying")
+                    }
                 }
             }
             tokio::select! {

@@ -65,7 +65,9 @@ impl OwnSockets {
         };
         let entries = pools_of(listener).into_iter().flat_map(|pool| &pool.entries);
         let endpoints = entries.filter_map(address);
-        endpoints.filter_map(|endpoint| Some((endpoint, key_of(endpoint)?))).collect()
+        endpoints
+            .filter_map(|endpoint| Some((endpoint, key_of(endpoint)?)))
+            .collect()
     }
 
     /// Which of them a probe would ask. What is expected of an answer says, try by try, what the answer is.

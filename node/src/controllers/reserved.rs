@@ -148,10 +148,17 @@ impl ListenerFilter {
         let state = self.applied.borrow().state.clone();
         let reservations = self.reservations(&state);
         let refuse = |listener: &Listener| {
-            let at = |port| self.address(SocketKey { port, ..listener.socket });
+            let at = |port| {
+                self.address(SocketKey {
+                    port,
+                    ..listener.socket
+                })
+            };
             let hit = reservations.iter().find(|other| {
                 let port = other.address.port();
-                other.protocol == listener.socket.protocol && listener.ports().contains(&port) && overlap(other.address, at(port))
+                other.protocol == listener.socket.protocol
+                    && listener.ports().contains(&port)
+                    && overlap(other.address, at(port))
             })?;
             let message = format!(
                 "EADDRINUSE: the port is reserved for {}; choose another port",
@@ -161,10 +168,7 @@ impl ListenerFilter {
             failure.address = at(hit.address.port()).to_string();
             Some((socket, failure))
         };
-        plan.listeners
-            .iter()
-            .filter_map(|listener| refuse(listener))
-            .collect()
+        plan.listeners.iter().filter_map(|listener| refuse(listener)).collect()
     }
 
     /// The listeners that do not fit into the limit of file descriptors. Those that are bound already come first.
@@ -173,10 +177,18 @@ impl ListenerFilter {
         let budget = limit - RESERVED_DESCRIPTORS.min(limit / 2);
         let threads = self.config.data.threads.get() as u64;
         let cost = |listener: &Listener| {
-            let addresses = listener.socket.address.resolve(self.config.data.address).map_or(2, |_| 1);
+            let addresses = listener
+                .socket
+                .address
+                .resolve(self.config.data.address)
+                .map_or(2, |_| 1);
             threads * addresses * listener.ports().len() as u64
         };
-        let mut sockets: Vec<(SocketKey, u64)> = plan.listeners.iter().map(|listener| (listener.socket, cost(listener))).collect();
+        let mut sockets: Vec<(SocketKey, u64)> = plan
+            .listeners
+            .iter()
+            .map(|listener| (listener.socket, cost(listener)))
+            .collect();
         if sockets.iter().map(|(_, cost)| cost).sum::<u64>() <= budget {
             return Refused::new();
         }

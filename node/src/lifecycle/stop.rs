@@ -87,7 +87,9 @@ async fn hand_over(consensus: &Consensus) {
     match timeout(consensus.timeout(HANDOVER_DEADLINE), consensus.resign()).await {
         Ok(Ok(node)) => tracing::info!(to = %node_name(consensus, node), "transferred leadership"),
         Ok(Err(TransferError::NotLeader { .. } | TransferError::NoSuccessor)) => {}
-        Ok(Err(error)) => tracing::warn!(error = %consensus.named(&error), "leadership transfer failed; the remaining nodes will elect a leader"),
+        Ok(Err(error)) => {
+            tracing::warn!(error = %consensus.named(&error), "leadership transfer failed; the remaining nodes will elect a leader")
+        }
         Err(_) => tracing::warn!("leadership transfer timed out; the remaining nodes will elect a leader"),
     }
 }

@@ -110,6 +110,12 @@ pub(super) static SESSION: &[Column] = &[
     wide("Idle", "Time since data was last transferred.", |object| {
         seconds(object, "/status/idleSeconds")
     }),
+    wide("Mode", "Proxy, or how the kernel forwards the session.", |object| {
+        object
+            .pointer("/spec/forwarding")
+            .cloned()
+            .unwrap_or_else(|| Value::from("Proxy"))
+    }),
 ];
 
 /// Columns of `SessionGroup`.

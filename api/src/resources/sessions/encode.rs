@@ -3,6 +3,7 @@
 use guideway_model::meta::Timestamp;
 use guideway_model::node::Protocol;
 use guideway_model::plan::Why;
+use guideway_model::resource::ForwardingMode;
 use guideway_model::session::{SessionDetail, SessionId, SessionRow};
 use guideway_model::{Plan, State};
 use serde_json::Value;
@@ -94,21 +95,22 @@ fn object(state: &State, target: &Target, id: SessionId, row: &SessionRow, statu
         endpoint: row.endpoint,
         sni: row.sni.as_deref().map(str::to_owned),
         alpn: row.alpn.as_deref().map(str::to_owned),
+        forwarding: Some(row.id.forwarding()).filter(|mode| *mode != ForwardingMode::Proxy),
     };
     types::object(target, metadata, SessionBody { spec, status })
 }
 
 fn status(row: &SessionRow) -> SessionStatus {
-    let packets = has_packets(row);
+    let (packets, sees_replies) = (has_packets(row), row.id.forwarding() != ForwardingMode::DirectReturn);
     SessionStatus {
         state: row.state.into(),
         bytes_from_client: row.bytes[0],
-        bytes_from_endpoint: row.bytes[1],
+        bytes_from_endpoint: sees_replies.then_some(row.bytes[1]),
         bytes_per_second: row.mean_rate(),
         age_seconds: row.age.as_secs(),
         idle_seconds: row.idle.as_secs(),
         packets_from_client: packets.then_some(row.packets[0]),
-        packets_from_endpoint: packets.then_some(row.packets[1]),
+        packets_from_endpoint: (packets && sees_replies).then_some(row.packets[1]),
         choice: row.why.map(|why| EndpointChoice {
             reason: why.into(),
             message: in_words(why),

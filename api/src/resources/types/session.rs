@@ -2,6 +2,7 @@
 
 use std::net::SocketAddr;
 
+use guideway_model::resource::ForwardingMode;
 use guideway_model::session::{SessionState, TcpFacts};
 use schemars::JsonSchema;
 use serde::Serialize;
@@ -45,6 +46,9 @@ pub(crate) struct SessionSpec {
     /// First ALPN protocol in the ClientHello.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) alpn: Option<String>,
+    /// How the kernel forwards the session; absent if it is proxied.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) forwarding: Option<ForwardingMode>,
 }
 
 /// State and statistics of a session.
@@ -55,8 +59,9 @@ pub(crate) struct SessionStatus {
     pub(crate) state: SessionPhase,
     /// Bytes received from the client.
     pub(crate) bytes_from_client: u64,
-    /// Bytes received from the endpoint.
-    pub(crate) bytes_from_endpoint: u64,
+    /// Bytes received from the endpoint; absent with DirectReturn, whose replies bypass the node.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) bytes_from_endpoint: Option<u64>,
     /// Mean throughput of both directions together since the session was accepted.
     pub(crate) bytes_per_second: u64,
     /// Time since the session was accepted.

@@ -121,7 +121,13 @@ async fn reencrypt(engine: &Engine, state: &State, record: &ClusterKeys, is_quie
 }
 
 /// Re-encrypts the earlier versions of Secrets in the configuration history, which a retired key must not open either.
-async fn reencrypt_history(engine: &Engine, state: &State, active: Option<SealingKeyId>, is_quiet: bool, pass: &mut Pass) {
+async fn reencrypt_history(
+    engine: &Engine,
+    state: &State,
+    active: Option<SealingKeyId>,
+    is_quiet: bool,
+    pass: &mut Pass,
+) {
     let mut stale = Vec::new();
     for (revision, secret) in state.history().secrets() {
         if let Some(sealed) = &secret.sealed

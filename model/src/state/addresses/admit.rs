@@ -155,6 +155,9 @@ impl State {
         }
         let message = match self.node_named(name).zip(old.address()) {
             _ if status.announce != Announce::Layer2 => "only a Layer2 address has an owner and can move".to_owned(),
+            _ if status.home.is_some() => {
+                "a NAT source address stays with its home node; drain that node instead".to_owned()
+            }
             None => format!("there is no node {name:?}; `guideway status` lists the nodes"),
             Some((node, address)) => match self.ineligibility(node, address) {
                 Some(why) => format!("node {name:?} cannot take the address: {why}"),

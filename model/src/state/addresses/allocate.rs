@@ -9,7 +9,7 @@ use super::{address_key, services};
 use crate::kind::Kind;
 use crate::meta::Uid;
 use crate::object::{Object, ObjectKey};
-use crate::resource::{AddressUser, FloatingAddress, GatewayAddress};
+use crate::resource::{AddressUser, FloatingAddress, GatewayAddress, PoolPurpose};
 use crate::state::State;
 use crate::state::batch::Batch;
 use crate::state::index::{Name, Seniority};
@@ -158,7 +158,11 @@ impl State {
         let users = &mut Arc::make_mut(&mut floating).status.users;
         users.retain(|other| other.key() != *user);
         if uses {
-            users.push(AddressUser::of(user));
+            let pool = self.address_pool_of(address);
+            users.push(AddressUser::of(
+                user,
+                pool.is_some_and(|pool| pool.spec.purpose == PoolPurpose::Source),
+            ));
             self.index.allocations.of_user.insert((user.clone(), address));
         } else {
             self.index.allocations.of_user.remove(&(user.clone(), address));

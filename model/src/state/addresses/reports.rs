@@ -14,8 +14,9 @@ use crate::state::reconcile::Events;
 impl State {
     /// The addresses that the nodes must announce, ascending.
     pub fn address_assignments(&self) -> Vec<Assignment> {
-        let all = self.index.allocations.all.iter();
-        all.filter_map(|address| self.assignment(*address)).collect()
+        let (all, homes) = (self.index.allocations.all.iter(), self.source_addresses());
+        all.filter_map(|address| self.assignment_with(*address, homes.get(address).copied()))
+            .collect()
     }
 
     /// The announced addresses that a node has on an interface, as far as the cluster knows.
@@ -45,12 +46,17 @@ impl State {
     }
 
     pub(crate) fn assignment(&self, address: IpAddr) -> Option<Assignment> {
+        self.assignment_with(address, self.home_of(address))
+    }
+
+    fn assignment_with(&self, address: IpAddr, home: Option<NodeId>) -> Option<Assignment> {
         let (floating, pool) = (self.floating_address(address)?, self.address_pool_of(address)?);
         if pool.spec.announce == Announce::None {
             return None;
         }
         let mut order: Vec<NodeId> = self.nodes.keys().copied().collect();
         order.sort_by_cached_key(|node| guideway_maglev::hash(self.seed(), format!("{address} {node}").as_bytes()));
+        order.sort_by_key(|node| Some(*node) != home);
         let impaired = self.nodes().filter(|(_, record)| has_failed_bind(record, address));
         let last_owner = floating.status.last_move.as_ref().map(|last| &last.to);
         Some(Assignment {
@@ -61,7 +67,7 @@ impl State {
             impaired: impaired.map(|(node, _)| node).collect(),
             owner: last_owner.and_then(|name| self.node_named(name)),
             epoch: floating.status.epoch,
-            move_to: floating.spec.move_to.as_ref().and_then(|name| self.node_named(name)),
+            move_to: home.or_else(|| self.node_named(floating.spec.move_to.as_ref()?)),
         })
     }
 

@@ -5,6 +5,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use super::services;
+use crate::kind::Kind;
 use crate::object::{Object, ObjectKey};
 use crate::resource::{Gateway, GatewayAddress, IpAddressPool, IpFamily, PoolPurpose};
 use crate::state::State;
@@ -54,6 +55,10 @@ impl State {
                 self.gateway_requests(user, gateway)
             }
             Some(Object::Service(service)) if self.exposes(service) => services::requests(service).unwrap_or_default(),
+            Some(Object::IpAddressPool(pool)) if pool.spec.purpose == PoolPurpose::Source => {
+                let addresses = pool.spec.addresses.iter().flat_map(|range| range.addresses());
+                addresses.take(IpAddressPool::MAX_SOURCES).map(Request::Exact).collect()
+            }
             Some(Object::IpAddressPool(pool)) => pool.spec.api_address.map(Request::Exact).into_iter().collect(),
             _ => Vec::new(),
         }
@@ -193,7 +198,9 @@ impl State {
         if let Some((node, _)) = self.node_with_address(|own| own == address) {
             return Err(format!("{address} is the own address of node {node:?}; choose another"));
         }
-        let pool = self.address_pool_of(address);
+        let pool = self
+            .address_pool_of(address)
+            .filter(|_| user.kind != Kind::IpAddressPool);
         pool.map_or(Ok(()), |pool| self.check_pool_admits(pool, user))
     }
 

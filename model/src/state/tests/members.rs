@@ -172,14 +172,21 @@ fn a_multi_use_token_admits_its_number_of_nodes() {
     };
     let mut released = world.state.clone();
     released.level = State::OLDEST_LEVEL;
-    assert!(matches!(released.check_level(&create), Err(Refusal::LevelTooLow { needed: 7, .. })));
+    assert!(matches!(
+        released.check_level(&create),
+        Err(Refusal::LevelTooLow { needed: 7, .. })
+    ));
     assert_eq!(world.apply(create), Outcome::Done);
     let mut join = |name, key| admit(&mut world, name, Digest([key; 32]), "t", SECRET);
     assert_eq!(join("b", 1), Outcome::NodeId(NodeId(2)));
     assert_eq!(join("b", 1), Outcome::NodeId(NodeId(2)), "a retry does not count");
     assert_eq!(refused(join("b", 2)), Refusal::NodeNameTaken("b".to_owned()));
     assert_eq!(join("c", 2), Outcome::NodeId(NodeId(3)));
-    assert_eq!(join("b", 1), Outcome::NodeId(NodeId(2)), "an earlier node can still retry");
+    assert_eq!(
+        join("b", 1),
+        Outcome::NodeId(NodeId(2)),
+        "an earlier node can still retry"
+    );
     assert_eq!(fault(join("d", 3)), TokenFault::Used);
     assert_eq!(fault(join("d", 1)), TokenFault::Used, "a retry under another name");
 }

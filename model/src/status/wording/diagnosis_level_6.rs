@@ -87,6 +87,12 @@ fn what_happened(cause: Cause) -> &'static str {
         }
         Cause::NoLocalPort => "failed: the node has no local port left toward the endpoint, or not the source address",
         Cause::TlsTooOld => "began with a ClientHello of TLS 1.1 or older",
+        // Level 6 has none of these.
+        Cause::ForwardingNotSupported
+        | Cause::EndpointNotForwardable
+        | Cause::DirectReturnNotConfigured
+        | Cause::NatPortsExhausted
+        | Cause::FlowTableFull => "",
         Cause::ForwardingLoop => "are listeners of this cluster that lead back to this route, and get no sessions",
     }
 }
@@ -223,6 +229,11 @@ pub(super) fn advice(cause: Cause) -> &'static str {
             "too many connections go from one address to one endpoint: add addresses to data.source_addresses, or endpoints, or \
              widen net.ipv4.ip_local_port_range; or data.source_addresses has an address that `ip address` does not show there"
         }
+        Cause::ForwardingNotSupported
+        | Cause::EndpointNotForwardable
+        | Cause::DirectReturnNotConfigured
+        | Cause::NatPortsExhausted
+        | Cause::FlowTableFull => "",
         Cause::ForwardingLoop => {
             "point the Backend or EndpointSlice at the servers, not at the address and port of a Gateway; if an endpoint is a \
              hostname, check what it resolves to"

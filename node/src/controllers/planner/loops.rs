@@ -75,7 +75,10 @@ impl Loops {
                 loops.is_possible = true;
                 let ports = hop.range.map_or(endpoint.port()..=endpoint.port(), PortRange::ports);
                 let listeners = reachability.listeners_at(hop.socket.protocol, endpoint.ip(), &ports);
-                for next in listeners.into_iter().filter_map(|listener| hop.next(upstream, listener)) {
+                for next in listeners
+                    .into_iter()
+                    .filter_map(|listener| hop.next(upstream, listener))
+                {
                     graph.entry(Vertex::Socket(hop.socket)).or_default().push(hop.vertex());
                     graph.entry(hop.vertex()).or_default().push(next);
                     edges.push((hop, endpoint, next));

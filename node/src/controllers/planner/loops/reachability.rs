@@ -46,7 +46,12 @@ impl<'a> Reachability<'a> {
 
     /// The listeners that receive what this node sends to `ports` of `ip`. For a single port, one that has exactly this address goes
     /// before a wildcard.
-    pub(super) fn listeners_at(&mut self, protocol: Protocol, ip: IpAddr, ports: &RangeInclusive<u16>) -> Vec<&'a Listener> {
+    pub(super) fn listeners_at(
+        &mut self,
+        protocol: Protocol,
+        ip: IpAddr,
+        ports: &RangeInclusive<u16>,
+    ) -> Vec<&'a Listener> {
         let (listeners, state) = (&self.plan.listeners, self.state);
         // The kernel delivers what is sent to the unspecified address to the loopback.
         let ip = match ip.to_canonical() {
