@@ -7,13 +7,14 @@ pub(crate) mod capacity;
 mod group;
 mod pin_scan;
 pub mod plane;
+mod standby;
 pub(crate) mod watchdog;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::ops::Bound::{Excluded, Unbounded};
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
@@ -22,6 +23,7 @@ use guideway_model::node::{BindResult, Protocol, SocketKey};
 
 use crate::control::pin_scan::Walk;
 use crate::control::plane::{Observer, ShutdownReport};
+use crate::control::standby::Standby;
 use crate::control::watchdog::Watchdog;
 use crate::core::affinity::Pools;
 use crate::core::plan_change::PlanChange;
@@ -56,6 +58,10 @@ pub(crate) struct Control {
     /// The affinity entries were walked with these pools.
     entries_walked: bool,
     ticked: Micros,
+    /// Counts the ticks.
+    heartbeat: Arc<AtomicU64>,
+    /// Until the old process of an in-place upgrade has committed.
+    standby: Option<Standby>,
 }
 
 /// A socket group of the current plan.
@@ -81,6 +87,8 @@ impl Control {
             walk: None,
             entries_walked: false,
             ticked: Micros(0),
+            heartbeat: Arc::default(),
+            standby: None,
         }
     }
 
@@ -101,6 +109,7 @@ impl Control {
                 self.settle();
                 self.give_plan();
             }
+            self.follow_standby();
             self.go_on_walking();
             if requests.pins_needed {
                 self.observer.pins_needed();
@@ -179,6 +188,9 @@ impl Control {
 
     /// Forgets the socket groups that a plan has not, and opens those that it has.
     fn regroup(&mut self, plan: &Plan) {
+        if self.standby.is_some() {
+            return;
+        }
         let wanted: BTreeSet<SocketKey> = plan.listeners.iter().map(|listener| listener.socket).collect();
         self.groups.retain(|key, _| wanted.contains(key));
         let mut results = self.shared.binds().clone();
@@ -295,6 +307,7 @@ impl Control {
         }
         self.ticked = now;
         self.watchdog.look(&self.shared.seats);
+        self.heartbeat.fetch_add(1, Ordering::Relaxed);
         self.shared.size();
         let metrics = &self.shared.metrics;
         metrics

@@ -12,6 +12,7 @@
 //! turn out slow; after that, what is known of their readiness is kept in the session, and a system call is made only when
 //! it can be expected to do something.
 
+mod handover;
 mod idle_trim;
 mod inspection;
 
@@ -37,6 +38,7 @@ use crate::io::clock::WorkerClock;
 use crate::io::token::Token;
 use crate::io::uring::Ring;
 use crate::io::uring::reactor::Reactor;
+use crate::state::handover::Order;
 use crate::state::{Shared, WorkerCommand, WorkerHandle};
 use crate::tcp::acceptor::Acceptors;
 use crate::tcp::sessions::Sessions;
@@ -280,6 +282,7 @@ impl Worker {
         let is_due = match self.orders.front()? {
             WorkerCommand::Plan(change) => self.acceptors.recall(|socket| change.closes(socket)),
             WorkerCommand::Quiesce | WorkerCommand::Finish => self.acceptors.recall(|_| true),
+            WorkerCommand::Handover(order) => !matches!(order, Order::Freeze { .. }) || self.acceptors.recall(|_| true),
             WorkerCommand::Listen(..) | WorkerCommand::Inspect(_) => true,
         };
         if is_due { self.orders.pop_front() } else { None }
@@ -308,6 +311,7 @@ impl Worker {
                     }
                 }
                 WorkerCommand::Inspect(inquiry) => self.inspections.take_in(inquiry),
+                WorkerCommand::Handover(order) => self.follow_handover(order),
                 WorkerCommand::Quiesce => {
                     self.quiescing = true;
                     self.acceptors.close_all(&mut self.sessions);

@@ -4,6 +4,7 @@
 //! sockets; it never touches a disk, a log or netlink. The lease thread (`leases.rs`) makes the kernel's addresses match what the
 //! first one wants. They share one mailbox that holds only the latest value of everything, so nothing queues.
 
+pub(crate) mod handover;
 mod heartbeats;
 mod leases;
 mod link;
@@ -12,6 +13,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::net::{IpAddr, Ipv4Addr};
 use std::os::fd::OwnedFd;
+use std::sync::mpsc::{SyncSender, sync_channel};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
@@ -20,10 +22,14 @@ use guideway_model::floating::{AddressProblem, AddressReport, Assignment};
 use guideway_model::{Incarnation, NodeId};
 use rustix::event::{EventfdFlags, eventfd};
 
+use self::handover::Handover;
 use crate::core::Membership;
 use crate::host::Host;
 use crate::metrics::Metrics;
 use crate::wire::HeartbeatKey;
+
+/// How long the heartbeat thread may take to export its state.
+const EXPORT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// What is fixed for the life of a node.
 pub struct Config {
@@ -75,6 +81,10 @@ struct Mailbox {
     /// A key that the heartbeat thread has yet to take.
     key: Option<HeartbeatKey>,
     stopping: bool,
+    /// Another process renews the leases, so they stay when this one stops.
+    detached: bool,
+    /// Where the heartbeat thread is asked to send its state.
+    export: Option<SyncSender<io::Result<Handover>>>,
     /// From the heartbeat thread: the leases that it wants, each with the time until which it may be added or renewed.
     wanted: BTreeMap<Lease, Option<Instant>>,
     /// From the heartbeat thread: whether it has needed hosts to probe since the last scan.
@@ -125,8 +135,30 @@ impl Announcer {
     /// # Errors
     /// The process is out of threads or file descriptors.
     pub fn start(config: Config, publish: impl Fn(View) + Send + 'static) -> io::Result<Announcer> {
+        Announcer::start_with(config, None, publish)
+    }
+
+    /// [`Announcer::start`], continuing from the [`Announcer::export`] of another process if there is one.
+    ///
+    /// # Errors
+    /// The process is out of threads or file descriptors.
+    pub fn start_with(
+        config: Config,
+        inherited: Option<Handover>,
+        publish: impl Fn(View) + Send + 'static,
+    ) -> io::Result<Announcer> {
+        let installed = inherited.as_ref().map(|handover| handover.state.installed.clone());
+        let installed = installed.unwrap_or_default();
+        let mailbox = Mailbox {
+            wanted: installed.iter().map(|lease| (*lease, None)).collect(),
+            kernel: Arc::new(Kernel {
+                installed,
+                ..Kernel::default()
+            }),
+            ..Mailbox::default()
+        };
         let shared = Arc::new(Shared {
-            mailbox: Mutex::default(),
+            mailbox: Mutex::new(mailbox),
             wake_leases: Condvar::new(),
             wake_heartbeats: eventfd(0, EventfdFlags::CLOEXEC | EventfdFlags::NONBLOCK)?,
         });
@@ -134,7 +166,7 @@ impl Announcer {
             shared: Arc::clone(&shared),
             threads: Vec::new(),
         };
-        let heartbeats = heartbeats::Heartbeats::new(config, Arc::clone(&shared), Metrics::register());
+        let heartbeats = heartbeats::Heartbeats::new(config, Arc::clone(&shared), Metrics::register(), inherited);
         announcer.spawn("vip-heartbeats", move || heartbeats.run(&publish))?;
         announcer.spawn("vip-leases", move || leases::run(&shared))?;
         Ok(announcer)
@@ -157,6 +189,29 @@ impl Announcer {
         self.shared.mailbox().key = Some(key);
     }
 
+    /// A copy of the state, for the next process. This announcer goes on. Blocks for one round of the heartbeat thread.
+    ///
+    /// # Errors
+    /// The thread does not answer, or the process is out of file descriptors.
+    pub fn export(&self) -> io::Result<Handover> {
+        let (reply, answer) = sync_channel(1);
+        self.shared.mailbox().export = Some(reply);
+        self.shared.wake_heartbeats();
+        answer.recv_timeout(EXPORT_TIMEOUT).map_err(io::Error::other)?
+    }
+
+    /// Stops heartbeats and renewals, and leaves the addresses on their interfaces for the next process. Does not block.
+    pub fn detach(&self) {
+        self.shared.mailbox().detached = true;
+        self.stop();
+    }
+
+    fn stop(&self) {
+        self.shared.mailbox().stopping = true;
+        self.shared.wake_heartbeats();
+        self.shared.wake_leases.notify_one();
+    }
+
     /// Whether a thread has ended, which only a panic causes. The leases then expire.
     pub fn has_failed(&self) -> bool {
         self.threads.iter().any(JoinHandle::is_finished)
@@ -175,9 +230,7 @@ impl Announcer {
 
 impl Drop for Announcer {
     fn drop(&mut self) {
-        self.shared.mailbox().stopping = true;
-        self.shared.wake_heartbeats();
-        self.shared.wake_leases.notify_one();
+        self.stop();
         for thread in self.threads.drain(..) {
             // The panic hook has already reported it.
             let _panicked = thread.join().is_err();

@@ -6,6 +6,7 @@
 
 mod address;
 mod heartbeat;
+mod snapshot;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -13,9 +14,11 @@ use std::time::Duration;
 
 use guideway_model::floating::{AddressReport, Assignment, MoveReason};
 use guideway_model::{Incarnation, NodeId};
+use serde::{Deserialize, Serialize};
 
 use self::address::{Address, Context};
 pub use self::heartbeat::{Echo, Heartbeat, Record, Role, Support};
+pub(crate) use self::snapshot::Snapshot;
 
 /// An Ethernet address.
 pub type Mac = [u8; 6];
@@ -62,7 +65,7 @@ pub struct Actions {
 }
 
 /// The latest that was heard from a peer.
-#[derive(Debug)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 struct Peer {
     echo: Echo,
     /// When a heartbeat last arrived that echoed a recent one of ours.

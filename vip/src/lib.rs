@@ -11,4 +11,5 @@ pub mod host;
 pub mod metrics;
 pub mod wire;
 
+pub use announcer::handover::{HANDOVER_FORMAT, Handover, HandoverState};
 pub use announcer::{Announcer, Config, Listening, Settings, View};

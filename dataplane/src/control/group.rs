@@ -61,6 +61,21 @@ pub(crate) fn open(
     Ok(opened)
 }
 
+/// One more worker's sockets in an inherited TCP group. Where one cannot be opened, the group's other sockets serve.
+pub(super) fn extend(key: SocketKey, addresses: &[SocketAddr], config: &Config, tuning: Tuning) -> Vec<OwnedFd> {
+    let opened = addresses.iter().filter_map(|address| {
+        let listen = Listen {
+            address: *address,
+            freebind: matches!(key.address, BindAddress::Exactly(_)),
+            backlog: config.backlog,
+        };
+        sockets::listen(listen, tuning)
+            .inspect_err(|errno| tracing::warn!(%address, %errno, "failed to open a listening socket for an added worker thread"))
+            .ok()
+    });
+    opened.collect()
+}
+
 /// Which kind of socket to open.
 #[derive(Clone, Copy)]
 enum Kind {
@@ -100,7 +115,7 @@ fn open_address(
     Ok(())
 }
 
-fn addresses(key: SocketKey, config: &Config) -> Vec<IpAddr> {
+pub(super) fn addresses(key: SocketKey, config: &Config) -> Vec<IpAddr> {
     match key.address.resolve(config.data_address) {
         Some(address) => vec![address],
         None => sockets::WILDCARDS.to_vec(),

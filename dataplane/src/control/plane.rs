@@ -1,5 +1,6 @@
 //! The running data plane, as the node sees it.
 
+pub mod handover;
 mod sessions;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -20,6 +21,7 @@ use rustix::io::Errno;
 use crate::config::Config;
 pub use crate::config::error::StartError;
 use crate::control::Control;
+use crate::control::standby::Standby;
 use crate::core::expiry::Timeouts;
 use crate::core::selection::Sources;
 use crate::core::stale;
@@ -82,12 +84,20 @@ pub struct ShutdownReport {
 pub struct DataPlane {
     shared: Arc<Shared>,
     control: Option<JoinHandle<ShutdownReport>>,
+    heartbeat: Arc<AtomicU64>,
 }
 
 impl DataPlane {
     /// Starts the threads; nothing listens before a plan is applied.
     pub fn start(config: Config, observer: Arc<dyn Observer>) -> Result<DataPlane, StartError> {
-        let shared = Arc::new(share(config)?);
+        DataPlane::spawn(Arc::new(share(config)?), observer, None)
+    }
+
+    fn spawn(
+        shared: Arc<Shared>,
+        observer: Arc<dyn Observer>,
+        standby: Option<Standby>,
+    ) -> Result<DataPlane, StartError> {
         crate::control::capacity::announce(&shared);
         shared.size();
         let mut workers = Vec::new();
@@ -103,7 +113,9 @@ impl DataPlane {
                 }
             }
         }
-        let control = Control::new(Arc::clone(&shared), observer, workers);
+        let mut control = Control::new(Arc::clone(&shared), observer, workers);
+        control.standby = standby;
+        let heartbeat = Arc::clone(&control.heartbeat);
         let control = std::thread::Builder::new().name("dataplane".into()).spawn(move || {
             let _guard = AbortOnPanic;
             control.run()
@@ -112,6 +124,7 @@ impl DataPlane {
             Ok(control) => Ok(DataPlane {
                 shared,
                 control: Some(control),
+                heartbeat,
             }),
             Err(source) => {
                 shared.order_all(|| WorkerCommand::Finish);
@@ -121,6 +134,11 @@ impl DataPlane {
                 })
             }
         }
+    }
+
+    /// Grows once a second while the control thread runs. That thread aborts the process when a worker thread is stuck.
+    pub fn heartbeat(&self) -> u64 {
+        self.heartbeat.load(Ordering::Relaxed)
     }
 
     /// Which driver carries the sessions, and why that one.
@@ -238,6 +256,10 @@ impl Drop for DataPlane {
 
 /// Checks the configuration and makes what the threads share.
 pub(crate) fn share(config: Config) -> Result<Shared, StartError> {
+    share_with(config, Clock::start())
+}
+
+fn share_with(config: Config, clock: Clock) -> Result<Shared, StartError> {
     if config.source_addresses.len() > usize::from(u8::MAX) {
         return Err(StartError::TooManySources {
             count: config.source_addresses.len(),
@@ -267,7 +289,6 @@ pub(crate) fn share(config: Config) -> Result<Shared, StartError> {
     let seats = seats.map_err(resource("an eventfd"))?;
     crate::telemetry::metrics::describe();
     let metrics = NodeMetrics::register();
-    let clock = Clock::start();
     Ok(Shared {
         log: AccessLog::open(&config.access_log, clock, metrics.lines_dropped.clone())?,
         clock,

@@ -2,6 +2,7 @@
 
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
+use std::io;
 use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -10,6 +11,7 @@ use guideway_model::floating::{AddressProblem, AddressReport, Assignment, MoveRe
 use guideway_model::resource::Announce;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 
+use super::handover::{Handover, HandoverState, LinkState, monotonic};
 use super::link::Link;
 use super::{Config, Kernel, Lease, Listening, Settings, Shared, View};
 use crate::core::{LEASE, Mac};
@@ -21,6 +23,9 @@ const RETRY: Duration = Duration::from_secs(1);
 
 /// The shortest time between two rounds that packets alone cause, so that a flood of packets does not cost a round each.
 const QUIET: Duration = Duration::from_millis(1);
+
+/// How long an inherited address counts as bound, while the new process has not reported its listeners.
+const INHERITED_LISTENERS: Duration = Duration::from_secs(5);
 
 /// Interface index, and whether the family is IPv4.
 type LinkKey = (u32, bool);
@@ -39,15 +44,28 @@ pub(super) struct Heartbeats {
     problems: BTreeMap<IpAddr, AddressProblem>,
     placed: Duration,
     view: View,
+    /// From the old process, until the interfaces are scanned. Meanwhile its leases and its view stand.
+    inherited: Option<Handover>,
+    /// The addresses that the old process listened on, and until when that counts.
+    inherited_listeners: (BTreeSet<IpAddr>, Duration),
 }
 
 impl Heartbeats {
-    pub(super) fn new(config: Config, shared: Arc<Shared>, metrics: Metrics) -> Heartbeats {
+    pub(super) fn new(
+        config: Config,
+        shared: Arc<Shared>,
+        metrics: Metrics,
+        inherited: Option<Handover>,
+    ) -> Heartbeats {
+        let origin = inherited.as_ref().map_or_else(Instant::now, Handover::origin);
+        let view = inherited.as_ref().map(Handover::view).unwrap_or_default();
+        let listening = inherited.as_ref().map(|handover| handover.state.listening.clone());
+        metrics.observe(config.identity.0, &view, &view);
         Heartbeats {
             config,
             shared,
             metrics,
-            origin: Instant::now(),
+            origin,
             settings: Settings::default(),
             kernel: Arc::default(),
             own_macs: Vec::new(),
@@ -55,7 +73,9 @@ impl Heartbeats {
             routed: BTreeSet::new(),
             problems: BTreeMap::new(),
             placed: Duration::ZERO,
-            view: View::default(),
+            view,
+            inherited,
+            inherited_listeners: (listening.unwrap_or_default(), origin.elapsed() + INHERITED_LISTENERS),
         }
     }
 
@@ -67,12 +87,19 @@ impl Heartbeats {
                 link.receive(&self.config, &self.own_macs, &self.metrics, now);
                 needs_witnesses |= link.step(&self.config, &self.metrics, now);
             }
-            self.write_mailbox(needs_witnesses);
-            let view = self.view();
-            if view != self.view {
-                self.metrics.observe(self.config.identity.0, &self.view, &view);
-                self.view = view.clone();
-                publish(view);
+            if self.inherited.is_none() {
+                self.write_mailbox(needs_witnesses);
+                let view = self.view();
+                if view != self.view {
+                    self.metrics.observe(self.config.identity.0, &self.view, &view);
+                    self.view = view.clone();
+                    publish(view);
+                }
+            }
+            let export = self.shared.mailbox().export.take();
+            if let Some(reply) = export {
+                // It fails only when the upgrade has been given up.
+                reply.try_send(self.export()).ok();
             }
             self.wait(now);
         }
@@ -97,10 +124,63 @@ impl Heartbeats {
             self.placed = now;
             self.place_addresses(now);
         }
+        if self.kernel.host.is_some()
+            && let Some(handover) = self.inherited.take()
+        {
+            self.restore(handover);
+        }
         for link in self.links.values_mut() {
             link.core.set_membership(&self.settings.membership);
         }
         true
+    }
+
+    fn export(&self) -> io::Result<Handover> {
+        let (mut links, mut sockets) = (Vec::new(), Vec::new());
+        for (key, link) in &self.links {
+            let socket = link.export_socket()?;
+            links.push(LinkState {
+                key: *key,
+                has_socket: socket.is_some(),
+                core: link.core.snapshot(),
+            });
+            sockets.extend(socket);
+        }
+        let now = self.origin.elapsed();
+        let addresses = self.settings.addresses.iter();
+        let listening =
+            addresses.filter(|(assignment, listens)| self.listens(assignment, *listens, now) == Listening::Yes);
+        let state = HandoverState {
+            origin: monotonic().saturating_sub(now),
+            reports: self.view.reports.clone(),
+            installed: self.kernel.installed.clone(),
+            listening: listening.map(|(assignment, _)| assignment.address).collect(),
+            links,
+        };
+        Ok(Handover { state, sockets })
+    }
+
+    fn restore(&mut self, handover: Handover) {
+        let mut sockets = handover.sockets.into_iter();
+        for saved in handover.state.links {
+            let socket = if saved.has_socket { sockets.next() } else { None };
+            let Some(link) = self.links.get_mut(&saved.key) else {
+                continue;
+            };
+            link.core.restore(saved.core);
+            if let Some(socket) = socket {
+                link.inherit_socket(socket, &self.config);
+            }
+        }
+    }
+
+    fn listens(&self, assignment: &Assignment, reported: Listening, now: Duration) -> Listening {
+        let (addresses, until) = &self.inherited_listeners;
+        if now < *until && addresses.contains(&assignment.address) {
+            Listening::Yes
+        } else {
+            reported
+        }
     }
 
     /// Finds the link of each address, or its problem. A link without addresses, or without carrier, is closed.
@@ -111,6 +191,7 @@ impl Heartbeats {
         let mut placed: BTreeMap<LinkKey, Vec<(Assignment, bool)>> = BTreeMap::new();
         (self.problems, self.routed) = Default::default();
         for (assignment, listens) in addresses.iter() {
+            let listens = self.listens(assignment, *listens, now);
             let (address, is_layer2) = (assignment.address, assignment.announce == Announce::Layer2);
             let unbound = || {
                 problem(
@@ -119,8 +200,8 @@ impl Heartbeats {
                 )
             };
             let obstacle =
-                (kernel.failed.get(&address).cloned()).or_else(|| (*listens == Listening::Failed).then(unbound));
-            let is_able = *listens == Listening::Yes && obstacle.is_none();
+                (kernel.failed.get(&address).cloned()).or_else(|| (listens == Listening::Failed).then(unbound));
+            let is_able = listens == Listening::Yes && obstacle.is_none();
             let found = check(host, address, &missing[usize::from(is_layer2)]).and_then(|host| {
                 if is_layer2 {
                     let interface = host.interface_for(address, assignment.interface.as_deref())?;

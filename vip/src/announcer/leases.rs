@@ -27,7 +27,10 @@ struct Leases {
 }
 
 pub(super) fn run(shared: &Shared) {
-    let mut leases = Leases::default();
+    let mut leases = Leases {
+        kernel: Kernel::clone(&shared.mailbox().kernel),
+        ..Leases::default()
+    };
     let mut next_round = Instant::now();
     loop {
         let mut mailbox = shared.mailbox();
@@ -44,6 +47,9 @@ pub(super) fn run(shared: &Shared) {
                     .unwrap_or_else(PoisonError::into_inner)
                     .0
             };
+        }
+        if mailbox.detached {
+            return;
         }
         let (wanted, stopping) = (mailbox.wanted.clone(), mailbox.stopping);
         drop(mailbox);

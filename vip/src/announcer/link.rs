@@ -85,6 +85,18 @@ impl Link {
         }
     }
 
+    /// A duplicate of the heartbeat socket, if there is one.
+    pub(super) fn export_socket(&self) -> io::Result<Option<UdpSocket>> {
+        self.heartbeats.as_ref().ok().map(UdpSocket::try_clone).transpose()
+    }
+
+    /// Uses the heartbeat socket of the old process, unless `failover.port` has changed.
+    pub(super) fn inherit_socket(&mut self, socket: UdpSocket, config: &Config) {
+        if socket.local_addr().is_ok_and(|address| address.port() == config.port) {
+            self.heartbeats = Ok(socket);
+        }
+    }
+
     pub(super) fn sockets(&self) -> impl Iterator<Item = BorrowedFd<'_>> {
         self.heartbeats.iter().chain([&self.neighbours]).map(AsFd::as_fd)
     }

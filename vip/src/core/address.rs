@@ -10,12 +10,15 @@
 //!   └───────────────────────────────────────────────────────────────────────────────┘
 //! ```
 
+pub(super) mod snapshot;
+
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use guideway_model::NodeId;
 use guideway_model::floating::{AddressProblem, AddressReport, Assignment, MoveReason, Ownership, ProblemKind};
+use serde::{Deserialize, Serialize};
 
 use super::heartbeat::{Echo, Record, Role, Support};
 use super::{Actions, Mac, is_within};
@@ -50,7 +53,7 @@ pub(super) struct Context<'a> {
     pub(super) witness: Option<Duration>,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 enum Phase {
     Idle,
     Acquiring(Ownership),
@@ -65,7 +68,7 @@ enum Phase {
 }
 
 /// A peer's latest record.
-#[derive(Debug)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 struct Seen {
     from: Echo,
     record: Record,

@@ -1,0 +1,95 @@
+//! The control thread of a process that takes over from another: it binds nothing until it has inherited that one's sockets.
+
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::os::fd::OwnedFd;
+use std::sync::Arc;
+use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
+
+use guideway_model::Plan;
+use guideway_model::node::{BindResult, Protocol, SocketKey};
+
+use super::{Control, Group, group};
+use crate::core::affinity::Pools;
+use crate::core::plan_change::service;
+use crate::io::sockets::{self, tuning::Tuning};
+use crate::state::WorkerCommand;
+use crate::state::handover::{Inherited, Order};
+
+/// One worker's listening sockets.
+type Listeners = BTreeMap<SocketKey, Vec<OwnedFd>>;
+
+/// The control thread's ends of the channels to an [`Import`](super::plane::handover::Import).
+#[derive(Debug)]
+pub(crate) struct Standby {
+    /// Gets the pools of the first plan, once every worker runs it.
+    pub(super) planned: Option<SyncSender<Pools>>,
+    /// The exports of the old process's workers, in their order.
+    pub(super) inherited: Receiver<Vec<Inherited>>,
+    /// Closed when they are served.
+    pub(super) _adopted: SyncSender<()>,
+}
+
+impl Control {
+    /// Ends the standby once the old process has committed.
+    pub(super) fn follow_standby(&mut self) {
+        let (Some(standby), Some(plan), None) = (&mut self.standby, &self.current, &self.awaited) else {
+            return;
+        };
+        if let Some(planned) = standby.planned.take() {
+            planned.try_send(self.pools.clone()).ok();
+        }
+        let Ok(inherited) = standby.inherited.try_recv() else {
+            return;
+        };
+        let (plan, standby) = (Arc::clone(plan), self.standby.take());
+        self.adopt(&plan, inherited);
+        self.regroup(&plan);
+        drop(standby);
+    }
+
+    /// Gives each export to one worker as a whole, so that a UDP flow stays with the socket that receives its datagrams.
+    fn adopt(&mut self, plan: &Plan, inherited: Vec<Inherited>) {
+        let seats = self.shared.seats.len();
+        let mut shares: Vec<(Listeners, Vec<Inherited>)> = (0..seats).map(|_| Default::default()).collect();
+        let mut groups: BTreeMap<SocketKey, Vec<SocketAddr>> = BTreeMap::new();
+        for (seat, mut export) in inherited.into_iter().enumerate() {
+            let (listeners, exports) = &mut shares[seat % seats];
+            for (key, descriptor) in &export.state.listeners {
+                let Some(socket) = export.incoming.take(*descriptor) else {
+                    continue;
+                };
+                let address = sockets::local_address(&socket);
+                // `data.address` may have changed.
+                let is_configured = group::addresses(*key, &self.shared.config).contains(&address.ip());
+                if is_configured && service(plan, *key).is_some() {
+                    listeners.entry(*key).or_default().push(socket);
+                    let addresses = groups.entry(*key).or_default();
+                    if !addresses.contains(&address) {
+                        addresses.push(address);
+                    }
+                }
+            }
+            exports.push(export);
+        }
+        let (done, all_done) = sync_channel(seats);
+        for (seat, (mut listeners, inherited)) in self.shared.seats.iter().zip(shares) {
+            // A new UDP socket would steer existing flows away from their workers.
+            for (key, addresses) in groups.iter().filter(|(key, _)| key.protocol == Protocol::Tcp) {
+                let extend = || group::extend(*key, addresses, &self.shared.config, Tuning::of_listener(plan, *key));
+                listeners.entry(*key).or_insert_with(extend);
+            }
+            seat.order(WorkerCommand::Handover(Order::Adopt {
+                listeners,
+                inherited,
+                done: done.clone(),
+            }));
+        }
+        drop(done);
+        while all_done.recv().is_ok() {}
+        for (key, addresses) in groups {
+            self.results.insert(key, BindResult::Bound);
+            self.groups.insert(key, Group::Open(addresses));
+        }
+    }
+}

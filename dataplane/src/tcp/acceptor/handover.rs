@@ -1,0 +1,45 @@
+//! Hands listening sockets to another process. They have been [recalled](Acceptors::recall) from the ring.
+
+use std::collections::BTreeMap;
+
+use guideway_model::node::SocketKey;
+use rustix::event::epoll;
+
+use super::Acceptors;
+use crate::listener::service::Service;
+use crate::state::handover::Outgoing;
+use crate::state::handover::format::WorkerState;
+
+impl Acceptors {
+    pub(crate) fn export(&self, state: &mut WorkerState, outgoing: &mut Outgoing) {
+        for acceptor in self.places.iter().flatten() {
+            state.listeners.push((acceptor.key, outgoing.add(&acceptor.socket)));
+            for socket in acceptor.rush.iter().flat_map(|rush| &rush.waiting) {
+                state.accepted.push((acceptor.key, outgoing.add(socket)));
+            }
+        }
+    }
+
+    /// Forgets every socket, and leaves its accept queue to the new process.
+    pub(crate) fn release_exported(&mut self) {
+        for mut acceptor in self.places.drain(..).flatten() {
+            // Closing does not remove a socket from epoll while another process has it open.
+            epoll::delete(&*self.epoll, &acceptor.socket).ok();
+            if let Some(rush) = &mut acceptor.rush {
+                // Dropped with the rest, they would be reset.
+                rush.waiting.clear();
+            }
+        }
+        self.paused.clear();
+        self.rushed.clear();
+        (self.plan, self.first_free) = (None, 0);
+    }
+
+    /// What each listening socket serves.
+    pub(crate) fn services(&self) -> BTreeMap<SocketKey, Service> {
+        let acceptors = self.places.iter().flatten();
+        acceptors
+            .map(|acceptor| (acceptor.key, acceptor.service.clone()))
+            .collect()
+    }
+}

@@ -1,0 +1,48 @@
+//! A session's statistics in the handover format.
+
+use std::rc::Rc;
+
+use super::{SessionStats, TcpStats};
+use crate::core::failure_patterns::Marks;
+use crate::core::time::Micros;
+use crate::state::handover::format::Stats;
+use crate::telemetry::metrics::counters::ListenerCounters;
+
+impl SessionStats {
+    pub(in crate::tcp) fn export(&self) -> Stats {
+        Stats {
+            client: self.client,
+            opened: self.opened.0,
+            dialed: self.dialed.0,
+            asked: self.asked.0,
+            touched: self.touched.0,
+            bytes: self.bytes,
+            tries: self.tries,
+            why: self.why,
+            place: self.place,
+            connect_errno: self.connect_errno,
+            marks: self.marks.bits(),
+            quiet_ds: self.quiet_ds,
+            header_sent: self.led,
+        }
+    }
+}
+
+impl TcpStats {
+    /// Counts an inherited session as active, but not as accepted.
+    pub(in crate::tcp) fn import(&mut self, listener: &Rc<ListenerCounters>, saved: &Stats) -> SessionStats {
+        let mut account = self.await_listener(listener, saved.client);
+        [account.opened, account.dialed] = [saved.opened, saved.dialed].map(Micros);
+        [account.asked, account.touched] = [saved.asked, saved.touched].map(Micros);
+        (account.bytes, account.tries) = (saved.bytes, saved.tries);
+        (account.why, account.place) = (saved.why, saved.place);
+        (account.connect_errno, account.quiet_ds) = (saved.connect_errno, saved.quiet_ds);
+        (account.marks, account.led) = (Marks::from_bits(saved.marks), saved.header_sent);
+        // It was counted in the old process's diagnosis, so there is nothing to take back in this one.
+        account.marks.clear(Marks::COUNTED);
+        if account.marks.any(Marks::CONNECTED) {
+            self.tallies.served(listener, 1);
+        }
+        account
+    }
+}

@@ -1,0 +1,101 @@
+//! A worker's part in an in-place upgrade.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::os::fd::OwnedFd;
+use std::sync::mpsc::{Receiver, RecvTimeoutError};
+
+use guideway_model::node::{Protocol, SocketKey};
+
+use super::{IDLE_BEAT, SOON, Worker};
+use crate::state::handover::format::{self, BufferId, Payload, WorkerState};
+use crate::state::handover::{Exported, Inherited, Order, Outgoing};
+
+impl Worker {
+    /// A reply fails only when the upgrade has been given up.
+    #[cold]
+    pub(super) fn follow_handover(&mut self, order: Order) {
+        match order {
+            Order::Copy { from, reply } => {
+                reply.try_send(self.sessions.copy_buffers(from)).ok();
+            }
+            Order::Freeze { copied, reply, commit } => {
+                reply.try_send(self.export(&copied)).ok();
+                if self.is_committed(&commit) {
+                    self.quiescing = true;
+                    self.acceptors.release_exported();
+                    self.sessions.release_exported();
+                    self.flows.release_exported(self.ring.is_some());
+                }
+                self.clock.tick();
+            }
+            Order::Adopt {
+                listeners,
+                inherited,
+                done,
+            } => {
+                self.import(listeners, inherited);
+                done.try_send(()).ok();
+            }
+        }
+    }
+
+    fn export(&mut self, copied: &BTreeSet<BufferId>) -> Exported {
+        self.empty_ring();
+        let (mut state, mut outgoing) = (WorkerState::default(), Outgoing::default());
+        self.flows.export(&mut self.ring, &mut state, &mut outgoing);
+        self.acceptors.export(&mut state, &mut outgoing);
+        let buffers = self.sessions.export(&mut state, &mut outgoing, copied);
+        state.descriptors = outgoing.0.len();
+        Exported {
+            buffers,
+            descriptors: outgoing.0,
+            connections: state.connections.len() + state.accepted.len(),
+            flows: state.flows.len(),
+            remaining: self.sessions.count() - state.connections.len(),
+            state: format::encode(&Payload::Worker(state)),
+        }
+    }
+
+    /// Moves every TCP session from io_uring to epoll, where its whole state is in its record.
+    fn empty_ring(&mut self) {
+        let threshold = self.sessions.streams.replace_threshold(None);
+        self.hand_over();
+        while self.sessions.streams.waits_in_ring() {
+            self.sessions.demote_all();
+            self.hand_over();
+            self.wait_in_ring(SOON);
+            self.carry(0);
+            self.hand_over();
+        }
+        self.sessions.streams.replace_threshold(threshold);
+    }
+
+    /// Waits for the outcome without touching a socket. The handover's deadlines bound the wait.
+    fn is_committed(&self, commit: &Receiver<()>) -> bool {
+        loop {
+            self.seat().beat();
+            match commit.recv_timeout(IDLE_BEAT) {
+                Ok(()) => return true,
+                Err(RecvTimeoutError::Disconnected) => return false,
+                Err(RecvTimeoutError::Timeout) => {}
+            }
+        }
+    }
+
+    fn import(&mut self, listeners: BTreeMap<SocketKey, Vec<OwnedFd>>, inherited: Vec<Inherited>) {
+        for (key, sockets) in listeners {
+            match key.protocol {
+                Protocol::Tcp => self.acceptors.listen(key, sockets, &self.sessions),
+                Protocol::Udp => self.flows.listen(&mut self.ring, key, sockets),
+            }
+        }
+        let services = self.acceptors.services();
+        for Inherited { state, mut incoming } in inherited {
+            self.sessions.import(&state, &mut incoming, &services);
+            self.flows.import(&mut self.ring, &state, &mut incoming);
+            self.seat().beat();
+        }
+        self.seat().holds(self.sessions.descriptors());
+        self.seat().holds_for_flows(self.flows.descriptors());
+    }
+}
