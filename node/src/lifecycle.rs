@@ -17,15 +17,17 @@ pub(crate) mod node_info;
 pub(crate) mod run;
 mod start;
 mod stop;
+pub(crate) mod upgrade;
 
 use std::io;
 use std::net::SocketAddr;
+use std::os::fd::OwnedFd;
 use std::sync::Arc;
 use std::time::Duration;
 
 use guideway_consensus::Consensus;
 use guideway_dataplane::DataPlane;
-use guideway_model::NodeId;
+use guideway_model::{Incarnation, NodeId};
 use tokio::sync::watch;
 use tokio::task::{JoinError, JoinSet};
 
@@ -35,10 +37,12 @@ use crate::telemetry::exporter::ExporterError;
 use crate::telemetry::readiness::Readiness;
 
 pub use self::stop::StopReport;
+pub use self::upgrade::take_over::TakeOverError;
 
 /// A node that serves. Dropping it ends its tasks without any handover, as a crash would.
 pub struct Node {
     id: NodeId,
+    incarnation: Incarnation,
     consensus: Consensus,
     data_plane: Arc<DataPlane>,
     floating: Floating,
@@ -47,6 +51,9 @@ pub struct Node {
     workers: Tasks,
     servers: Tasks,
     shutdown_deadline: Duration,
+    upgrade_deadline: Duration,
+    /// Duplicates of the API's and the metrics server's listening sockets, by the names under which an upgrade hands them over.
+    sockets: Vec<(&'static str, OwnedFd)>,
 }
 
 /// Tasks with a common stop signal.
@@ -87,6 +94,12 @@ pub enum StartError {
     /// The threads of floating addresses could not be started.
     #[error("failed to start the floating address threads: {0}")]
     Floating(io::Error),
+    /// The process is out of file descriptors.
+    #[error("failed to set up a listening socket: {0}")]
+    Socket(io::Error),
+    /// In an in-place upgrade, the handover from the old process failed.
+    #[error(transparent)]
+    TakeOver(#[from] TakeOverError),
 }
 
 /// A task ended although nobody asked it to.

@@ -1,16 +1,31 @@
-//! `guideway run`: one node until a signal.
+//! `guideway run`: one node until a signal, or until it has handed over to another process.
 
 use std::io;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::Duration;
 
-use crate::config::Config;
+use futures_util::FutureExt;
+use guideway_dataplane::DataPlane;
+use rustix::process::{Pid, Signal, kill_process};
+
+use crate::config::{Config, LoadError};
 use crate::lifecycle::node_info::VERSION;
+use crate::lifecycle::upgrade::CONTROL_SOCKET;
+use crate::lifecycle::upgrade::control::{self, ControlSocket, Request, Response};
+use crate::lifecycle::upgrade::hand_over::{Committed, Origin};
+use crate::lifecycle::upgrade::take_over::{self, Predecessor};
 use crate::lifecycle::{Node, StartError, TaskEnded};
 use crate::shared::hooks::Parts;
+use crate::system::channel::Channel;
+use crate::system::old_processes::Registration;
 use crate::system::parent_watch::{ParentWatch, ParentWatchError};
 use crate::system::signals::Stop;
-use crate::system::{logging, process};
+use crate::system::{logging, notify, process};
 use crate::text::duration;
+
+/// The longest time between two checks for the watchdog.
+const WATCHDOG_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Why a node did not run, or not to its orderly end.
 #[derive(Debug, thiserror::Error)]
@@ -21,6 +36,9 @@ pub(crate) enum RunError {
     /// The process that this one should end with is not there.
     #[error(transparent)]
     ParentWatch(#[from] ParentWatchError),
+    /// The new process of an upgrade rejects the configuration.
+    #[error(transparent)]
+    Config(#[from] LoadError),
     /// The node did not start.
     #[error(transparent)]
     Start(#[from] StartError),
@@ -32,23 +50,67 @@ pub(crate) enum RunError {
     CutOff(&'static str),
 }
 
+/// What ends a node.
+struct Ends {
+    stop: Stop,
+    guardian: Option<ParentWatch>,
+}
+
 /// Runs a node until SIGTERM or SIGINT; a second one ends the shutdown at once.
 pub(crate) async fn run(config: Config, stop_with: Option<i32>, parts: Arc<dyn Parts>) -> Result<(), RunError> {
+    Box::pin(run_after(config, stop_with, parts, None)).await
+}
+
+/// [`run`], as the new process of an in-place upgrade.
+pub(crate) async fn run_successor(
+    config: &Path,
+    stop_with: Option<i32>,
+    parts: Arc<dyn Parts>,
+) -> Result<(), RunError> {
+    let channel = take_over::channel().map_err(StartError::from)?;
+    let result = match Config::load(config) {
+        Ok((config, _)) => Box::pin(run_after(config, stop_with, parts, Some(&channel))).await,
+        Err(error) => Err(error.into()),
+    };
+    result.inspect_err(|error| take_over::report(&channel, error.to_string()))
+}
+
+async fn run_after(
+    config: Config,
+    stop_with: Option<i32>,
+    parts: Arc<dyn Parts>,
+    old_process: Option<&Channel>,
+) -> Result<(), RunError> {
     if let Err(error) = logging::start(&config.log) {
         // Only a test that runs several nodes in one process gets here.
         tracing::debug!(%error, "logging is already initialized");
     }
-    let mut stop = Stop::listen().map_err(RunError::Signals)?;
-    let guardian = stop_with.map(ParentWatch::of).transpose()?;
+    let mut ends = Ends {
+        stop: Stop::listen().map_err(RunError::Signals)?,
+        guardian: stop_with.map(ParentWatch::of).transpose()?,
+    };
+    let origin = Origin {
+        binary: own_path(),
+        data_dir: config.data_dir.clone(),
+        stop_with,
+    };
     announce(&config);
+    let predecessor = old_process.map(|channel| Predecessor::meet(channel, &config, parts.clone()));
+    let mut predecessor = predecessor.transpose().map_err(StartError::from)?;
     let mut node = tokio::select! {
-        node = Node::start(&config, parts) => node?,
-        signal = stop.next() => {
+        node = Box::pin(Node::start_after(&config, parts, predecessor.as_mut())) => node?,
+        signal = ends.stop.next() => {
             tracing::info!(signal, "stopped during startup");
             return Ok(());
         }
-        () = gone(guardian.as_ref()) => return Ok(()),
+        () = gone(ends.guardian.as_ref()) => return Ok(()),
     };
+    let inherited = predecessor.and_then(|mut old| old.sections.take(CONTROL_SOCKET)?.descriptors.pop());
+    let control = ControlSocket::open(&config.data_dir, inherited)
+        .inspect_err(
+            |error| tracing::warn!(%error, "failed to open the control socket, so `guideway upgrade` will fail"),
+        )
+        .ok();
     tracing::info!(
         node = %config.name,
         id = %node.id(),
@@ -57,14 +119,47 @@ pub(crate) async fn run(config: Config, stop_with: Option<i32>, parts: Arc<dyn P
         metrics = %format_args!("http://{}/metrics", config.metrics_listen),
         "serving"
     );
-    let signal = tokio::select! {
-        signal = stop.next() => signal,
-        ended = node.task_ended() => return Err(ended.into()),
-        () = gone(guardian.as_ref()) => return Ok(()),
+    notify::ready();
+    if let Some(timeout) = notify::watchdog_timeout() {
+        node.workers.spawn(feed_watchdog(node.data_plane.clone(), timeout));
+    }
+    Box::pin(serve(node, control, &origin, ends)).await
+}
+
+async fn serve(
+    mut node: Node,
+    control: Option<ControlSocket>,
+    origin: &Origin,
+    mut ends: Ends,
+) -> Result<(), RunError> {
+    let signal = loop {
+        let (socket, request, client) = tokio::select! {
+            signal = ends.stop.next() => break signal,
+            ended = node.task_ended() => return Err(ended.into()),
+            () = gone(ends.guardian.as_ref()) => return Ok(()),
+            request = next_request(control.as_ref()) => request,
+        };
+        notify::reloading();
+        match node.hand_over(origin, socket, &request).await {
+            Ok(committed) => {
+                drop(control);
+                retire(node, committed, (client, origin.data_dir.as_path()), ends).await;
+                return Ok(());
+            }
+            Err(reason) => {
+                tracing::warn!("upgrade failed, and this process goes on serving: {reason}");
+                notify::ready();
+                respond(
+                    &client,
+                    &Err(format!("upgrade failed: {reason}\nThe old process is still serving.")),
+                );
+            }
+        }
     };
-    let deadline = duration::format(config.shutdown_deadline);
+    notify::stopping();
+    let deadline = duration::format(node.shutdown_deadline);
     tracing::info!(signal, %deadline, "shutting down; a second signal exits immediately");
-    tokio::select! {
+    let result = tokio::select! {
         report = node.stop() => {
             tracing::info!(
                 sessions_ended = report.sessions_ended,
@@ -73,9 +168,81 @@ pub(crate) async fn run(config: Config, stop_with: Option<i32>, parts: Arc<dyn P
             );
             Ok(())
         }
-        signal = stop.next() => Err(RunError::CutOff(signal)),
-        () = gone(guardian.as_ref()) => Ok(()),
+        signal = ends.stop.next() => Err(RunError::CutOff(signal)),
+        () = gone(ends.guardian.as_ref()) => Ok(()),
+    };
+    control::remove(&origin.data_dir);
+    result
+}
+
+async fn next_request(control: Option<&ControlSocket>) -> (&ControlSocket, Request, Channel) {
+    let Some(socket) = control else {
+        return std::future::pending().await;
+    };
+    let (request, client) = socket.next().await;
+    (socket, request, client)
+}
+
+fn respond(client: &Channel, response: &Response) {
+    if let Err(error) = client.send(response) {
+        tracing::warn!(%error, "failed to report the outcome to `guideway upgrade`");
     }
+}
+
+async fn retire(node: Node, mut committed: Committed, (client, data_dir): (Channel, &Path), mut ends: Ends) {
+    let (pid, remaining) = (committed.successor.id(), committed.remaining);
+    match &committed.response {
+        Ok(upgraded) => {
+            let pause = duration::format(upgraded.pause);
+            tracing::info!(pid, %pause, remaining, "handed over to the new process");
+        }
+        Err(reason) => tracing::error!("{reason}"),
+    }
+    let registration = (remaining > 0)
+        .then(|| Registration::new(data_dir, remaining))
+        .transpose();
+    let registration = registration.unwrap_or_else(|error| {
+        tracing::warn!(%error, "failed to register this process, so `guideway status` will not show its sessions");
+        None
+    });
+    respond(&client, &committed.response);
+    drop(client);
+    // A signal that came during the upgrade was meant for the node.
+    if ends.stop.next().now_or_never().is_some() {
+        kill_process(Pid::from_child(&committed.successor), Signal::TERM).ok();
+    }
+    let interrupted = async {
+        tokio::select! {
+            _ = ends.stop.next() => {}
+            () = gone(ends.guardian.as_ref()) => {}
+        }
+    };
+    node.retire((data_dir, registration), &mut committed.successor, interrupted)
+        .await;
+}
+
+/// Feeds systemd's watchdog while the async runtime runs tasks and the data plane's threads make progress. A lost quorum does not
+/// count, because a restart would only close the sessions.
+async fn feed_watchdog(data_plane: Arc<DataPlane>, timeout: Duration) {
+    let mut fed = None;
+    loop {
+        let heartbeat = Some(data_plane.heartbeat());
+        if heartbeat != fed {
+            notify::feed_watchdog();
+            fed = heartbeat;
+        }
+        tokio::time::sleep(WATCHDOG_INTERVAL.min(timeout / 4)).await;
+    }
+}
+
+/// The path that this process was started from. A symbolic link stays unresolved, because an upgrade may repoint it.
+fn own_path() -> PathBuf {
+    let given = std::env::args_os().next().map(PathBuf::from);
+    let path = match given.filter(|path| path.components().count() > 1) {
+        Some(path) => std::path::absolute(path),
+        None => std::env::current_exe(),
+    };
+    path.unwrap_or_else(|_| PathBuf::from("guideway"))
 }
 
 fn announce(config: &Config) {

@@ -1,5 +1,7 @@
 //! The start order of a node.
 
+use std::net::SocketAddr;
+use std::os::fd::{AsFd, OwnedFd};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -7,14 +9,18 @@ use guideway_api::{AuditConfig, AuditLog};
 use guideway_consensus::{Consensus, Tuning};
 use guideway_dataplane::DataPlane;
 use guideway_health::Prober;
+use guideway_model::node::NodeFigures;
 use guideway_model::pin::Holder;
 use guideway_model::state::Applied;
 use guideway_model::{Incarnation, NodeId};
+use tokio::net::TcpListener;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use uuid::Uuid;
 
-use super::{Node, StartError, Tasks, api};
+use super::upgrade::take_over::Predecessor;
+use super::upgrade::{API_SOCKET, METRICS_SOCKET, PEER_SOCKET};
+use super::{Node, StartError, TakeOverError, Tasks, api};
 use crate::config::{AccessLogTarget, AuditTarget, Config};
 use crate::controllers::binds::BindReporter;
 use crate::controllers::change_log;
@@ -35,6 +41,7 @@ use crate::lifecycle::node_info;
 use crate::rpc::{RpcClient, RpcServer};
 use crate::shared::data_plane::DataPlaneSlot;
 use crate::shared::hooks::Parts;
+use crate::system::old_processes;
 use crate::telemetry::exporter;
 use crate::telemetry::metrics::NodeMetrics;
 use crate::telemetry::readiness::Readiness;
@@ -52,41 +59,75 @@ impl Node {
     /// # Errors
     /// What could not be started; everything started before it has been dropped.
     pub async fn start(config: &Config, parts: Arc<dyn Parts>) -> Result<Node, StartError> {
+        Box::pin(Node::start_after(config, parts, None)).await
+    }
+
+    /// [`Node::start`], taking over from the old process of an upgrade if there is one. Until that has committed, this one accepts
+    /// no connection and runs no controller but the planner.
+    pub(super) async fn start_after(
+        config: &Config,
+        parts: Arc<dyn Parts>,
+        mut predecessor: Option<&mut Predecessor<'_>>,
+    ) -> Result<Node, StartError> {
+        let serving = watch::Sender::new(predecessor.is_none());
+        let mut inherit = |name: &str, address: SocketAddr| predecessor.as_mut()?.sections.take_listener(name, address);
+        let old_metrics = inherit(METRICS_SOCKET, config.metrics_listen);
+        let old_api = inherit(API_SOCKET, config.api_listen);
+        let old_peer = inherit(PEER_SOCKET, config.peer_listen);
         let recorder = exporter::recorder()?;
         let metrics = NodeMetrics::register();
         let readiness = Readiness::new(metrics.ready.clone());
         let mut workers = Tasks::new();
         let mut servers = Tasks::new();
+        let metrics_listener = match old_metrics {
+            Some(listener) => TcpListener::from_std(listener).map_err(StartError::Socket)?,
+            None => exporter::bind(config.metrics_listen).await?,
+        };
+        let mut sockets = vec![(METRICS_SOCKET, duplicate(&metrics_listener)?)];
         exporter::start(
             &mut servers.running,
-            config.metrics_listen,
+            (metrics_listener, serving.subscribe()),
             recorder.clone(),
             metrics.clone(),
             servers.stop.subscribe(),
-        )
-        .await?;
+        );
 
-        let incarnation = incarnation();
+        let incarnation = predecessor
+            .as_deref()
+            .map_or_else(incarnation, Predecessor::incarnation);
         let slot = DataPlaneSlot::default();
         slot.set_source_addresses(config.data.source_addresses.clone());
         let deeds = UserEventLog::new(incarnation);
         let book = Arc::new(OnceLock::new());
         let kept = (slot.clone(), deeds.clone(), Arc::clone(&book));
-        let consensus = Consensus::start(consensus_config(config, incarnation, kept, parts.clone())).await?;
+        let consensus = consensus_config(config, incarnation, kept, parts.clone());
+        let consensus = Consensus::start_with(consensus, old_peer, serving.subscribe()).await?;
         // A node without a place has no folder for it either, and that is what it is to say.
         let audit = audit(config)?;
         book.get_or_init(|| audit.clone());
         slot.follow(consensus.node_id(), consensus.watch());
         tracing::info!(node = %config.name, id = %consensus.node_id(), peer = %config.peer_listen, "opened the Raft log");
-        catch_up(config, &consensus, &readiness, &mut workers).await;
+        match predecessor.as_deref() {
+            Some(predecessor) => catch_up_with(predecessor, &consensus, &readiness, &mut workers).await?,
+            None => catch_up(config, &consensus, &readiness, &mut workers).await,
+        }
 
         let metrics_of_api = metrics.clone();
-        let api_listener = api::bind(config).await?;
+        let api_listener = match old_api {
+            Some(listener) => TcpListener::from_std(listener).map_err(StartError::Socket)?,
+            None => api::bind(config).await?,
+        };
+        sockets.push((API_SOCKET, duplicate(&api_listener)?));
         let (observer, wakes) = WakeUps::new();
-        let data_plane = Arc::new(DataPlane::start(
-            data_plane_config(config, (consensus.node_id(), incarnation)),
-            Arc::new(observer),
-        )?);
+        let settings = data_plane_config(config, (consensus.node_id(), incarnation));
+        let (data_plane, mut import) = match predecessor.as_deref().map(Predecessor::clock_origin) {
+            Some(origin) => {
+                let (data_plane, import) = DataPlane::start_standby(settings, Arc::new(observer), origin)?;
+                (data_plane, Some(import))
+            }
+            None => (DataPlane::start(settings, Arc::new(observer))?, None),
+        };
+        let data_plane = Arc::new(data_plane);
         slot.fill(data_plane.clone());
         let pins = PinOutlet::new(Arc::new(Pinned {
             data_plane: data_plane.clone(),
@@ -95,17 +136,23 @@ impl Node {
         let filter = ListenerFilter::new(config, consensus.watch(), data_plane.clone(), parts.clone());
         let binds = filter.binds();
         let api_addresses = watch::Sender::default();
-        let sources = Sources {
-            parts: parts.clone(),
-            api: api_addresses.subscribe(),
-            consensus: consensus.clone(),
-            binds: binds.clone(),
-            slot: slot.clone(),
-            readiness: readiness.clone(),
+        let start_floating = |inherited: Option<guideway_vip::Handover>, workers: &mut Tasks| {
+            let sources = Sources {
+                parts: parts.clone(),
+                api: api_addresses.subscribe(),
+                consensus: consensus.clone(),
+                binds: binds.clone(),
+                slot: slot.clone(),
+                readiness: readiness.clone(),
+            };
+            let own = (config.failover, incarnation);
+            let floating = Floating::start(own, inherited, sources, &mut workers.running, &workers.stop);
+            floating.map_err(StartError::Floating)
         };
-        let own = (config.failover, incarnation);
-        let floating = Floating::start(own, sources, &mut workers.running, &workers.stop);
-        let floating = floating.map_err(StartError::Floating)?;
+        let floating = predecessor
+            .is_none()
+            .then(|| start_floating(None, &mut workers))
+            .transpose()?;
 
         // Nothing that stored configuration can take away is acquired after this point.
         let (forwarded, decryptable) = watch::channel(consensus.watch().borrow().clone());
@@ -123,7 +170,24 @@ impl Node {
             ),
         );
         let loops = planner.loops();
-        start_planner(planner, decryptable, &readiness, &mut workers).await;
+        let has_plan = start_planner(planner, decryptable, &readiness, &mut workers).await;
+        let inherited = match (predecessor.as_deref_mut(), &mut import) {
+            (Some(_), _) if !has_plan => return Err(TakeOverError::Plan.into()),
+            (Some(predecessor), Some(import)) => predecessor.receive_sessions(import)?,
+            _ => None,
+        };
+
+        // An upgrade is committed from here on, and a failure is a crash.
+        let floating = match floating {
+            Some(floating) => floating,
+            None => start_floating(inherited, &mut workers)?,
+        };
+        if let (Some(predecessor), Some(import)) = (predecessor, import) {
+            // Before the controllers start: they would report that the node needs no pins and has no sessions.
+            import.adopt();
+            serving.send_replace(true);
+            predecessor.confirm();
+        }
         workers.spawn(change_log::run(consensus.watch(), readiness.clone()));
         let reporter = BindReporter {
             consensus: consensus.clone(),
@@ -200,6 +264,7 @@ impl Node {
         )?;
         Ok(Node {
             id: consensus.node_id(),
+            incarnation,
             consensus,
             data_plane,
             floating,
@@ -208,6 +273,8 @@ impl Node {
             workers,
             servers,
             shutdown_deadline: config.shutdown_deadline,
+            upgrade_deadline: config.upgrade_deadline,
+            sockets,
         })
     }
 }
@@ -233,16 +300,17 @@ impl Tasks {
 }
 
 /// Activates the first plan and follows the state. If the stored configuration cannot be compiled, the node starts unready, so that the
-/// configuration can be corrected through its API.
+/// configuration can be corrected through its API. Returns whether there is a plan.
 async fn start_planner(
     mut planner: Planner,
     mut applied: watch::Receiver<Applied>,
     readiness: &Readiness,
     workers: &mut Tasks,
-) {
+) -> bool {
     let mut stop = workers.stop.subscribe();
     let mut result = planner.activate().await;
-    if result.is_ok() {
+    let has_plan = result.is_ok();
+    if has_plan {
         readiness.data_plane_runs();
     }
     let readiness = readiness.clone();
@@ -261,6 +329,11 @@ async fn start_planner(
         readiness.data_plane_runs();
         planner.run(stop).await;
     });
+    has_plan
+}
+
+fn duplicate(listener: &TcpListener) -> Result<OwnedFd, StartError> {
+    listener.as_fd().try_clone_to_owned().map_err(StartError::Socket)
 }
 
 /// Random, so that no two starts of a node are taken for one.
@@ -276,13 +349,17 @@ fn consensus_config(
     parts: Arc<dyn Parts>,
 ) -> guideway_consensus::Config {
     let answerer = RpcServer::new(slot.clone(), incarnation, deeds, Arc::clone(&book));
+    let data_dir = config.data_dir.clone();
     guideway_consensus::Config {
         data_dir: config.data_dir.clone(),
         peer_listen: config.peer_listen,
         facts: node_info::facts(config),
         names: node_info::names(config),
         incarnation,
-        figures: Arc::new(move || slot.figures()),
+        figures: Arc::new(move || NodeFigures {
+            old_process_sessions: old_processes::sessions(&data_dir).iter().sum(),
+            ..slot.figures()
+        }),
         answers: Arc::new(move |question| answerer.answer(question)),
         ledger: Arc::new(move || {
             let book = Arc::clone(&book);
@@ -371,6 +448,25 @@ async fn catch_up(config: &Config, consensus: &Consensus, readiness: &Readiness,
                 .spawn(look_on(consensus.clone(), readiness.clone(), stop));
         }
     }
+}
+
+/// Continues where the old process of an upgrade stands, with or without a leader.
+async fn catch_up_with(
+    predecessor: &Predecessor<'_>,
+    consensus: &Consensus,
+    readiness: &Readiness,
+    workers: &mut Tasks,
+) -> Result<(), TakeOverError> {
+    predecessor.catch_up(consensus).await?;
+    if predecessor.is_caught_up {
+        readiness.caught_up();
+    } else {
+        let stop = workers.stop.subscribe();
+        workers
+            .running
+            .spawn(look_on(consensus.clone(), readiness.clone(), stop));
+    }
+    Ok(())
 }
 
 /// Waits for a leader as long as it takes; then has nothing to do but to be stopped.

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use guideway_consensus::{Consensus, TransferError};
 use guideway_dataplane::{DataPlane, ShutdownReport};
+use guideway_model::NodeId;
 use tokio::time::timeout;
 
 use super::{Node, Tasks};
@@ -12,10 +13,10 @@ use crate::shared::node_name::node_name;
 use crate::text::duration;
 
 /// How long tasks may take to end before they are aborted: longer than compiling a large plan.
-const WORKERS_DEADLINE: Duration = Duration::from_secs(2);
+pub(super) const WORKERS_DEADLINE: Duration = Duration::from_secs(2);
 
 /// How long the API may take to finish requests before they are cut off.
-const SERVERS_DEADLINE: Duration = Duration::from_secs(2);
+pub(super) const SERVERS_DEADLINE: Duration = Duration::from_secs(2);
 
 /// How long a successor may take to lead.
 const HANDOVER_DEADLINE: Duration = Duration::from_secs(2);
@@ -38,18 +39,18 @@ impl Node {
     pub async fn stop(mut self) -> StopReport {
         let deadline = self.shutdown_deadline;
         self.readiness.stopping();
+        self.sockets.clear();
         self.floating.leave(&self.slot).await;
         self.workers.end(WORKERS_DEADLINE, "workers").await;
         self.slot.empty().await;
-        let (drained, ()) = tokio::join!(drain(self.data_plane, deadline), hand_over(&self.consensus));
+        let resigned = log_transfer(&self.consensus, self.consensus.resign());
+        let (drained, ()) = tokio::join!(drain(self.data_plane, deadline), resigned);
         // Removing addresses may wait for the kernel.
         if let Err(error) = tokio::task::spawn_blocking(move || drop(self.floating)).await {
             tracing::warn!(%error, "failed to remove floating addresses; they expire with their leases");
         }
         self.servers.end(SERVERS_DEADLINE, "servers").await;
-        if timeout(CONSENSUS_DEADLINE, self.consensus.shutdown()).await.is_err() {
-            tracing::warn!("consensus shutdown timed out; no acknowledged write is lost");
-        }
+        close_consensus(self.consensus).await;
         StopReport {
             sessions_ended: drained.ended,
             sessions_closed: drained.closed,
@@ -58,7 +59,7 @@ impl Node {
 }
 
 impl Tasks {
-    async fn end(mut self, deadline: Duration, what: &str) {
+    pub(super) async fn end(mut self, deadline: Duration, what: &str) {
         self.stop.send_replace(true);
         let all = async { while self.running.join_next().await.is_some() {} };
         if timeout(deadline, all).await.is_err() {
@@ -69,7 +70,7 @@ impl Tasks {
 }
 
 /// Blocks a thread of its own; nobody else holds the data plane once the workers have ended.
-async fn drain(data_plane: Arc<DataPlane>, deadline: Duration) -> ShutdownReport {
+pub(super) async fn drain(data_plane: Arc<DataPlane>, deadline: Duration) -> ShutdownReport {
     let nothing = ShutdownReport { ended: 0, closed: 0 };
     let Some(data_plane) = Arc::into_inner(data_plane) else {
         tracing::warn!("the data plane is still in use; closing it without draining");
@@ -83,8 +84,15 @@ async fn drain(data_plane: Arc<DataPlane>, deadline: Duration) -> ShutdownReport
     })
 }
 
-async fn hand_over(consensus: &Consensus) {
-    match timeout(consensus.timeout(HANDOVER_DEADLINE), consensus.resign()).await {
+pub(super) async fn close_consensus(consensus: Consensus) {
+    if timeout(CONSENSUS_DEADLINE, consensus.shutdown()).await.is_err() {
+        tracing::warn!("consensus shutdown timed out; no acknowledged write is lost");
+    }
+}
+
+/// Waits for a leadership transfer, which may fail, and logs its outcome.
+pub(super) async fn log_transfer(consensus: &Consensus, transfer: impl Future<Output = Result<NodeId, TransferError>>) {
+    match timeout(consensus.timeout(HANDOVER_DEADLINE), transfer).await {
         Ok(Ok(node)) => tracing::info!(to = %node_name(consensus, node), "transferred leadership"),
         Ok(Err(TransferError::NotLeader { .. } | TransferError::NoSuccessor)) => {}
         Ok(Err(error)) => tracing::warn!(%error, "leadership transfer failed; the remaining nodes will elect a leader"),

@@ -32,8 +32,8 @@ impl Stop {
                     if self.has_terminal {
                         return "SIGHUP";
                     }
-                    tracing::info!("SIGHUP ignored: API changes apply immediately, and the configuration file is only read at \
-                        startup");
+                    tracing::info!("SIGHUP ignored: API changes apply immediately, and `guideway upgrade` applies a changed \
+                        configuration file");
                 }
                 _ = self.terminate.recv() => return "SIGTERM",
                 _ = self.interrupt.recv() => return "SIGINT",

@@ -1,0 +1,68 @@
+//! The old process after the commit: it relays the sessions that could not move until they end.
+
+use std::path::Path;
+use std::process::Child;
+use std::time::{Duration, Instant};
+
+use super::control;
+use crate::lifecycle::{Node, stop};
+use crate::system::old_processes::Registration;
+use crate::text::duration;
+
+/// How often the remaining sessions are counted.
+const INTERVAL: Duration = Duration::from_millis(250);
+
+impl Node {
+    /// Ends everything but the data plane. That ends with its last session, at `upgrade.deadline`, when the node stops, or with
+    /// `interrupted`.
+    pub(in crate::lifecycle) async fn retire(
+        self,
+        (data_dir, registration): (&Path, Option<Registration>),
+        successor: &mut Child,
+        interrupted: impl Future<Output = ()>,
+    ) {
+        drop(self.sockets);
+        let data_plane = self.data_plane;
+        let end = Instant::now() + self.upgrade_deadline;
+        let deadline = duration::format(self.upgrade_deadline);
+        tokio::join!(
+            self.workers.end(stop::WORKERS_DEADLINE, "workers"),
+            self.servers.end(stop::SERVERS_DEADLINE, "servers"),
+            stop::close_consensus(self.consensus),
+        );
+        self.slot.empty().await;
+        let relayed = async {
+            let mut known = 0;
+            loop {
+                let sessions = data_plane.figures().sessions;
+                if sessions == 0 || Instant::now() >= end || !node_runs(data_dir, successor).await {
+                    return;
+                }
+                if let Some(registration) = registration.as_ref().filter(|_| sessions != known) {
+                    tracing::debug!(sessions, %deadline, "relaying the TLS sessions that could not be handed over");
+                    registration.set(sessions).ok();
+                }
+                known = sessions;
+                tokio::time::sleep(INTERVAL).await;
+            }
+        };
+        tokio::select! {
+            () = relayed => {}
+            () = interrupted => {}
+        }
+        let report = stop::drain(data_plane, Duration::ZERO).await;
+        tracing::info!(sessions_closed = report.closed, "the old process exits");
+    }
+}
+
+/// Whether a later process still runs the node. If none does, the successor is left unreaped, so that systemd, which is not its
+/// parent, gets its exit status when this process exits.
+async fn node_runs(data_dir: &Path, successor: &mut Child) -> bool {
+    let connected = control::connect(data_dir, INTERVAL).await;
+    let runs = !connected.is_err_and(|error| control::is_stopped(&error));
+    if runs {
+        // It may have been replaced in its turn.
+        successor.try_wait().ok();
+    }
+    runs
+}
