@@ -1,0 +1,9 @@
+#!/usr/bin/env bash
+# Measures the traffic pause of `guideway upgrade` with a release build. Needs a hard limit of 20 000 file descriptors.
+set -euo pipefail
+cd "$(dirname "$0")/.."
+
+target=${CARGO_TARGET_DIR:-$PWD/target}
+cargo build --locked --release --package guideway-node >&2
+cargo build --locked --profile test --package guideway-chaos-tests --bin handover >&2
+GUIDEWAY_BINARY=$target/release/guideway exec "$target/debug/handover"
