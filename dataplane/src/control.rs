@@ -7,7 +7,6 @@ pub(crate) mod capacity;
 mod group;
 mod pin_scan;
 pub mod plane;
-mod standby;
 pub(crate) mod watchdog;
 
 use std::collections::{BTreeMap, BTreeSet};
