@@ -1,6 +1,6 @@
 # Start with `make demo` or `make test`. The targets are implemented in scripts/.
 
-.PHONY: demo demo-lab ui package check test test-upgrade soak chaos simulate bench bench-micro bench-failover conformance generate deny
+.PHONY: demo demo-lab ui package check test test-upgrade soak chaos simulate bench bench-micro bench-failover bench-upgrade conformance generate deny
 
 demo: ## Build, then start three nodes on 127.0.0.1-3 with demo endpoints, traffic and the dashboard
 	@scripts/demo.sh
@@ -40,6 +40,9 @@ bench-micro: ## Microbenchmarks of the pure cores
 
 bench-failover: ## As root: measure floating address failover, beside keepalived
 	@scripts/bench-failover.sh
+
+bench-upgrade: ## Measure how long an in-place upgrade pauses 5 000 connections and 5 000 flows
+	@scripts/bench-upgrade.sh
 
 conformance: ## Run the Gateway API's conformance suite and write its report to docs/conformance
 	@scripts/conformance.sh --report

@@ -29,6 +29,7 @@ done
 GUIDEWAY_SOAK=1 cargo test --package guideway-api --locked --test api client_go::
 GUIDEWAY_SOAK=1 cargo test --package guideway-chaos-tests --locked --test promises -- --test-threads=1 \
   sessions_stay:: node_loss:: renewals:: rolling_restart:: health::
+GUIDEWAY_SOAK=1 cargo test --package guideway-chaos-tests --locked --test promises -- --test-threads=1 in_place_upgrade::ten_upgrades
 # As many sessions, and then as many flows, as nodes have to carry while others are lost.
 SEED=1 MINUTES=10 LOAD=sessions scripts/chaos.sh
 SEED=1 MINUTES=10 LOAD=flows scripts/chaos.sh

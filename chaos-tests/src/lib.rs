@@ -27,6 +27,7 @@ pub mod haproxy;
 pub mod hardware;
 pub mod healths;
 pub mod http;
+pub mod in_place;
 pub mod kubectl;
 pub mod lab;
 pub mod manifest;

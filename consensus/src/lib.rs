@@ -40,6 +40,7 @@ pub use crate::raft::read::ReadError;
 pub use crate::raft::status::{Status, StoreHealth};
 pub use crate::runtime::metrics::describe as describe_metrics;
 pub use crate::server::Consensus;
+pub use crate::server::handover::Suspended;
 pub use crate::server::join_tokens::InviteError;
 pub use crate::server::local_client::{Beside, BesideError};
 pub use crate::server::rpc::AskError;

@@ -1,12 +1,14 @@
 //! One running node of the cluster.
 
 mod handler;
+pub(crate) mod handover;
 pub(crate) mod join_tokens;
 pub(crate) mod local_client;
 pub mod readers;
 pub(crate) mod rpc;
 
 use std::net::SocketAddr;
+use std::os::fd::OwnedFd;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -55,6 +57,9 @@ pub struct Consensus {
 struct Node {
     engine: Arc<Engine>,
     peer_address: SocketAddr,
+    /// A duplicate of the transport's listening socket, until the shutdown.
+    peer_socket: Mutex<Option<OwnedFd>>,
+    suspensions: mpsc::Sender<supervisor::Suspension>,
     tasks: Mutex<Option<JoinSet<()>>>,
     panicked: watch::Sender<Option<&'static str>>,
 }
@@ -65,12 +70,22 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(10);
 impl Consensus {
     /// Opens the store, checks it, starts Raft and the transport.
     pub async fn start(config: Config) -> Result<Consensus, StartError> {
+        Consensus::start_with(config, None, watch::channel(true).1).await
+    }
+
+    /// [`Consensus::start`] on the [`Consensus::peer_socket`] of another process, if there is one. Peers are accepted once `serving`
+    /// is true.
+    pub async fn start_with(
+        config: Config,
+        inherited: Option<std::net::TcpListener>,
+        mut serving: watch::Receiver<bool>,
+    ) -> Result<Consensus, StartError> {
         metrics::describe();
         let address = config.peer_listen;
         let data_dir = config.data_dir.clone();
         let found = Identity::read(&data_dir).map_err(StartError::io(data_dir.join(file::FILE)))?;
         let identity = found.ok_or(StartError::NotInitialised { path: data_dir.clone() })?;
-        let listener = Listener::bind(address)
+        let (listener, peer_socket) = Listener::inherit_or_bind(inherited, address)
             .await
             .map_err(|source| StartError::Bind { address, source })?;
         let peer_address = listener.address();
@@ -98,10 +113,14 @@ impl Consensus {
         let doorway = PeerAcceptor::new(engine.credentials.clone(), engine.trust.clone());
         let panicked = watch::Sender::new(None);
         let mut tasks = Tasks::new(panicked.clone());
-        tasks.spawn(
-            "transport",
-            transport::serve(listener, doorway, engine.clone(), engine.stopping.subscribe()),
-        );
+        let server = transport::serve(listener, doorway, engine.clone(), engine.stopping.subscribe());
+        tasks.spawn("transport", async move {
+            let may_serve = serving.wait_for(|serving| *serving).await.is_ok();
+            if may_serve {
+                server.await;
+            }
+        });
+        let (suspensions, suspended) = mpsc::channel(1);
         tasks.spawn("liveness", leader::watch_members(engine.clone()));
         tasks.spawn("timeouts", timeouts::adapt(engine.clone()));
         tasks.spawn("heartbeats", timeouts::send_heartbeats(engine.clone()));
@@ -114,10 +133,12 @@ impl Consensus {
         tasks.spawn("format version", finalize::mark_data_directory(engine.clone()));
         tasks.spawn("snapshots", registration::snapshots(engine.clone()));
         tasks.spawn("measurement", registration::measure(engine.clone()));
-        tasks.spawn("supervisor", supervisor::supervise(engine.clone(), store, rebuilds));
+        tasks.spawn("supervisor", supervisor::supervise(engine.clone(), store, rebuilds, suspended));
         let node = Node {
             engine,
             peer_address,
+            peer_socket: Mutex::new(peer_socket),
+            suspensions,
             tasks: Mutex::new(Some(tasks.running)),
             panicked,
         };
@@ -265,6 +286,7 @@ impl Consensus {
     /// Stops Raft and the transport and closes the store. Leadership is not handed over; that is
     /// [`Consensus::resign`]'s.
     pub async fn shutdown(self) {
+        *self.node.peer_socket.lock().unwrap_or_else(PoisonError::into_inner) = None;
         self.node.engine.stopping.send_replace(true);
         let tasks = self.node.tasks.lock().unwrap_or_else(PoisonError::into_inner).take();
         if let Some(tasks) = tasks

@@ -223,6 +223,17 @@ impl ListenerGuard {
         pass.counts().then(|| Box::new(pass))
     }
 
+    /// Counts a TCP session that another process has admitted, beyond the limits if need be.
+    pub(crate) fn readmit(&self, client: IpAddr, shared: &Arc<Shared>, now: Micros) -> Option<Box<Permit>> {
+        let mut pass = Permit::new(shared);
+        if self.books() {
+            pass.client = self.book(client, &Allowance::default(), shared, now).ok();
+        }
+        pass.listener = self.sessions.and_then(|_| Scope::enter(&self.listener, u32::MAX));
+        pass.route = self.route.as_ref().and_then(|route| Scope::enter(route, u32::MAX));
+        pass.counts().then(|| Box::new(pass))
+    }
+
     /// Whether it knows each client.
     fn books(&self) -> bool {
         self.clients.is_bounded() || self.flows.are_metered()

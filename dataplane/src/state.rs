@@ -1,5 +1,6 @@
 //! State that the workers and the control thread share.
 
+pub(crate) mod handover;
 pub(crate) mod affinity;
 pub(crate) mod descriptors;
 pub(crate) mod desired_pins;
@@ -283,6 +284,8 @@ pub(crate) enum WorkerCommand {
     Listen(SocketKey, Vec<OwnedFd>),
     /// Answer a question about sessions.
     Inspect(Inquiry),
+    /// Take a step of an in-place upgrade.
+    Handover(handover::Order),
     /// Close every listener and take no new session.
     Quiesce,
     /// Close every session with `node_shutdown` and end.

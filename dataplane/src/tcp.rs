@@ -1,5 +1,6 @@
 //! TCP sessions of one worker, from accept to close.
 
+mod handover;
 mod accept;
 pub(crate) mod acceptor;
 mod connect;

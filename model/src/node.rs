@@ -173,6 +173,9 @@ pub struct NodeFigures {
     /// What carries its sessions; `None` while its data plane does not run.
     #[serde(default)]
     pub driver: Option<DriverFacts>,
+    /// TLS-terminated sessions that processes from before its in-place upgrades still relay.
+    #[serde(default)]
+    pub old_process_sessions: u64,
     /// Addresses from which it connects to endpoints.
     #[serde(default)]
     pub source_addresses: Vec<IpAddr>,

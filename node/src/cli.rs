@@ -25,6 +25,7 @@ mod setup;
 mod stats;
 pub(crate) mod status;
 mod tokens;
+mod upgrade;
 mod wait;
 
 use std::path::{Path, PathBuf};
@@ -76,6 +77,8 @@ struct CommandLine {
 enum Command {
     /// Run this node until SIGTERM or SIGINT
     Run(RunArgs),
+    /// Hand the running node over to a new binary or configuration, without closing a connection
+    Upgrade(upgrade::UpgradeArgs),
     /// Create a new cluster with this node as its first member
     Init(SetupArgs),
     /// Join an existing cluster with a token from `guideway invite`
@@ -153,6 +156,9 @@ struct RunArgs {
     /// Exit when the process with this PID exits
     #[arg(long, value_name = "PID", hide = true)]
     stop_with: Option<i32>,
+    /// Take over from the node at the other end of standard input; `guideway upgrade` passes it
+    #[arg(long, hide = true)]
+    handover: bool,
 }
 
 #[derive(Debug, Args)]
@@ -320,6 +326,8 @@ pub fn main_with(parts: Arc<dyn Parts>) -> ExitCode {
 
 async fn execute(command: Command, parts: Arc<dyn Parts>) -> Result<(), Failure> {
     match command {
+        Command::Upgrade(args) => print(&upgrade::execute(args).await?),
+        Command::Run(args) if args.handover => Ok(run::run_successor(&args.config.config, args.stop_with, parts).await?),
         Command::Run(args) => Ok(run::run(load(&args.config.config)?, args.stop_with, parts).await?),
         Command::Init(args) => init(args).await,
         Command::Join(args) => join(args).await,

@@ -59,6 +59,8 @@ pub struct Config {
     pub start_wait: Duration,
     /// How long sessions may go on once the process was told to stop.
     pub shutdown_deadline: Duration,
+    /// How long TLS-terminated sessions may go on in this process after an in-place upgrade.
+    pub upgrade_deadline: Duration,
     /// The replicated store.
     pub store: Store,
 }
@@ -262,6 +264,7 @@ fn read(reader: &mut Reader<'_>) -> Option<Config> {
     let format = reader.read(&keys::LOG_FORMAT, value::log_format);
     let start_wait = reader.read(&keys::START_WAIT, value::start_wait);
     let shutdown_deadline = reader.read(&keys::SHUTDOWN_DEADLINE, value::shutdown_deadline);
+    let upgrade_deadline = reader.read(&keys::UPGRADE_DEADLINE, value::upgrade_deadline);
     let snapshot_log_bytes = reader.read(&keys::SNAPSHOT_LOG_BYTES, value::snapshot_log_bytes);
     let free_space_mark = reader.read(&keys::FREE_SPACE_MARK, value::free_space_mark);
     Some(Config {
@@ -293,6 +296,7 @@ fn read(reader: &mut Reader<'_>) -> Option<Config> {
         },
         start_wait: start_wait?,
         shutdown_deadline: shutdown_deadline?,
+        upgrade_deadline: upgrade_deadline?,
         store: Store {
             snapshot_log_bytes: snapshot_log_bytes?,
             free_space_mark: free_space_mark?,

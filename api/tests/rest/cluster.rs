@@ -227,6 +227,7 @@ impl Cluster for MemoryCluster {
                     plan_generation: 1,
                     active_generation: 1,
                     prepared_generation: None,
+                    old_process_sessions: 0,
                     driver: None,
                     source_addresses: vec![[10, 0, 0, 1].into(), [10, 0, 0, 2].into()],
                 }),

@@ -5,7 +5,7 @@
 use std::fs::File;
 use std::io::Write;
 use std::net::SocketAddr;
-use std::process::ExitCode;
+use std::process::{Command, ExitCode, Stdio};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{SystemTime, UNIX_EPOCH};
 
@@ -24,6 +24,9 @@ use guideway_node::parts::Parts;
 const KEPT_OF_A_PLAN: usize = 128;
 
 fn main() -> ExitCode {
+    if let Ok(fault) = std::env::var("GUIDEWAY_UPGRADE_FAULT") {
+        return cli::main_with(Arc::new(UpgradeFault(fault)));
+    }
     let part: Arc<dyn Parts> = match std::env::var("GUIDEWAY_FAULTY_PART").as_deref() {
         Ok("pins-off") => Arc::new(PinsOff),
         Ok("grace-off") => Arc::new(GraceOff),
@@ -42,6 +45,18 @@ fn main() -> ExitCode {
         }
     };
     cli::main_with(part)
+}
+
+/// `SIGNAL:STEP`: the new process of an upgrade gets that signal at that step.
+struct UpgradeFault(String);
+
+impl Parts for UpgradeFault {
+    fn upgrade_step(&self, step: &str) {
+        if let Some((signal, _)) = self.0.split_once(':').filter(|(_, at)| *at == step) {
+            let kill = format!("kill -s {signal} {}", std::process::id());
+            Command::new("sh").args(["-c", &kill]).stdin(Stdio::null()).status().ok();
+        }
+    }
 }
 
 /// No session ever needs a pin.

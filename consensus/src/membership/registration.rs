@@ -36,7 +36,10 @@ pub(crate) async fn announce(engine: Arc<Engine>) {
         let known = {
             let now = applied.borrow_and_update();
             let record = now.state.node(engine.node_id());
-            record.map(|record| record.live && record.incarnation == Some(engine.config.incarnation))
+            // An in-place upgrade keeps the incarnation, and may change the version and the addresses.
+            record.map(|record| {
+                record.live && record.incarnation == Some(engine.config.incarnation) && record.facts == engine.config.facts
+            })
         };
         match known {
             None => {

@@ -5,6 +5,7 @@
 //!  running ───────────────► down, back-off ───────────────────────► running
 //!     │                          │
 //!     ├────────── stopping ──────┴──► closed
+//!     ├── suspended for an upgrade ──► closed ── resumed ──► running
 //!     └── the quorum is lost for good ──► rebuilt for this node alone ──► running
 //! ```
 //! While Raft is down the node's last state goes on being published and its transport answers pings.
@@ -13,7 +14,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use openraft::async_runtime::watch::WatchReceiver;
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, oneshot};
 
 use crate::raft::shared::{Engine, blocking};
 use crate::runtime::metrics;
@@ -23,20 +24,37 @@ use crate::store::Store;
 /// First and longest pause before the store is opened again.
 const BACKOFF: [Duration; 2] = [Duration::from_millis(500), Duration::from_secs(15)];
 
+/// A request to close the store for another process.
+pub(crate) struct Suspension {
+    /// Told when the store is closed.
+    pub(crate) closed: oneshot::Sender<()>,
+    /// The store is reopened when the sender is dropped.
+    pub(crate) resumed: oneshot::Receiver<()>,
+}
+
 /// Runs until the node stops; the store is closed when it returns.
 pub(crate) async fn supervise(
     engine: Arc<Engine>,
     store: Store,
     mut rebuilds: mpsc::Receiver<crate::raft::shared::Request>,
+    mut suspensions: mpsc::Receiver<Suspension>,
 ) {
     let mut store = store;
     loop {
         let ended = tokio::select! {
             problem = failure(&engine) => Ended::Failed(problem),
             Some(request) = rebuilds.recv() => Ended::Rebuild(request),
+            Some(suspension) = suspensions.recv() => Ended::Suspend(suspension),
         };
         let problem = match ended {
             Ended::Failed(problem) => problem,
+            Ended::Suspend(suspension) => {
+                match suspend(&engine, store, suspension).await {
+                    Some(opened) => store = opened,
+                    None => return,
+                }
+                continue;
+            }
             Ended::Rebuild(request) => {
                 match rebuild(&engine, store, request).await {
                     Some(opened) => store = opened,
@@ -70,6 +88,35 @@ enum Ended {
     Failed(Option<String>),
     /// The others are lost for good.
     Rebuild(crate::raft::shared::Request),
+    /// Another process needs the store.
+    Suspend(Suspension),
+}
+
+/// Keeps the store closed until the suspension ends; `None` when the node is to stop.
+async fn suspend(engine: &Arc<Engine>, store: Store, suspension: Suspension) -> Option<Store> {
+    let Suspension { closed, resumed } = suspension;
+    if closed.is_closed() {
+        return Some(store);
+    }
+    let problem = "the node is being upgraded in place; try again".to_owned();
+    engine.close(store, Some(problem)).await;
+    closed.send(()).ok();
+    let mut stopping = engine.stopping.subscribe();
+    tokio::select! {
+        _ = resumed => {}
+        _ = stopping.wait_for(|stopping| *stopping) => {}
+    }
+    if *stopping.borrow() {
+        return None;
+    }
+    match engine.open(false).await {
+        Ok(store) => return Some(store),
+        Err(error) => {
+            tracing::error!(%error, "failed to reopen the store after an upgrade; retrying");
+            engine.still_down(error.to_string());
+        }
+    }
+    reopen(engine).await
 }
 
 /// Stops Raft, makes this node the only one, and starts Raft again.

@@ -4,6 +4,7 @@
 
 use std::io;
 use std::net::{IpAddr, SocketAddr};
+use std::os::fd::OwnedFd;
 use std::time::Duration;
 
 use hyper_util::rt::TokioIo;
@@ -134,6 +135,32 @@ impl Listener {
         let listener = TcpListener::bind(address).await?;
         let address = listener.local_addr()?;
         Ok(Listener { listener, address })
+    }
+
+    /// Takes an inherited socket, or binds `address`; also returns a duplicate for the next process.
+    #[cfg(not(feature = "turmoil"))]
+    pub(crate) async fn inherit_or_bind(
+        inherited: Option<std::net::TcpListener>,
+        address: SocketAddr,
+    ) -> io::Result<(Listener, Option<OwnedFd>)> {
+        let listener = match inherited {
+            Some(socket) => Listener {
+                listener: TcpListener::from_std(socket)?,
+                address,
+            },
+            None => Listener::bind(address).await?,
+        };
+        let duplicate = std::os::fd::AsFd::as_fd(&listener.listener).try_clone_to_owned()?;
+        Ok((listener, Some(duplicate)))
+    }
+
+    /// A simulated socket has no file descriptor.
+    #[cfg(feature = "turmoil")]
+    pub(crate) async fn inherit_or_bind(
+        _inherited: Option<std::net::TcpListener>,
+        address: SocketAddr,
+    ) -> io::Result<(Listener, Option<OwnedFd>)> {
+        Ok((Listener::bind(address).await?, None))
     }
 
     /// Where it listens; the port is the one that was taken.

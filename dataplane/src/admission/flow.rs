@@ -47,6 +47,17 @@ impl Bounds {
 }
 
 impl FlowGuard {
+    /// The state of its amplification limit, for an in-place upgrade.
+    pub(crate) fn amplification_counters(&self) -> Option<(u64, u64, u32, bool)> {
+        self.amplification.as_ref().map(Amplification::counters)
+    }
+
+    pub(crate) fn restore_amplification(&mut self, counters: (u64, u64, u32, bool)) {
+        if let Some(amplification) = &mut self.amplification {
+            amplification.restore(counters);
+        }
+    }
+
     /// The guard of a flow that was let in; `None` if there is nothing to hold it to.
     pub(crate) fn of(bounds: &Bounds, pass: Option<Box<Permit>>) -> Option<Box<FlowGuard>> {
         if pass.is_none() && bounds.amplification.is_none() {

@@ -11,6 +11,8 @@
 //! long as it takes new sessions; after that the next session is chosen anew, and the entry with it. An endpoint that comes
 //! back does not find its clients again: they may have gone elsewhere through another node meanwhile.
 
+pub(crate) mod handover;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::sync::Arc;

@@ -38,6 +38,15 @@ impl Amplification {
         Amplification { bound, ..self }
     }
 
+    /// Everything but the bound, for an in-place upgrade.
+    pub(crate) fn counters(&self) -> (u64, u64, u32, bool) {
+        (self.received, self.answered, self.exchanges, self.awaits)
+    }
+
+    pub(crate) fn restore(&mut self, counters: (u64, u64, u32, bool)) {
+        (self.received, self.answered, self.exchanges, self.awaits) = counters;
+    }
+
     /// The client has sent this many bytes.
     pub fn asked(&mut self, bytes: usize) {
         self.received = self.received.saturating_add(bytes as u64);

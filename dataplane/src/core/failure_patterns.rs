@@ -48,6 +48,15 @@ impl Marks {
     /// The client still spoke when the endpoint had ended.
     pub const TOO_LATE: Marks = Marks(128);
 
+    /// The flags as the handover format has them.
+    pub(crate) fn bits(self) -> u8 {
+        self.0
+    }
+
+    pub(crate) fn from_bits(bits: u8) -> Marks {
+        Marks(bits)
+    }
+
     /// Takes flags back.
     pub fn clear(&mut self, flags: Marks) {
         self.0 &= !flags.0;

@@ -149,6 +149,16 @@ impl Flow {
         }
     }
 
+    /// Continues a flow of another process.
+    pub(crate) fn restore(&mut self, heard: Micros, datagrams: [u64; 2]) {
+        (self.heard, self.datagrams) = (heard, datagrams);
+    }
+
+    /// When the client last sent.
+    pub(crate) fn heard(&self) -> Micros {
+        self.heard
+    }
+
     /// Where it stands.
     pub fn state(&self) -> State {
         self.state

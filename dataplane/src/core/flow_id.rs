@@ -41,6 +41,11 @@ impl FlowId {
         self.bytes[40..] != [0, 0]
     }
 
+    /// The entry that [`FlowId::split`] was given.
+    pub(crate) fn split_entry(&self) -> Option<u16> {
+        u16::from_be_bytes([self.bytes[40], self.bytes[41]]).checked_sub(1)
+    }
+
     /// The client.
     pub fn client(&self) -> SocketAddr {
         let port = u16::from_be_bytes([self.bytes[32], self.bytes[33]]);

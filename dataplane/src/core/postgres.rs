@@ -18,8 +18,8 @@ pub const ACCEPTED: &[u8] = b"S";
 /// The response that declines a request.
 pub const DECLINED: &[u8] = b"N";
 
-/// Reads a client's first bytes.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+/// Reads a client's first bytes. Its fields are part of the handover format.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct Negotiation {
     request: [u8; SSL_REQUEST.len()],
     length: usize,

@@ -2,6 +2,7 @@
 //! sessions. New values go to the first chunk that has room, so that the last ones empty after a rush; a chunk that stays
 //! empty gives its memory back.
 
+mod handover;
 mod pages;
 
 use std::time::Duration;

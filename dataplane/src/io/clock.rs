@@ -15,6 +15,15 @@ pub(crate) struct Clock {
 }
 
 impl Clock {
+    /// Continues the clock of another process.
+    pub(crate) fn from_origin(origin: u64) -> Clock {
+        Clock { origin }
+    }
+
+    pub(crate) fn origin(&self) -> u64 {
+        self.origin
+    }
+
     pub(crate) fn start() -> Clock {
         Clock {
             origin: monotonic_micros(),

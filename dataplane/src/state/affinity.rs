@@ -7,6 +7,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use guideway_model::flow::FlowKey;
 use guideway_model::plan::{Choice, NoChoice, Pool};
 
+use crate::core::affinity::handover::AffinityEntry;
 use crate::core::affinity::{Affinities, Asker, Pools};
 use crate::core::selection::Attempt;
 use crate::core::slab::Key;
@@ -199,5 +200,19 @@ pub(crate) fn walk(shared: &Shared, pools: &Pools, from: Walk) -> Option<Walk> {
 fn pass_on(shared: &Shared, shard: &mut Affinities) {
     for change in shard.moves.drain(..) {
         shared.need(change);
+    }
+}
+
+/// The entries of one shard, for an in-place upgrade; `None` beyond the last shard.
+pub(crate) fn export(shared: &Shared, shard: usize) -> Option<Vec<AffinityEntry>> {
+    (shard < shared.affinity.shards.len()).then(|| shared.affinity.shard(shard).export(shared.clock.now()))
+}
+
+/// Adds the entries of the old process.
+pub(crate) fn restore(shared: &Shared, pools: &Pools, entries: &[AffinityEntry]) {
+    for entry in entries {
+        let mut shard = shared.affinity.of(entry.hash);
+        shard.restore(entry, pools, &shared.disputes());
+        pass_on(shared, &mut shard);
     }
 }

@@ -86,6 +86,11 @@ impl Descriptors {
         promised
     }
 
+    /// Counts descriptors that are open already, whether or not there is room.
+    pub(crate) fn take(&self, count: u64) {
+        self.promised.fetch_add(count, Ordering::AcqRel);
+    }
+
     /// Takes a promise back.
     pub(crate) fn release(&self, count: u64) {
         self.promised.fetch_sub(count, Ordering::AcqRel);

@@ -1,5 +1,6 @@
 //! The listening sockets of one thread.
 
+mod handover;
 mod multishot;
 
 use std::net::SocketAddr;

@@ -51,6 +51,24 @@ pub(crate) struct ProxyHeader {
 }
 
 impl ProxyInbound {
+    /// Of an inherited session that has read these first bytes of its header.
+    pub(super) fn resume(service: &Service, gate: &ProxyPolicy, held: &[u8]) -> ProxyInbound {
+        let mut inbound = ProxyInbound::new(service, gate);
+        if let Some(passing) = inbound.reading.as_mut().filter(|_| !held.is_empty()) {
+            // These bytes were an incomplete header before, too.
+            passing.reader.read(held).ok();
+        }
+        inbound
+    }
+
+    /// Of an inherited session that has read its header.
+    pub(super) fn complete(header: ProxyHeader) -> ProxyInbound {
+        ProxyInbound {
+            reading: None,
+            conveyed: Some(Arc::new(header)),
+        }
+    }
+
     pub(super) fn new(service: &Service, gate: &ProxyPolicy) -> ProxyInbound {
         ProxyInbound {
             reading: Some(Passing {
@@ -67,6 +85,11 @@ impl Record {
     /// What a PROXY header said.
     pub(super) fn conveyed(&self) -> Option<&Arc<ProxyHeader>> {
         self.entrance.as_ref()?.conveyed.as_ref()
+    }
+
+    /// The bytes of its header so far, while that is incomplete.
+    pub(super) fn partial_header(&self) -> Option<&[u8]> {
+        Some(self.entrance.as_ref()?.reading.as_ref()?.reader.held())
     }
 
     /// Who sent it.

@@ -1,5 +1,7 @@
 //! Per-session statistics, and the worker's metrics and access-log lines for TCP.
 
+mod handover;
+
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 use std::num::{NonZeroU16, NonZeroU64};

@@ -1,5 +1,6 @@
 //! Opens and closes UDP flows.
 
+mod handover;
 mod per_datagram;
 
 use std::net::SocketAddr;

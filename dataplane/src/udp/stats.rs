@@ -102,6 +102,13 @@ impl UdpStats {
         }
     }
 
+    /// An inherited flow is active, but was not accepted by this process.
+    pub(super) fn imported(&mut self, record: &Record) {
+        self.tallies.awaited(&record.lane.lane.tally);
+        self.tallies.served(&record.lane.lane.tally, 1);
+        self.tallies.port_taken(&record.endpoint);
+    }
+
     /// A flow was admitted, but no endpoint could be connected to.
     pub(super) fn failed(&mut self, lane: &UdpListenerState, id: FlowId, tries: u8, reason: CloseReason) {
         self.tallies.unopened(&lane.lane.tally, reason);

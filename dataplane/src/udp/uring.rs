@@ -7,6 +7,8 @@
 //! A socket is kept open until the kernel is done with its receive, or a send that was not handed over yet could leave by
 //! another that has got the same number.
 
+mod handover;
+
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::os::fd::OwnedFd;

@@ -23,6 +23,7 @@ use crate::cli::sessions::SessionsError;
 use crate::cli::setup::SetupError;
 use crate::cli::status::StatusError;
 use crate::cli::tokens::TokensError;
+use crate::cli::upgrade::UpgradeError;
 use crate::client::AccessError;
 use crate::client::RequestError;
 use crate::config::LoadError;
@@ -65,6 +66,8 @@ pub(super) enum Failure {
     Config(#[from] LoadError),
     #[error(transparent)]
     Run(#[from] RunError),
+    #[error(transparent)]
+    Upgrade(#[from] UpgradeError),
     #[error(transparent)]
     Init(#[from] InitError),
     #[error(transparent)]
@@ -134,6 +137,8 @@ impl Failure {
             Failure::Runtime(_) | Failure::Output(_) | Failure::Host(_) => FAILED,
             Failure::Config(_) => CONFIGURATION,
             Failure::Run(RunError::Start(error)) => start_code(error),
+            Failure::Run(RunError::Config(_)) | Failure::Upgrade(UpgradeError::Config(_)) => CONFIGURATION,
+            Failure::Upgrade(_) => FAILED,
             Failure::Run(_) => FAILED,
             Failure::Init(_) => DATA_FOLDER,
             Failure::Join(JoinError::Folder { .. }) => DATA_FOLDER,

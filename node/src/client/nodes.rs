@@ -29,6 +29,9 @@ pub(crate) struct NodeRow {
     pub(crate) applied_index: Option<u64>,
     /// `None` if the node did not answer.
     pub(crate) sessions: Option<u64>,
+    /// TLS-terminated sessions in processes from before an in-place upgrade.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) old_process_sessions: Option<u64>,
     /// What carries its sessions, and why that one; `None` if the node did not answer.
     pub(crate) driver: Option<DriverFacts>,
     /// Phase of its Drain; `None` if there is none.
@@ -50,6 +53,7 @@ impl NodeRow {
             cluster_level: status["clusterLevel"].as_u64(),
             applied_index: status["appliedIndex"].as_u64(),
             sessions: status["sessions"].as_u64(),
+            old_process_sessions: status["oldProcessSessions"].as_u64(),
             driver: serde_json::from_value(status["driver"].clone()).ok(),
             drain: status["drain"]["phase"].as_str().map(str::to_owned),
         }

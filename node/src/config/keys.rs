@@ -317,6 +317,13 @@ pub(crate) const SHUTDOWN_DEADLINE: Key = Key {
     meaning: "Graceful shutdown timeout: how long sessions may continue after SIGTERM before they are closed.",
 };
 
+pub(crate) const UPGRADE_DEADLINE: Key = Key {
+    name: "upgrade.deadline",
+    default: Some("\"1h\""),
+    rule: "a duration such as \"1h\", from 0s to 168h",
+    meaning: "How long TLS-terminated sessions may continue in this process after `guideway upgrade` before they are closed.",
+};
+
 pub(crate) const SNAPSHOT_LOG_BYTES: Key = Key {
     name: "store.snapshot_log_bytes",
     default: Some("\"64MiB\""),
@@ -373,6 +380,7 @@ pub(crate) const ALL: &[&Key] = &[
     &LOG_FORMAT,
     &START_WAIT,
     &SHUTDOWN_DEADLINE,
+    &UPGRADE_DEADLINE,
     &SNAPSHOT_LOG_BYTES,
     &FREE_SPACE_MARK,
 ];

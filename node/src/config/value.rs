@@ -196,6 +196,10 @@ pub(super) fn shutdown_deadline(value: &DeValue<'_>) -> Option<Duration> {
     duration(value, Duration::ZERO, HOUR)
 }
 
+pub(super) fn upgrade_deadline(value: &DeValue<'_>) -> Option<Duration> {
+    duration(value, Duration::ZERO, WEEK)
+}
+
 pub(super) fn snapshot_log_bytes(value: &DeValue<'_>) -> Option<u64> {
     size(value, MIB, 16 * GIB)
 }

@@ -15,7 +15,7 @@ use std::time::Duration;
 
 use guideway_consensus::Consensus;
 use guideway_model::{Incarnation, NodeId};
-use guideway_vip::{Announcer, View};
+use guideway_vip::{Announcer, Handover, View};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
@@ -30,7 +30,7 @@ const HANDOVER_DEADLINE: Duration = Duration::from_secs(1);
 
 /// The floating addresses of a running node. Dropping the last reference to its announcer releases them.
 pub(crate) struct Floating {
-    _announcer: Arc<Announcer>,
+    announcer: Arc<Announcer>,
     node: NodeId,
     view: watch::Receiver<View>,
     stopping: watch::Sender<bool>,
@@ -39,6 +39,7 @@ pub(crate) struct Floating {
 impl Floating {
     pub(crate) fn start(
         (failover, incarnation): (Failover, Incarnation),
+        inherited: Option<Handover>,
         sources: Sources,
         tasks: &mut JoinSet<()>,
         stop: &watch::Sender<bool>,
@@ -52,8 +53,8 @@ impl Floating {
             port: failover.port,
             interval: failover.heartbeat_interval,
         };
-        let (publisher, view) = watch::channel(View::default());
-        let announcer = Arc::new(Announcer::start(config, move |view| {
+        let (publisher, view) = watch::channel(inherited.as_ref().map(Handover::view).unwrap_or_default());
+        let announcer = Arc::new(Announcer::start_with(config, inherited, move |view| {
             drop(publisher.send_replace(view))
         })?);
         tasks.spawn(until(
@@ -72,11 +73,15 @@ impl Floating {
             settings::follow(sources, Arc::clone(&announcer), stopping.subscribe()),
         ));
         Ok(Floating {
-            _announcer: announcer,
+            announcer,
             node,
             view,
             stopping,
         })
+    }
+
+    pub(crate) fn announcer(&self) -> &Announcer {
+        &self.announcer
     }
 
     /// Hands the addresses to other nodes and resets their connections. The tasks must still run.

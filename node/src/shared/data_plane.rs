@@ -148,6 +148,8 @@ impl DataPlaneSlot {
         NodeFigures {
             // Consensus knows it.
             term: 0,
+            // The lifecycle knows it.
+            old_process_sessions: 0,
             source_addresses,
             applied_index: applied.index,
             sessions: traffic.sessions,

@@ -28,6 +28,9 @@ pub trait Parts: Send + Sync {
         assignments
     }
 
+    /// The new process of an in-place upgrade has reached a step before the commit.
+    fn upgrade_step(&self, _step: &str) {}
+
     /// An entry of the log, on its way to the state.
     fn entry(&self, proposal: Proposal) -> Proposal {
         proposal

@@ -59,26 +59,31 @@ pub(crate) fn recorder() -> Result<PrometheusHandle, ExporterError> {
     Ok(RECORDER.get_or_init(|| handle).clone())
 }
 
-/// Binds `address` and serves `/metrics` in `tasks` until `stop` becomes true.
-pub(crate) async fn start(
+/// Binds `metrics.listen`.
+pub(crate) async fn bind(address: SocketAddr) -> Result<TcpListener, ExporterError> {
+    let bound = TcpListener::bind(address).await;
+    bound.map_err(|source| ExporterError::Bind { address, source })
+}
+
+/// Serves `/metrics` in `tasks`, from when `serving` becomes true until `stop` does.
+pub(crate) fn start(
     tasks: &mut JoinSet<()>,
-    address: SocketAddr,
+    (listener, mut serving): (TcpListener, watch::Receiver<bool>),
     handle: PrometheusHandle,
     metrics: NodeMetrics,
     stop: watch::Receiver<bool>,
-) -> Result<(), ExporterError> {
-    let listener = TcpListener::bind(address)
-        .await
-        .map_err(|source| ExporterError::Bind { address, source })?;
+) {
     tasks.spawn(upkeep(handle.clone(), stop.clone()));
     let router = Router::new().route("/metrics", get(move || scrape(handle.clone(), metrics.clone())));
     tasks.spawn(async move {
+        if serving.wait_for(|serving| *serving).await.is_err() {
+            return;
+        }
         let server = axum::serve(listener, router).with_graceful_shutdown(stopped(stop));
         if let Err(error) = server.await {
             tracing::error!(%error, "metrics server failed");
         }
     });
-    Ok(())
 }
 
 async fn scrape(handle: PrometheusHandle, metrics: NodeMetrics) -> impl IntoResponse {

@@ -63,6 +63,9 @@ pub(crate) struct NodeStatus {
     /// Prepared table generation; absent if there is none.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) prepared_generation: Option<u64>,
+    /// TLS-terminated sessions that processes from before an in-place upgrade still relay; absent if there are none.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) old_process_sessions: Option<u64>,
     /// Source addresses of the node's connections to endpoints; absent if the node did not respond in time.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) source_addresses: Option<Vec<IpAddr>>,

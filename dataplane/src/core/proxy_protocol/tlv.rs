@@ -29,6 +29,16 @@ pub const LONGEST_UNIQUE_ID: usize = 128;
 pub struct Tlvs(Box<[u8]>);
 
 impl Tlvs {
+    /// The TLVs as they were in the header.
+    pub(crate) fn as_bytes(&self) -> &[u8] {
+        &self.0
+    }
+
+    /// The reverse of [`Tlvs::as_bytes`]; empty for any other bytes.
+    pub(crate) fn from_bytes(bytes: &[u8]) -> Tlvs {
+        Tlvs::read(bytes).unwrap_or_default()
+    }
+
     /// Takes the rest of a header, which TLVs must fill exactly.
     pub(super) fn read(bytes: &[u8]) -> Result<Tlvs, BadHeader> {
         let mut left = bytes;

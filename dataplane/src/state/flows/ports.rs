@@ -107,6 +107,16 @@ impl Ports {
         outcome
     }
 
+    /// Leases the port of an inherited socket.
+    pub(crate) fn adopt(&self, endpoint: SocketAddr, lease: Lease) {
+        let Some(count) = self.leases(lease.port) else { return };
+        count.fetch_add(1, Ordering::AcqRel);
+        let route = (lease.source, endpoint);
+        let mut shard = self.shard(route);
+        let set = shard.entry(route).or_insert_with(|| PortSet::new(&self.range));
+        set.lease(u64::from(lease.port - self.range.start()), |port| port != lease.port);
+    }
+
     /// Gives a port back; its socket is closed.
     pub(crate) fn release(&self, endpoint: SocketAddr, lease: Lease) {
         let route = (lease.source, endpoint);

@@ -6,6 +6,7 @@ use crate::core::session::{Event, Side};
 use crate::core::slab::{Key, Slab};
 use crate::state::Shared;
 use crate::tcp::record::{Pending, Ready, Record};
+use crate::tcp::sessions::Sessions;
 use crate::tcp::uring::{RingRelay, Streams};
 
 /// A session that was sent back so many times has to exchange 2^this times as many messages before it is carried again.
@@ -166,5 +167,23 @@ impl Record {
                 Pending::keep(held.into_boxed_slice())
             }
         };
+    }
+}
+
+impl Streams {
+    /// Returns the previous threshold. With `None` no session becomes a newcomer for its messages.
+    pub(crate) fn replace_threshold(&mut self, threshold: Option<u8>) -> Option<u8> {
+        std::mem::replace(&mut self.threshold, threshold)
+    }
+}
+
+impl Sessions {
+    /// Begins to move every session of the ring back to epoll.
+    pub(crate) fn demote_all(&mut self) {
+        for index in 0..self.records.slots() {
+            if let Some(key) = self.records.key(index) {
+                self.streams.depart(&mut self.records, key, None);
+            }
+        }
     }
 }

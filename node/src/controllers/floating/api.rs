@@ -95,6 +95,8 @@ impl ApiAddresses {
 fn bind(address: SocketAddr) -> io::Result<TcpListener> {
     let socket = Socket::new(Domain::for_address(address), Type::STREAM.nonblocking(), None)?;
     socket.set_reuse_address(true)?;
+    // The old process of an in-place upgrade listens for a moment longer.
+    socket.set_reuse_port(true)?;
     // IP_FREEBIND applies to IPv6 sockets too.
     socket.set_freebind_v4(true)?;
     socket.bind(&address.into())?;

@@ -71,7 +71,9 @@ fn difference(
 }
 
 async fn log(node: NodeId, mut views: watch::Receiver<View>) {
-    let mut before = View::default();
+    // After an in-place upgrade the node has addresses already.
+    let mut before = views.borrow().clone();
+    before.reports.values_mut().for_each(|report| report.problem = None);
     while views.changed().await.is_ok() {
         let view = views.borrow_and_update().clone();
         let addresses: BTreeSet<&IpAddr> = view.reports.keys().chain(before.reports.keys()).collect();
