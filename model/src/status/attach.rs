@@ -3,6 +3,7 @@
 use super::condition::enumerate;
 use super::listener::shape;
 use super::owner::Owner;
+use crate::mirror::{OTHER_SOURCE, source_of};
 use crate::resource::{AnyRoute, Listener, ParentReference, RouteNamespaceScope};
 use crate::state::State;
 use crate::state::host::HostKey;
@@ -29,6 +30,9 @@ pub(crate) fn attach<'a>(
     owner: &Owner<'a>,
     parent: &ParentReference,
 ) -> Attachment<'a> {
+    if source_of(route.metadata) != source_of(&owner.gateway.metadata) {
+        return Attachment::NoMatchingParent(format!("{}: {OTHER_SOURCE}", owner.key));
+    }
     let mut attached = Vec::new();
     let (mut refusals, mut strangers) = (Vec::new(), Vec::new());
     for listener in owner.listeners.iter().filter(|listener| selects(parent, listener)) {

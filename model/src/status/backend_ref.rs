@@ -2,10 +2,11 @@
 
 use super::grants::{not_permitted, permits};
 use crate::kind::Kind;
+use crate::mirror::OTHER_SOURCE;
 use crate::object::{Object, ObjectKey};
 use crate::resource::{Backend, BackendRef, IpProtocol, Service, ServicePort, ServiceType};
 use crate::state::State;
-use crate::state::index::Name;
+use crate::state::index::{Name, backend_key};
 
 /// The referent of a valid backendRef.
 #[derive(Clone, Copy, Debug)]
@@ -63,6 +64,9 @@ pub(crate) fn resolve<'a>(state: &'a State, route: &ObjectKey, backend: &Backend
     // Before anything is looked up: the answer must not tell whether an object exists in a namespace out of reach.
     if !permits(state, route, (&backend.group, &backend.kind), &name) {
         return Err(fault(RefReason::RefNotPermitted, not_permitted(route, &name)));
+    }
+    if backend_key(backend, &route.namespace).is_some_and(|key| state.crosses_sources(route, &key)) {
+        return Err(fault(RefReason::BackendNotFound, OTHER_SOURCE.to_owned()));
     }
     if backend.is_service() {
         let Some(Object::Service(service)) = state.get(&name.key(Kind::Service)) else {

@@ -1,6 +1,7 @@
 //! Who may refer to what in another namespace (ReferenceGrant).
 
 use crate::kind::Kind;
+use crate::mirror::source_of;
 use crate::object::{Object, ObjectKey};
 use crate::state::State;
 use crate::state::index::Name;
@@ -12,7 +13,9 @@ pub(crate) fn permits(state: &State, from: &ObjectKey, kind: (&str, &str), name:
         return true;
     }
     let info = from.kind.info();
-    let mut grants = state.list(Kind::ReferenceGrant, Some(&name.namespace), None);
+    let source = state.get(from).and_then(|object| source_of(object.meta()));
+    let grants = state.list(Kind::ReferenceGrant, Some(&name.namespace), None);
+    let mut grants = grants.filter(|grant| source_of(grant.meta()) == source);
     grants.any(|object| match object {
         Object::ReferenceGrant(grant) => grant.allows((info.group, info.name), &from.namespace, kind, &name.name),
         _ => false,

@@ -8,6 +8,7 @@ use serde_json::{Value, json};
 use super::requests::{Request, family_of};
 use crate::kind::Kind;
 use crate::meta::{ObjectMeta, OwnerReference, Uid};
+use crate::mirror::{SOURCE_LABEL, mirrored_from};
 use crate::object::{FieldValidation, Object, ObjectKey};
 use crate::resource::{IpFamily, IpFamilyPolicy, IpProtocol, Service, ServicePort, ServiceType};
 use crate::state::batch::Batch;
@@ -268,6 +269,10 @@ fn generated(service: &Service, key: &ObjectKey, spec: &Value) -> Option<Object>
         "spec": spec,
     });
     let mut object = Object::decode(key.kind, manifest, FieldValidation::Strict).ok()?.object;
+    if let Some(source) = mirrored_from(&service.metadata) {
+        let labels = &mut object.meta_mut().labels;
+        labels.insert(SOURCE_LABEL.to_owned(), source.to_owned());
+    }
     object.meta_mut().owner_references = vec![OwnerReference {
         api_version: "v1".to_owned(),
         kind: "Service".to_owned(),

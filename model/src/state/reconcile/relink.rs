@@ -86,6 +86,8 @@ impl State {
             Kind::IpAddressPool | Kind::FloatingAddress => {}
             // They say who may do what, and nothing of traffic.
             Kind::Role | Kind::ClusterRole | Kind::RoleBinding | Kind::ClusterRoleBinding | Kind::ApiToken => {}
+            // Its objects are written by commands of their own.
+            Kind::KubernetesSource => {}
             // They apply when objects are written.
             Kind::ResourceQuota | Kind::ExposurePolicy => {}
         }

@@ -79,6 +79,7 @@ impl State {
             Object::TcpRoute(_) | Object::UdpRoute(_) | Object::TlsRoute(_) => self.stated_route(object, moment),
             Object::Secret(_)
             | Object::ConfigMap(_)
+            | Object::KubernetesSource(_)
             | Object::EndpointSlice(_)
             | Object::Endpoints(_)
             | Object::ExposurePolicy(_)
