@@ -1,9 +1,10 @@
 //! What only the leader does about pins and drains: it goes on without nodes that do not prepare, ends what ends by time,
-//! and reports what is left to drain.
+//! and reports what is left to drain. It also mirrors KubernetesSources, in tasks that end with it.
 //!
 //! One task lives here on every node, which does nothing while the node does not lead. It looks at the state each time, so
 //! nothing depends on who led before; timers begin anew with each term. It ends when the stop signal fires.
 
+mod kubernetes;
 mod reports;
 
 use std::time::{Duration, Instant};
@@ -56,8 +57,9 @@ fn quiet(state: &State, now: UnixMillis) -> Duration {
 impl LeaderTask {
     /// Does the leader's work while this node leads, until `stop`.
     pub(crate) async fn run(self, mut stop: watch::Receiver<bool>) {
+        let mirror = Box::pin(kubernetes::run(self.consensus.clone()));
         tokio::select! {
-            ((), ()) = async { tokio::join!(self.lead(), self.count()) } => {}
+            ((), (), ()) = async { tokio::join!(self.lead(), self.count(), mirror) } => {}
             _ = stop.wait_for(|stop| *stop) => {}
         }
     }

@@ -1,0 +1,130 @@
+//! Requests to one API server, each with a timeout.
+
+use std::error::Error;
+use std::time::Duration;
+
+use futures_util::StreamExt;
+use futures_util::stream::BoxStream;
+use guideway_model::Kind;
+use hyper::header::CONTENT_TYPE;
+use hyper::{Method, Request};
+use kube::config::{Config, Kubeconfig};
+use kube::core::WatchEvent;
+use serde_json::Value;
+use tokio::time::timeout;
+
+use crate::cache::Failure;
+use crate::{kubeconfig, metrics};
+
+const PROBE_TIMEOUT: Duration = Duration::from_secs(5);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
+
+#[derive(Clone)]
+pub(crate) struct Client {
+    inner: kube::Client,
+    source: String,
+}
+
+impl Client {
+    /// Makes no request. The error is a message for a condition.
+    pub(crate) fn new(source: &str, kubeconfig: &str) -> Result<Client, String> {
+        let checked = kubeconfig::minify(kubeconfig).map_err(|error| error.to_string())?;
+        // The parser's error could quote a credential.
+        let parsed: Kubeconfig =
+            serde_json::from_str(&checked).map_err(|_| "a field of the kubeconfig has the wrong type".to_owned())?;
+        let mut config = Config::try_from(parsed).map_err(|error| error.to_string())?;
+        // It would come from HTTPS_PROXY.
+        config.proxy_url = None;
+        config.default_retry = false;
+        config.connect_timeout = Some(PROBE_TIMEOUT);
+        Ok(Client {
+            inner: kube::Client::try_from(config).map_err(|error| error.to_string())?,
+            source: source.to_owned(),
+        })
+    }
+
+    pub(crate) async fn probe(&self) -> Result<(), Failure> {
+        let request = self.request("probe", "/version", None)?;
+        self.send(request, PROBE_TIMEOUT).await.map(drop)
+    }
+
+    pub(crate) async fn list(&self, path: &str) -> Result<Value, Failure> {
+        let request = self.request("list", path, None)?;
+        let text = self.send(request, REQUEST_TIMEOUT).await?;
+        serde_json::from_str(&text).map_err(|_| Failure::new("the response is not JSON"))
+    }
+
+    pub(crate) async fn patch(&self, path: &str, patch: &Value) -> Result<(), Failure> {
+        let request = self.request("patch", path, Some(patch))?;
+        self.send(request, REQUEST_TIMEOUT).await.map(drop)
+    }
+
+    pub(crate) async fn watch(
+        &self,
+        path: &str,
+    ) -> Result<BoxStream<'static, kube::Result<WatchEvent<Value>>>, Failure> {
+        let request = self.request("watch", path, None)?;
+        match timeout(REQUEST_TIMEOUT, Box::pin(self.inner.request_events::<Value>(request))).await {
+            Ok(events) => Ok(events?.boxed()),
+            Err(_) => Err(Failure::new("the request timed out")),
+        }
+    }
+
+    fn request(&self, verb: &'static str, path: &str, patch: Option<&Value>) -> Result<Request<Vec<u8>>, Failure> {
+        metrics::requests(&self.source, verb).increment(1);
+        let builder = Request::builder().uri(path);
+        let request = match patch {
+            Some(patch) => builder
+                .method(Method::PATCH)
+                .header(CONTENT_TYPE, "application/merge-patch+json")
+                .body(patch.to_string().into_bytes()),
+            None => builder.body(Vec::new()),
+        };
+        request.map_err(|error| Failure::new(&error.to_string()))
+    }
+
+    async fn send(&self, request: Request<Vec<u8>>, limit: Duration) -> Result<String, Failure> {
+        match timeout(limit, Box::pin(self.inner.request_text(request))).await {
+            Ok(response) => Ok(response?),
+            Err(_) => Err(Failure::new("the request timed out")),
+        }
+    }
+}
+
+/// The path of a kind's objects in one namespace, or in all for the empty name.
+pub(crate) fn collection(kind: Kind, version: &str, namespace: &str) -> String {
+    let info = kind.info();
+    let root = if info.group.is_empty() { "api" } else { "apis" };
+    let scope = if namespace.is_empty() { "" } else { "/namespaces/" };
+    format!(
+        "/{root}/{}{scope}{namespace}/{}",
+        info.api_version_as(version),
+        info.plural
+    )
+}
+
+impl Failure {
+    pub(crate) fn new(message: &str) -> Failure {
+        Failure {
+            code: None,
+            message: message.chars().take(500).collect(),
+        }
+    }
+}
+
+impl From<kube::Error> for Failure {
+    fn from(error: kube::Error) -> Failure {
+        if let kube::Error::Api(status) = &error {
+            return Failure {
+                code: Some(status.code),
+                ..Failure::new(&status.message)
+            };
+        }
+        // The innermost cause is the useful one, such as "Connection refused".
+        let mut cause: &dyn Error = &error;
+        while let Some(inner) = cause.source() {
+            cause = inner;
+        }
+        Failure::new(&cause.to_string())
+    }
+}

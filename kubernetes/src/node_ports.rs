@@ -1,0 +1,123 @@
+//! NodePort mode: EndpointSlices whose endpoints are the Kubernetes nodes.
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+
+use guideway_model::mirror::{SOURCE_LABEL, mirrored_uid};
+use guideway_model::resource::{
+    AddressType, EndpointConditions, EndpointPort, EndpointSlice, ExternalTrafficPolicy, IpFamily, Service,
+    SliceEndpoint, can_be_endpoint,
+};
+use serde_json::Value;
+
+use crate::remote::{items, text};
+
+const EXCLUDED: &str = "node.kubernetes.io/exclude-from-external-load-balancers";
+
+/// The most that an EndpointSlice may have.
+const SLICE_ENDPOINTS: usize = 1000;
+
+/// A Kubernetes node.
+#[derive(Debug)]
+pub(crate) struct Node {
+    pub(crate) name: String,
+    /// Internal addresses, then external ones; none if the node is not ready or is excluded from load balancers.
+    addresses: Vec<IpAddr>,
+}
+
+impl Node {
+    pub(crate) fn read(json: &Value) -> Node {
+        let status = &json["status"];
+        let mut conditions = items(&status["conditions"]).iter();
+        let is_ready = conditions.any(|condition| condition["type"] == "Ready" && condition["status"] == "True");
+        let is_eligible = is_ready && json["metadata"]["labels"][EXCLUDED].is_null();
+        let mut addresses: Vec<IpAddr> = Vec::new();
+        for wanted in ["InternalIP", "ExternalIP"] {
+            let entries = items(&status["addresses"])
+                .iter()
+                .filter(|entry| entry["type"] == wanted);
+            addresses.extend(entries.filter_map(|entry| text(&entry["address"]).parse::<IpAddr>().ok()));
+        }
+        addresses.retain(|address| is_eligible && can_be_endpoint(*address));
+        Node {
+            name: text(&json["metadata"]["name"]).to_owned(),
+            addresses,
+        }
+    }
+}
+
+/// The slices of a Service. With `externalTrafficPolicy: Local`, a node is an endpoint only while `pods` has one on it.
+pub(crate) fn slices(source: &str, service: &Service, nodes: &[&Node], pods: &[&EndpointSlice]) -> Vec<EndpointSlice> {
+    let spec = &service.spec;
+    let ports = spec
+        .ports
+        .iter()
+        .filter(|port| port.node_port != 0)
+        .map(|port| EndpointPort {
+            name: port.name.clone(),
+            protocol: port.protocol,
+            port: Some(port.node_port),
+            app_protocol: port.app_protocol.clone(),
+        });
+    let ports: Vec<EndpointPort> = ports.collect();
+    if ports.is_empty() {
+        return Vec::new();
+    }
+    let local = (spec.external_traffic_policy == Some(ExternalTrafficPolicy::Local)).then(|| by_node(pods));
+    // The primary family only, or each node would count twice.
+    let is_ipv4 = spec.ip_families.first() != Some(&IpFamily::IPv6);
+    let endpoints = nodes.iter().filter_map(|node| {
+        let address = node.addresses.iter().find(|address| address.is_ipv4() == is_ipv4)?;
+        let conditions = match &local {
+            Some(local) => *local.get(node.name.as_str())?,
+            None => EndpointConditions::default(),
+        };
+        Some(SliceEndpoint {
+            addresses: vec![address.to_string()],
+            conditions,
+            node_name: Some(node.name.clone()),
+            ..SliceEndpoint::default()
+        })
+    });
+    let endpoints: Vec<SliceEndpoint> = endpoints.collect();
+    let (address_type, family) = if is_ipv4 {
+        (AddressType::IPv4, "ipv4")
+    } else {
+        (AddressType::IPv6, "ipv6")
+    };
+    let chunks = endpoints.chunks(SLICE_ENDPOINTS).enumerate().map(|(index, endpoints)| {
+        let mut slice = EndpointSlice {
+            address_type,
+            endpoints: endpoints.to_vec(),
+            ports: ports.clone(),
+            ..EndpointSlice::default()
+        };
+        let (meta, owner) = (&mut slice.metadata, &service.metadata);
+        meta.name = format!("{}-nodeport-{family}-{index}", owner.name);
+        meta.namespace.clone_from(&owner.namespace);
+        meta.uid = mirrored_uid(source, &format!("{}.{}", meta.namespace, meta.name));
+        meta.labels.insert(SOURCE_LABEL.to_owned(), source.to_owned());
+        meta.labels
+            .insert(EndpointSlice::SERVICE_NAME_LABEL.to_owned(), owner.name.clone());
+        slice
+    });
+    chunks.collect()
+}
+
+/// For each node, the conditions of a ready pod, or else of a terminating pod that still serves.
+fn by_node<'a>(pods: &[&'a EndpointSlice]) -> BTreeMap<&'a str, EndpointConditions> {
+    let mut nodes = BTreeMap::new();
+    for &slice in pods {
+        for endpoint in &slice.endpoints {
+            let Some(node) = endpoint.node_name.as_deref() else {
+                continue;
+            };
+            if endpoint.conditions.is_ready() {
+                nodes.insert(node, EndpointConditions::default());
+            } else if endpoint.conditions.terminating == Some(true) && endpoint.conditions.is_serving() {
+                nodes.entry(node).or_insert(endpoint.conditions);
+            }
+        }
+    }
+    nodes
+}

@@ -1,0 +1,165 @@
+//! Sends status patches to Kubernetes. Each patch is a task; they are aborted with the writer, and the next leader repeats them.
+
+use std::collections::BTreeMap;
+
+use guideway_model::mirror::mirrored_from;
+use guideway_model::resource::KubernetesSource;
+use guideway_model::state::BUILT_IN_CLASS;
+use guideway_model::{Kind, ObjectKey, State};
+use serde_json::{Value, json};
+use tokio::task::JoinSet;
+
+use crate::cache::{Cache, Failure, WATCHED_KINDS};
+use crate::client::{Client, collection};
+use crate::remote::{Remote, object_key};
+use crate::selection::{Desired, Problem, Selection, check_class, covers};
+use crate::status::{self, Verdict};
+use crate::writer::Writer;
+
+/// Most patches in flight; the others wait in the queue, which has at most one for each object.
+const CONCURRENCY: usize = 4;
+
+/// What a status was computed from: the resourceVersions on both sides, and the problem.
+type Inputs = (String, Option<u64>, Option<Problem>);
+
+pub(crate) struct StatusWriter {
+    client: Client,
+    /// A status is computed again only when its inputs change. So a field that the API server drops causes no loop.
+    computed: BTreeMap<ObjectKey, Inputs>,
+    /// Path and body.
+    queue: BTreeMap<ObjectKey, (String, Value)>,
+    running: JoinSet<(ObjectKey, Result<(), Failure>)>,
+    failures: BTreeMap<ObjectKey, Failure>,
+}
+
+impl StatusWriter {
+    pub(crate) fn new(client: Client) -> StatusWriter {
+        StatusWriter {
+            client,
+            computed: BTreeMap::new(),
+            queue: BTreeMap::new(),
+            running: JoinSet::new(),
+            failures: BTreeMap::new(),
+        }
+    }
+
+    /// Queues a patch for each object whose status is out of date.
+    pub(crate) fn update(&mut self, source: &KubernetesSource, cache: &Cache, selection: &Selection, writer: &Writer) {
+        self.computed.retain(|key, _| cache.get(key).is_some());
+        self.queue.retain(|key, _| cache.get(key).is_some());
+        self.failures.retain(|key, _| cache.get(key).is_some());
+        let state = writer.state();
+        let kinds = WATCHED_KINDS
+            .into_iter()
+            .filter(|kind| kind.info().has_status && *kind != Kind::Namespace);
+        for remote in kinds.flat_map(|kind| cache.list(kind)) {
+            let class = check_class(remote);
+            let verdict = match &class {
+                _ if !covers(source, &remote.key.namespace) => None,
+                Some(Ok(())) => state
+                    .get(&object_key(Kind::GatewayClass, "", BUILT_IN_CLASS))
+                    .map(Verdict::Mirrored),
+                Some(Err(problem)) => Some(Verdict::Rejected(problem, None)),
+                None => verdict(source, &remote.key, selection, &state, writer),
+            };
+            if let Some(verdict) = verdict {
+                self.compute(remote, &verdict, selection, writer);
+            }
+        }
+        self.start();
+    }
+
+    fn compute(&mut self, remote: &Remote, verdict: &Verdict<'_>, selection: &Selection, writer: &Writer) {
+        let (key, version) = (&remote.key, remote.resource_version.clone());
+        let inputs = match verdict {
+            Verdict::Mirrored(stored) => (version, Some(stored.meta().resource_version), None),
+            Verdict::Rejected(problem, stored) => {
+                let stored = stored.map(|stored| stored.meta().resource_version);
+                (version, stored, Some(Problem::clone(problem)))
+            }
+            Verdict::NotOurs => (version, None, None),
+        };
+        if self.computed.get(key) == Some(&inputs) {
+            return;
+        }
+        self.computed.insert(key.clone(), inputs);
+        let Some(status) = status::patch(
+            remote,
+            verdict,
+            &|key| selection.objects.contains_key(key),
+            writer.now(),
+        ) else {
+            self.queue.remove(key);
+            self.failures.remove(key);
+            return;
+        };
+        let path = collection(key.kind, remote.version, &key.namespace);
+        let path = format!("{path}/{}/status?fieldManager=guideway", key.name);
+        // Lists are replaced whole, so the patch must fail if another controller has written meanwhile.
+        let body = json!({"metadata": {"resourceVersion": remote.resource_version}, "status": status});
+        self.queue.insert(key.clone(), (path, body));
+    }
+
+    fn start(&mut self) {
+        while self.running.len() < CONCURRENCY
+            && let Some((key, (path, body))) = self.queue.pop_first()
+        {
+            let client = self.client.clone();
+            self.running
+                .spawn(async move { (key, client.patch(&path, &body).await) });
+        }
+    }
+
+    /// Sends the queued patches. Returns when the set of failures has changed. Safe to cancel.
+    pub(crate) async fn drive(&mut self) {
+        while let Some(joined) = self.running.join_next().await {
+            self.start();
+            let Ok((key, result)) = joined else { continue };
+            let has_changed = match result {
+                // After a conflict the watch delivers the newer version.
+                Ok(()) | Err(Failure { code: Some(409), .. }) => self.failures.remove(&key).is_some(),
+                Err(failure) => self.failures.insert(key, failure).is_none(),
+            };
+            if has_changed {
+                return;
+            }
+        }
+        std::future::pending::<()>().await;
+    }
+
+    /// Makes the next update repeat the patches that failed. Returns whether there are any.
+    pub(crate) fn retry(&mut self) -> bool {
+        for key in self.failures.keys() {
+            self.computed.remove(key);
+        }
+        !self.failures.is_empty()
+    }
+
+    pub(crate) fn failures(&self) -> impl Iterator<Item = (&ObjectKey, &Failure)> {
+        self.failures.iter()
+    }
+}
+
+/// `None` while it is unknown.
+fn verdict<'a>(
+    source: &KubernetesSource,
+    key: &ObjectKey,
+    selection: &'a Selection,
+    state: &'a State,
+    writer: &'a Writer,
+) -> Option<Verdict<'a>> {
+    let name = source.metadata.name.as_str();
+    let stored = state
+        .get(key)
+        .filter(|stored| mirrored_from(stored.meta()) == Some(name));
+    match (selection.objects.get(key), writer.refusal(key)) {
+        (None, _) => Some(Verdict::NotOurs),
+        (Some(Desired::Keep), _) => None,
+        (Some(Desired::Reject(problem)), _) | (Some(Desired::Store(_)), Some(problem)) => {
+            Some(Verdict::Rejected(problem, stored))
+        }
+        (Some(Desired::Store(object)), None) => stored
+            .filter(|_| writer.is_stored(state, object))
+            .map(Verdict::Mirrored),
+    }
+}
