@@ -1,6 +1,6 @@
 # Start with `make demo` or `make test`. The targets are implemented in scripts/.
 
-.PHONY: demo demo-lab ui package check test test-upgrade soak chaos simulate bench bench-micro bench-failover bench-upgrade conformance generate deny
+.PHONY: demo demo-lab ui package check test test-kubernetes bench-kubernetes test-upgrade soak chaos simulate bench bench-micro bench-failover bench-upgrade conformance generate deny
 
 demo: ## Build, then start three nodes on 127.0.0.1-3 with demo endpoints, traffic and the dashboard
 	@scripts/demo.sh
@@ -19,6 +19,9 @@ check: ## Format, lints and unit tests: the quick check before a commit
 
 test: ## Install what the tests need and run all of them
 	@scripts/test.sh
+
+test-kubernetes: ## As root: test against a real Kubernetes control plane, installed with micromamba
+	@scripts/test-kubernetes.sh
 
 test-upgrade: ## Upgrade a real cluster from the previous release, built from git or named by PREVIOUS
 	@scripts/test-upgrade.sh
@@ -43,6 +46,9 @@ bench-failover: ## As root: measure floating address failover, beside keepalived
 
 bench-upgrade: ## Measure how long an in-place upgrade pauses 5 000 connections and 5 000 flows
 	@scripts/bench-upgrade.sh
+
+bench-kubernetes: ## As root: time an endpoint change from Kubernetes to all nodes; takes SERVICES, RUNS and GUIDEWAY_BINARY
+	@scripts/test-kubernetes.sh --bench
 
 conformance: ## Run the Gateway API's conformance suite and write its report to docs/conformance
 	@scripts/conformance.sh --report

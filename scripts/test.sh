@@ -38,7 +38,8 @@ declare -A programs=(
 list_only=
 [[ ${1:-} == --list ]] && list_only=yes
 left_out=()
-missing=()
+# `make test-kubernetes` runs the tests that need it.
+missing=(Kubernetes)
 
 # Debian keeps servers off the PATH of ordinary users, and PostgreSQL's in a folder for each version.
 have() {

@@ -29,6 +29,7 @@ pub mod healths;
 pub mod http;
 pub mod in_place;
 pub mod kubectl;
+pub mod kubernetes;
 pub mod lab;
 pub mod manifest;
 pub mod mariadb;

@@ -8,7 +8,7 @@ use std::path::PathBuf;
 use guideway_chaos_tests::repository::{self, Graph};
 
 /// Our crates that each of our crates may need directly.
-const MAY_SEE: [(&str, &[&str]); 17] = [
+const MAY_SEE: [(&str, &[&str]); 18] = [
     ("maglev", &[]),
     ("model", &["maglev"]),
     ("identity", &[]),
@@ -17,6 +17,7 @@ const MAY_SEE: [(&str, &[&str]); 17] = [
     ("dataplane", &["maglev", "model", "x509"]),
     ("health", &["model", "x509"]),
     ("vip", &["model"]),
+    ("kubernetes", &["model"]),
     ("duties", &["model"]),
     ("api", &["identity", "model"]),
     (
@@ -28,6 +29,7 @@ const MAY_SEE: [(&str, &[&str]); 17] = [
             "duties",
             "health",
             "identity",
+            "kubernetes",
             "maglev",
             "model",
             "vip",

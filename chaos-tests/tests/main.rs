@@ -36,6 +36,7 @@ mod in_place_upgrade_floating;
 mod in_place_upgrade_tls;
 mod key_rotation;
 mod kubectl;
+mod kubernetes;
 mod leader_loss;
 mod licenses;
 mod live_sessions;

@@ -248,6 +248,8 @@ pub enum Command {
         /// The same contents, encrypted with the active key.
         envelope: Blob,
     },
+    /// Writes objects that are mirrored from Kubernetes, and the status of their source. Needs cluster level 7.
+    Mirror(Box<crate::mirror::Mirror>),
     /// Raises the cluster level after an upgrade. From then on no node can go back to a binary that lacks this level.
     Finalize {
         /// The new level; one that is not higher than the current level changes nothing.

@@ -121,6 +121,7 @@ fn groups(kind: Kind) -> &'static [Group] {
         ],
         Kind::Drain => &[("spec", guideway::DRAIN)],
         Kind::ApiToken => &[("spec", guideway::API_TOKEN)],
+        Kind::KubernetesSource => &[("spec", guideway::KUBERNETES_SOURCE)],
         Kind::IpAddressPool => &[("spec", guideway::IP_ADDRESS_POOL)],
         Kind::FloatingAddress => &[("spec", guideway::FLOATING_ADDRESS)],
     }

@@ -64,6 +64,8 @@ pub enum Kind {
     ResourceQuota,
     /// guideway.dev/v1alpha1 ExposurePolicy
     ExposurePolicy,
+    /// guideway.dev/v1alpha1 KubernetesSource
+    KubernetesSource,
 }
 
 /// How the API names a kind.
@@ -414,6 +416,18 @@ const KINDS: &[KindInfo] = &[
         singular: "exposurepolicy",
         short_names: &[],
         namespaced: true,
+        has_status: false,
+    },
+    KindInfo {
+        kind: Kind::KubernetesSource,
+        group: "guideway.dev",
+        version: "v1alpha1",
+        accepted_versions: &[],
+        name: "KubernetesSource",
+        plural: "kubernetessources",
+        singular: "kubernetessource",
+        short_names: &[],
+        namespaced: false,
         has_status: false,
     },
 ];

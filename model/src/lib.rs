@@ -24,6 +24,7 @@ pub mod history;
 pub mod impact;
 pub mod kind;
 pub mod meta;
+pub mod mirror;
 pub mod naming;
 pub mod node;
 mod node_names;

@@ -14,6 +14,7 @@ use crate::meta::{self, ObjectMeta};
 use crate::outcome::Cause;
 use crate::resource::rules::{IMMUTABLE, Rules};
 use crate::resource::{
+    KubernetesSource,
     AnyPolicy, AnyRoute, ApiToken, Backend, BackendTlsPolicy, BackendTrafficPolicy, ClientTrafficPolicy, ClusterRole,
     ClusterRoleBinding, ConfigMap, Drain, EndpointSlice, Endpoints, ExposurePolicy, FloatingAddress, Gateway,
     GatewayClass, IpAddressPool, ListenerSet, Namespace, PolicyStatus, ReferenceGrant, ResourceQuota, Role,
@@ -91,6 +92,8 @@ pub enum Object {
     IpAddressPool(Arc<IpAddressPool>),
     /// guideway.dev/v1alpha1
     FloatingAddress(Arc<FloatingAddress>),
+    /// guideway.dev/v1alpha1
+    KubernetesSource(Arc<KubernetesSource>),
     /// core/v1
     Endpoints(Arc<Endpoints>),
     /// core/v1
@@ -148,6 +151,7 @@ impl Object {
             Object::ApiToken(_) => Kind::ApiToken,
             Object::IpAddressPool(_) => Kind::IpAddressPool,
             Object::FloatingAddress(_) => Kind::FloatingAddress,
+            Object::KubernetesSource(_) => Kind::KubernetesSource,
             Object::Endpoints(_) => Kind::Endpoints,
             Object::ResourceQuota(_) => Kind::ResourceQuota,
             Object::ExposurePolicy(_) => Kind::ExposurePolicy,

@@ -24,6 +24,7 @@ mod gateway_class;
 mod health_check;
 mod ip_address_pool;
 mod keepalive;
+mod kubernetes_source;
 mod listener;
 mod listener_set;
 mod namespace;
@@ -96,6 +97,9 @@ pub use self::health_check::{
 };
 pub use self::ip_address_pool::{Announce, IpAddressPool, IpAddressPoolSpec, IpAddressPoolStatus, PoolPurpose};
 pub use self::keepalive::TcpKeepalive;
+pub use self::kubernetes_source::{
+    KubeconfigSecretRef, KubernetesEndpoints, KubernetesSource, KubernetesSourceSpec, KubernetesSourceStatus,
+};
 pub use self::listener::{
     AllowedRoutes, Listener, ListenerTls, RouteGroupKind, RouteNamespaceScope, RouteNamespaces, TlsMode,
 };

@@ -83,7 +83,7 @@ pub fn decode_proposal(bytes: &[u8]) -> Result<Proposal, WireError> {
 }
 
 /// The names of the commands, as the wire has them.
-const COMMANDS: [&str; 31] = [
+const COMMANDS: [&str; 32] = [
     "InitCluster",
     "Create",
     "Replace",
@@ -112,6 +112,7 @@ const COMMANDS: [&str; 31] = [
     "ResealRevision",
     "Together",
     "ReportNames",
+    "Mirror",
     "Finalize",
     "ReportNonlocal",
     "ReportAddresses",
@@ -371,6 +372,13 @@ mod tests {
                 incarnation,
                 changes: changes_of_names(),
             },
+            Command::Mirror(Box::new(crate::mirror::Mirror {
+                source: "east".to_owned(),
+                uid: Uid("uid".to_owned()),
+                term: 3,
+                delete: vec![key(Kind::Service, "default", "s")],
+                ..Default::default()
+            })),
             Command::Finalize { level: 7 },
             Command::ReportNonlocal {
                 node,

@@ -13,6 +13,7 @@ mod exit;
 mod expose;
 mod get;
 mod history;
+mod kubernetes;
 mod maintenance;
 mod manifest;
 mod markdown;
@@ -98,6 +99,11 @@ enum Command {
     Status(StatusArgs),
     /// List and move floating addresses
     Address(AddressArgs),
+    /// Be the load balancer of a Kubernetes cluster
+    Kubernetes {
+        #[command(subcommand)]
+        task: kubernetes::Task,
+    },
     /// Print the BIRD or FRR configuration that announces the addresses of BGP pools
     BgpConfig(BgpConfigArgs),
     #[command(flatten)]
@@ -349,6 +355,7 @@ async fn execute(command: Command, parts: Arc<dyn Parts>) -> Result<(), Failure>
             })
         }
         Command::Address(args) => print(&address::execute(access(&args.server)?, args.task).await?),
+        Command::Kubernetes { task } => kubernetes::execute(task).await,
         Command::BgpConfig(args) => print(&bgp_config::print(access(&args.server)?, &args.bgp).await?),
         Command::Apply(args) => {
             let report = apply::execute(access(&args.server)?, &args.objects).await?;

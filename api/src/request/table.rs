@@ -7,6 +7,7 @@ mod age;
 mod cells;
 mod health;
 mod kinds;
+mod kubernetes;
 mod live;
 mod revisions;
 mod traffic;

@@ -218,6 +218,7 @@ impl WriteClass {
             | Command::CreateJoinToken { .. }
             | Command::RevokeJoinToken { .. }
             | Command::Admit { .. }
+            | Command::Mirror(_)
             | Command::Together(_) => WriteClass::Users,
             Command::ReportBinds { .. }
             | Command::ReportNonlocal { .. }

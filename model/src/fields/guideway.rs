@@ -170,3 +170,8 @@ pub(super) const IP_ADDRESS_POOL: &[Row] = &[
 pub(super) const FLOATING_ADDRESS: &[Row] = &[applies("", "moveTo")];
 
 pub(super) const EXPOSURE_POLICY: &[Row] = &[applies("", "ports addresses allowNodeAddresses hostnames")];
+
+pub(super) const KUBERNETES_SOURCE: &[Row] = &[
+    applies("", "endpoints namespaces"),
+    applies("kubeconfigSecretRef", "namespace name"),
+];

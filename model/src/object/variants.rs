@@ -27,6 +27,7 @@ macro_rules! for_each_variant {
             $crate::object::Object::ClusterRoleBinding($inner) => $body,
             $crate::object::Object::ApiToken($inner) => $body,
             $crate::object::Object::IpAddressPool($inner) => $body,
+            $crate::object::Object::KubernetesSource($inner) => $body,
             $crate::object::Object::FloatingAddress($inner) => $body,
             $crate::object::Object::Endpoints($inner) => $body,
             $crate::object::Object::ResourceQuota($inner) => $body,
@@ -73,6 +74,7 @@ macro_rules! for_each_pair {
             ) => $body,
             ($crate::object::Object::ApiToken($first), $crate::object::Object::ApiToken($second)) => $body,
             ($crate::object::Object::IpAddressPool($first), $crate::object::Object::IpAddressPool($second)) => $body,
+            ($crate::object::Object::KubernetesSource($first), $crate::object::Object::KubernetesSource($second)) => $body,
             ($crate::object::Object::FloatingAddress($first), $crate::object::Object::FloatingAddress($second)) => {
                 $body
             }
@@ -176,6 +178,10 @@ macro_rules! for_each_type {
                 type $inner = $crate::resource::ApiToken;
                 $body
             }
+            $crate::kind::Kind::KubernetesSource => {
+                type $inner = $crate::resource::KubernetesSource;
+                $body
+            }
             $crate::kind::Kind::IpAddressPool => {
                 type $inner = $crate::resource::IpAddressPool;
                 $body
@@ -235,6 +241,7 @@ impl_from_each! {
     ClusterRoleBinding
     ApiToken
     IpAddressPool
+    KubernetesSource
     FloatingAddress
     Endpoints
     ResourceQuota

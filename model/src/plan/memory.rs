@@ -232,6 +232,7 @@ impl Touched {
             | Object::RoleBinding(_)
             | Object::ClusterRoleBinding(_)
             | Object::IpAddressPool(_)
+            | Object::KubernetesSource(_)
             | Object::FloatingAddress(_)
             | Object::ResourceQuota(_)
             | Object::ExposurePolicy(_)

@@ -75,6 +75,9 @@ pub fn rules_of(name: &str, level: u32) -> Vec<PolicyRule> {
                     &["closedsessions", "trafficstats"],
                 ));
             }
+            if level >= State::KUBERNETES_SOURCES {
+                rules.push(rule(READ, &[OWN_GROUP], &["kubernetessources"]));
+            }
             if level >= State::TENANCY {
                 rules.push(rule(READ, &[""], &["resourcequotas"]));
                 rules.push(rule(READ, &[OWN_GROUP], &["exposurepolicies"]));
@@ -136,6 +139,7 @@ fn is_configuration(kind: Kind) -> bool {
         | Kind::ClusterRoleBinding
         | Kind::ApiToken
         | Kind::IpAddressPool
+        | Kind::KubernetesSource
         | Kind::ResourceQuota
         | Kind::ExposurePolicy
         | Kind::FloatingAddress => false,

@@ -1,5 +1,7 @@
 //! The transition function.
 
+mod mirror;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -30,6 +32,8 @@ const NAMESPACE_NAME_LABEL: &str = "kubernetes.io/metadata.name";
 enum Effect {
     Nothing,
     Member(NodeId),
+    /// One part of a command was refused, and the others were not.
+    Refused(Refusal),
     /// The object to answer with: stored, or deleted just now.
     Object(ObjectKey),
     Together(Vec<Effect>),
@@ -39,7 +43,7 @@ impl Effect {
     /// Adds the objects to answer with.
     fn wants(&self, wanted: &mut BTreeSet<ObjectKey>) {
         match self {
-            Effect::Nothing | Effect::Member(_) => {}
+            Effect::Nothing | Effect::Refused(_) | Effect::Member(_) => {}
             Effect::Object(key) => {
                 wanted.insert(key.clone());
             }
@@ -50,6 +54,7 @@ impl Effect {
     fn outcome(self, objects: &BTreeMap<ObjectKey, Object>) -> Outcome {
         match self {
             Effect::Nothing => Outcome::Done,
+            Effect::Refused(refusal) => Outcome::Refused(refusal),
             Effect::Member(id) => Outcome::NodeId(id),
             Effect::Object(key) => match objects.get(&key) {
                 Some(object) => Outcome::Object(Box::new(object.clone())),
@@ -120,6 +125,7 @@ impl State {
     /// Carries the command out. Every check comes before the first write, or what was written is taken back: a refusal leaves
     /// no trace.
     fn execute(&mut self, command: Command, batch: &mut Batch, events: &mut Events) -> Result<Effect, Refusal> {
+        self.admit_local(&command)?;
         match command {
             Command::InitCluster {
                 cluster,
@@ -146,6 +152,7 @@ impl State {
                 self.delete(batch, &key, expected, uid.as_ref())?;
                 Ok(Effect::Object(key))
             }
+            Command::Mirror(mirror) => self.mirror(batch, *mirror),
             Command::JoinNode { node } => {
                 let id = self.join_node(node)?;
                 events.members = true;
@@ -380,6 +387,7 @@ impl State {
     ) -> Result<(), Refusal> {
         self.admit_address_deletion(self.expect(key, expected, uid)?)?;
         check_not_built_in(key)?;
+        self.remove_mirrored(batch, key);
         self.check_monitoring_role(self.expect(key, expected, uid)?, None)?;
         if key.kind == Kind::Namespace {
             for content in self.contents_of(&key.name) {

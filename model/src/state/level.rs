@@ -140,6 +140,7 @@ impl Kind {
         match self {
             Kind::IpAddressPool | Kind::FloatingAddress => State::FLOATING_ADDRESSES,
             Kind::ResourceQuota | Kind::ExposurePolicy => State::TENANCY,
+            Kind::KubernetesSource => State::KUBERNETES_SOURCES,
             Kind::Endpoints => State::ENFORCED_SETTINGS,
             _ => State::OLDEST_LEVEL,
         }
@@ -182,6 +183,7 @@ impl Command {
                     .map(|finding| finding.cause.level())
                     .fold(State::OLDEST_LEVEL, u32::max)
             }
+            Command::Mirror(_) => State::KUBERNETES_SOURCES,
             Command::ReportAddresses { .. } => State::FLOATING_ADDRESSES,
             Command::Create { object, .. } | Command::Replace { object, .. } => object.level(),
             Command::Delete { key, .. } => key.kind.level(),

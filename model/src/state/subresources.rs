@@ -58,6 +58,7 @@ pub(super) fn with_fresh_status(mut object: Object) -> Object {
         Object::ClientTrafficPolicy(object) => Arc::make_mut(object).status = Default::default(),
         Object::BackendTrafficPolicy(object) => Arc::make_mut(object).status = Default::default(),
         Object::Backend(object) => Arc::make_mut(object).status = Default::default(),
+        Object::KubernetesSource(object) => Arc::make_mut(object).status = Default::default(),
         Object::IpAddressPool(object) => Arc::make_mut(object).status = Default::default(),
         Object::FloatingAddress(object) => Arc::make_mut(object).status = Default::default(),
         Object::ResourceQuota(object) => Arc::make_mut(object).status = Default::default(),
@@ -99,6 +100,9 @@ fn copy_status(from: &Object, to: &mut Object) {
         (Object::Backend(from), Object::Backend(to)) => Arc::make_mut(to).status.clone_from(&from.status),
         (Object::ResourceQuota(from), Object::ResourceQuota(to)) => Arc::make_mut(to).status.clone_from(&from.status),
         (Object::Drain(from), Object::Drain(to)) => Arc::make_mut(to).status.clone_from(&from.status),
+        (Object::KubernetesSource(from), Object::KubernetesSource(to)) => {
+            Arc::make_mut(to).status.clone_from(&from.status);
+        }
         (Object::IpAddressPool(from), Object::IpAddressPool(to)) => Arc::make_mut(to).status.clone_from(&from.status),
         (Object::FloatingAddress(from), Object::FloatingAddress(to)) => {
             Arc::make_mut(to).status.clone_from(&from.status);

@@ -9,6 +9,7 @@ mod invariants;
 mod levels;
 mod members;
 mod merged;
+mod mirror;
 mod names;
 mod objects;
 mod oracle;

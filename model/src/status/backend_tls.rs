@@ -132,6 +132,9 @@ fn accepted(
         let message = format!("{key} has no port named {section:?}");
         return Derived::fails(ACCEPTED, "TargetNotFound", message);
     }
+    if let Some(foreign) = super::policy::foreign_target(state, any, &key) {
+        return foreign;
+    }
     if let Some(rival) = rival(state, any, target) {
         return conflicted(&rival);
     }
@@ -193,7 +196,7 @@ fn look_up(state: &State, policy: &BackendTlsPolicy, sealer: Option<&dyn Sealer>
     let mut some = false;
     let mut faults = Vec::new();
     for reference in &validation.ca_certificate_refs {
-        match bundle(state, &policy.metadata.namespace, reference, sealer) {
+        match bundle(state, &policy.metadata, reference, sealer) {
             Ok(found) => {
                 some = true;
                 certificates.extend(found);
@@ -213,11 +216,11 @@ fn look_up(state: &State, policy: &BackendTlsPolicy, sealer: Option<&dyn Sealer>
 
 fn bundle(
     state: &State,
-    namespace: &str,
+    policy: &crate::meta::ObjectMeta,
     reference: &LocalObjectReference,
     sealer: Option<&dyn Sealer>,
 ) -> Result<Vec<Vec<u8>>, (&'static str, String)> {
-    let name = Name::new(namespace, &reference.name);
+    let name = Name::new(&policy.namespace, &reference.name);
     let kind = Kind::by_name(&reference.group, &reference.kind);
     let Some(kind) = kind.filter(|kind| matches!(kind, Kind::ConfigMap | Kind::Secret)) else {
         let message = format!(
@@ -230,6 +233,9 @@ fn bundle(
     };
     let key = name.key(kind);
     let invalid = |problem: String| ("InvalidCACertificateRef", format!("{key}: {problem}"));
+    if state.crosses_sources(&Name::of(policy).key(Kind::BackendTlsPolicy), &key) {
+        return Err(invalid(crate::mirror::OTHER_SOURCE.to_owned()));
+    }
     let object = state
         .get(&key)
         .ok_or_else(|| invalid(wording::NOT_FOUND.at(state).to_owned()))?;

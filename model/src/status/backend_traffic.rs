@@ -115,6 +115,9 @@ fn accepted(state: &State, policy: &AnyPolicy<'_>, target: &PolicyTarget) -> Der
         let message = format!("{key} has no {} named {section:?}", section_word(&key));
         return Derived::fails(ACCEPTED, "TargetNotFound", message);
     }
+    if let Some(foreign) = super::policy::foreign_target(state, policy, &key) {
+        return foreign;
+    }
     if let Some(rival) = rival(state, policy, target) {
         return conflicted(&rival);
     }

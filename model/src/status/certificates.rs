@@ -107,6 +107,9 @@ pub(super) fn look_up<'a>(
         );
         return Err(invalid(&problem));
     }
+    if state.crosses_sources(owner, &name.key(Kind::Secret)) {
+        return Err(invalid(crate::mirror::OTHER_SOURCE));
+    }
     let secret = secret(state, &name).ok_or_else(|| invalid("there is no such Secret"))?;
     match certificate::certificate_facts(secret) {
         Ok(_) => Ok(secret),

@@ -124,6 +124,7 @@ fn referent<'a>(
     };
     let key = name.key(kind);
     match state.get(&key) {
+        Some(_) if state.crosses_sources(own, &key) => Err(invalid(&key, crate::mirror::OTHER_SOURCE)),
         Some(object) => Ok((key, object)),
         None => Err(invalid(&key, wording::NOT_FOUND.at(state))),
     }

@@ -76,6 +76,9 @@ fn accepted(state: &State, policy: &AnyPolicy<'_>, target: &PolicyTarget) -> Opt
         let message = format!("{key} has no listener {section:?}");
         return Some(Derived::fails(ACCEPTED, "TargetNotFound", message));
     }
+    if let Some(foreign) = super::policy::foreign_target(state, policy, &key) {
+        return Some(foreign);
+    }
     if let Some(rival) = rival(state, policy, target) {
         return Some(conflicted(&rival));
     }

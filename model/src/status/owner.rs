@@ -117,6 +117,9 @@ fn not_allowed(state: &State, set: &ListenerSet, gateway: &Gateway) -> Option<St
     let from = namespaces.map(|namespaces| namespaces.from).unwrap_or_default();
     let own = &set.metadata.namespace;
     let name = Name::of(&gateway.metadata);
+    if crate::mirror::source_of(&set.metadata) != crate::mirror::source_of(&gateway.metadata) {
+        return Some(format!("Gateway {name}: {}", crate::mirror::OTHER_SOURCE));
+    }
     match from {
         ListenerNamespaceScope::All => None,
         ListenerNamespaceScope::Same if *own == gateway.metadata.namespace => None,

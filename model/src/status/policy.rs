@@ -8,6 +8,7 @@
 
 use super::condition::{ACCEPTED, Derived, Moment, RESOLVED_REFS, merge};
 use crate::kind::Kind;
+use crate::mirror::{OTHER_SOURCE, source_of};
 use crate::object::{Object, ObjectKey};
 use crate::resource::{AnyPolicy, ParentReference, PolicyAncestorStatus, PolicyStatus, PolicyTarget};
 use crate::state::index::{Name, target_key};
@@ -35,6 +36,12 @@ pub(crate) fn rival(state: &State, policy: &AnyPolicy<'_>, target: &PolicyTarget
     let found = winner(state, policy.kind, &key, target.section_name.as_deref())?;
     let own = Name::of(policy.metadata).key(policy.kind);
     Some(found.key()).filter(|found| *found != own)
+}
+
+/// That the target is from another source than the policy, if it is.
+pub(crate) fn foreign_target(state: &State, policy: &AnyPolicy<'_>, target: &ObjectKey) -> Option<Derived> {
+    let is_foreign = state.crosses_sources(&Name::of(policy.metadata).key(policy.kind), target);
+    is_foreign.then(|| Derived::fails(ACCEPTED, "TargetNotFound", format!("{target}: {OTHER_SOURCE}")))
 }
 
 /// That an older policy has the target.
@@ -98,7 +105,9 @@ pub(crate) fn as_ancestor(target: &PolicyTarget, namespace: &str) -> ParentRefer
 fn of_kind<'a>(state: &'a State, kind: Kind, target: &ObjectKey) -> impl Iterator<Item = &'a Object> {
     let policies = state.index().policies_of_target.iter_of(target);
     let keys = policies.filter(move |policy| policy.key.kind == kind);
+    let source = state.get(target).map(|target| source_of(target.meta()));
     keys.filter_map(|policy| state.get(&policy.key))
+        .filter(move |policy| source.is_none_or(|source| source_of(policy.meta()) == source))
 }
 
 /// The entries of a policy for a target.

@@ -17,6 +17,7 @@ use crate::cli::egress_policy::PolicyError;
 use crate::cli::expose::ExposeError;
 use crate::cli::get::GetError;
 use crate::cli::history::HistoryError;
+use crate::cli::kubernetes::ConnectError;
 use crate::cli::recover::RecoverCommandError;
 use crate::cli::selection::SelectionError;
 use crate::cli::sessions::SessionsError;
@@ -102,6 +103,8 @@ pub(super) enum Failure {
     #[error(transparent)]
     Bgp(#[from] BgpError),
     #[error(transparent)]
+    Connect(#[from] ConnectError),
+    #[error(transparent)]
     Apply(#[from] ApplyError),
     #[error(transparent)]
     History(#[from] HistoryError),
@@ -145,6 +148,8 @@ impl Failure {
             Failure::Tokens(TokensError::Request(_) | TokensError::NotFound { .. } | TokensError::NoRole(_)) => CLUSTER,
             Failure::Tokens(TokensError::Token(_) | TokensError::Output(_)) => FAILED,
             Failure::EgressPolicy(_) | Failure::Address(_) | Failure::Bgp(BgpError::Request(_)) => CLUSTER,
+            Failure::Connect(ConnectError::Request(_)) => CLUSTER,
+            Failure::Connect(_) => CONFIGURATION,
             Failure::Bgp(BgpError::NoPool) => FAILED,
             Failure::Bgp(_) => USAGE,
             Failure::Access(_) => CONFIGURATION,

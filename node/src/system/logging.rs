@@ -21,7 +21,10 @@ static HAS_ENDED: AtomicBool = AtomicBool::new(false);
 
 /// Starts the log for the whole process. A second start is an error and changes nothing.
 pub(crate) fn start(log: &Log) -> Result<(), TryInitError> {
-    let registry = tracing_subscriber::registry().with(log.level.clone());
+    // kube logs every failed request, which the source's conditions report. It also turns on rustls's logging of bad handshakes, with
+    // which any client could fill the log.
+    let silenced = ["kube_client", "rustls"].map(|target| (target, tracing::level_filters::LevelFilter::OFF));
+    let registry = tracing_subscriber::registry().with(log.level.clone().with_targets(silenced));
     match log.format {
         LogFormat::Json => registry
             .with(

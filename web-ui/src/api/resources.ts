@@ -47,6 +47,7 @@ export const resources = {
   auditRecord: own("AuditRecord", "auditrecords", false),
   drain: own("Drain", "drains", false),
   addressPool: own("IPAddressPool", "ipaddresspools", false),
+  kubernetesSource: own("KubernetesSource", "kubernetessources", false),
   floatingAddress: own("FloatingAddress", "floatingaddresses", false),
   backend: own("Backend", "backends"),
   backendTrafficPolicy: own("BackendTrafficPolicy", "backendtrafficpolicies"),

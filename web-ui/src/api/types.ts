@@ -13,6 +13,7 @@ export type EndpointHealth = Schemas["dev.guideway.v1alpha1.EndpointHealth"];
 export type AuditRecord = Schemas["dev.guideway.v1alpha1.AuditRecord"];
 export type Revision = Schemas["dev.guideway.v1alpha1.Revision"];
 export type Rollback = Schemas["dev.guideway.v1alpha1.Rollback"];
+export type KubernetesSource = Schemas["dev.guideway.v1alpha1.KubernetesSource"];
 export type FloatingAddress = Schemas["dev.guideway.v1alpha1.FloatingAddress"];
 export type Drain = Schemas["dev.guideway.v1alpha1.Drain"];
 export type Backend = Schemas["dev.guideway.v1alpha1.Backend"];

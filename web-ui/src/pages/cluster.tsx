@@ -4,6 +4,7 @@ import { ask } from "../api/http";
 import { collection, path, resources } from "../api/resources";
 import type { Drain, Node } from "../api/types";
 import { FloatingAddresses } from "../parts/addresses";
+import { KubernetesSources } from "../parts/kubernetes";
 import { Badge, Card, Empty, Fault, Loading, PageHead, Stat, Warnings } from "../parts/basics";
 import { Chart, Spark } from "../parts/chart";
 import { ActionDialog } from "../parts/dialog";
@@ -115,6 +116,7 @@ export function ClusterPage() {
             </Stat>
           </div>
           <FloatingAddresses />
+          <KubernetesSources />
           <Card title="Nodes" flush>
             <div className="table-box">
               <table className="table">

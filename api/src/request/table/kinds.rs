@@ -33,6 +33,7 @@ pub(super) fn columns(resource: &Resource) -> &'static [Column] {
         ("guideway.dev", "EndpointHealth") => live::ENDPOINT_HEALTH,
         ("guideway.dev", "FloatingAddress") => addresses::FLOATING_ADDRESS,
         ("guideway.dev", "IPAddressPool") => addresses::POOL,
+        ("guideway.dev", "KubernetesSource") => super::kubernetes::SOURCE,
         ("guideway.dev", "Node") => NODE,
         ("guideway.dev", "Pin") => live::PIN,
         ("guideway.dev", "Revision") => super::revisions::REVISION,

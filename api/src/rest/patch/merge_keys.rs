@@ -91,6 +91,7 @@ pub(crate) fn fields_of(resource: &Resource) -> &'static [Field] {
             | Kind::ClusterRoleBinding
             | Kind::ApiToken
             | Kind::IpAddressPool
+            | Kind::KubernetesSource
             | Kind::FloatingAddress
             | Kind::Endpoints
             | Kind::ResourceQuota

@@ -146,6 +146,11 @@ fn share(
     let (found, origin) = endpoints(state, route, &referent);
     let found = found.drained(state, route.kind == Kind::UdpRoute);
     let health = backend_traffic::health(state, route, &referent);
+    let node_port_check = match referent {
+        Referent::Service(service, _) => crate::mirror::node_port_check(service, health),
+        Referent::Backend(..) => None,
+    };
+    let health = node_port_check.as_ref().or(health);
     let settings = backend_traffic::settings(state, route, &referent);
     let proxy = settings.proxy.map(|proxy| proxy.version);
     let exclusion = health.and_then(|health| health.exclusion(proxy));
@@ -248,6 +253,8 @@ fn slices(state: &State, service: &Name) -> Vec<Arc<EndpointSlice>> {
         .map(|name| name.key(Kind::EndpointSlice))
         .chain([service.key(Kind::Endpoints)]);
     let mut slices = Vec::new();
+    let owner = service.key(Kind::Service);
+    let keys = keys.filter(|key| !state.crosses_sources(&owner, key));
     for key in keys {
         match state.get(&key) {
             Some(Object::EndpointSlice(slice)) => slices.push(Arc::clone(slice)),
