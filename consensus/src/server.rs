@@ -133,7 +133,10 @@ impl Consensus {
         tasks.spawn("format version", finalize::mark_data_directory(engine.clone()));
         tasks.spawn("snapshots", registration::snapshots(engine.clone()));
         tasks.spawn("measurement", registration::measure(engine.clone()));
-        tasks.spawn("supervisor", supervisor::supervise(engine.clone(), store, rebuilds, suspended));
+        tasks.spawn(
+            "supervisor",
+            supervisor::supervise(engine.clone(), store, rebuilds, suspended),
+        );
         let node = Node {
             engine,
             peer_address,

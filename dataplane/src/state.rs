@@ -1,10 +1,10 @@
 //! State that the workers and the control thread share.
 
-pub(crate) mod handover;
 pub(crate) mod affinity;
 pub(crate) mod descriptors;
 pub(crate) mod desired_pins;
 pub(crate) mod flows;
+pub(crate) mod handover;
 pub(crate) mod inspect;
 pub(crate) mod limits;
 pub(crate) mod schedulers;

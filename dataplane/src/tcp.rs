@@ -1,9 +1,9 @@
 //! TCP sessions of one worker, from accept to close.
 
-mod handover;
 mod accept;
 pub(crate) mod acceptor;
 mod connect;
+mod handover;
 mod interest;
 mod listing;
 mod pipe;

@@ -14,11 +14,10 @@ use crate::meta::{self, ObjectMeta};
 use crate::outcome::Cause;
 use crate::resource::rules::{IMMUTABLE, Rules};
 use crate::resource::{
-    KubernetesSource,
     AnyPolicy, AnyRoute, ApiToken, Backend, BackendTlsPolicy, BackendTrafficPolicy, ClientTrafficPolicy, ClusterRole,
     ClusterRoleBinding, ConfigMap, Drain, EndpointSlice, Endpoints, ExposurePolicy, FloatingAddress, Gateway,
-    GatewayClass, IpAddressPool, ListenerSet, Namespace, PolicyStatus, ReferenceGrant, ResourceQuota, Role,
-    RoleBinding, RouteStatus, Secret, Service, TcpRoute, TlsRoute, UdpRoute,
+    GatewayClass, IpAddressPool, KubernetesSource, ListenerSet, Namespace, PolicyStatus, ReferenceGrant, ResourceQuota,
+    Role, RoleBinding, RouteStatus, Secret, Service, TcpRoute, TlsRoute, UdpRoute,
 };
 use crate::validation::Faults;
 

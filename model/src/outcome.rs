@@ -1,5 +1,7 @@
 //! What applying a command gave. A refusal is data: every node computes the same one.
 
+mod display;
+
 use serde::{Deserialize, Serialize};
 
 use crate::node::NodeId;

@@ -333,7 +333,9 @@ pub fn main_with(parts: Arc<dyn Parts>) -> ExitCode {
 async fn execute(command: Command, parts: Arc<dyn Parts>) -> Result<(), Failure> {
     match command {
         Command::Upgrade(args) => print(&upgrade::execute(args).await?),
-        Command::Run(args) if args.handover => Ok(run::run_successor(&args.config.config, args.stop_with, parts).await?),
+        Command::Run(args) if args.handover => {
+            Ok(run::run_successor(&args.config.config, args.stop_with, parts).await?)
+        }
         Command::Run(args) => Ok(run::run(load(&args.config.config)?, args.stop_with, parts).await?),
         Command::Init(args) => init(args).await,
         Command::Join(args) => join(args).await,

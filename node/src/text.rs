@@ -3,7 +3,6 @@
 pub(crate) mod columns;
 pub(crate) mod duration;
 pub(crate) mod percent;
-pub(crate) mod refusal;
 pub(crate) mod shell;
 pub(crate) mod stdout;
 pub(crate) mod terminal;

@@ -85,7 +85,9 @@ fn status(node: &NodeView, state: &State) -> NodeStatus {
         plan_generation: figures.map(|figures| figures.plan_generation),
         active_generation: figures.map(|figures| figures.active_generation),
         prepared_generation: figures.and_then(|figures| figures.prepared_generation),
-        old_process_sessions: figures.map(|figures| figures.old_process_sessions).filter(|sessions| *sessions > 0),
+        old_process_sessions: figures
+            .map(|figures| figures.old_process_sessions)
+            .filter(|sessions| *sessions > 0),
         source_addresses: figures.map(|figures| figures.source_addresses.clone()),
         driver: driver.map(|driver| NodeDriver {
             name: driver.name.clone(),

@@ -54,7 +54,11 @@ impl Parts for UpgradeFault {
     fn upgrade_step(&self, step: &str) {
         if let Some((signal, _)) = self.0.split_once(':').filter(|(_, at)| *at == step) {
             let kill = format!("kill -s {signal} {}", std::process::id());
-            Command::new("sh").args(["-c", &kill]).stdin(Stdio::null()).status().ok();
+            Command::new("sh")
+                .args(["-c", &kill])
+                .stdin(Stdio::null())
+                .status()
+                .ok();
         }
     }
 }

@@ -19,7 +19,6 @@ use crate::identity::credentials::keyring::Keyring;
 use crate::identity::credentials::{Credentials, CredentialsError};
 use crate::identity::file::Identity;
 use crate::membership::join::{Founding, InitError, clear};
-use crate::raft::messages::describe_refusal;
 use crate::raft::shared::blocking;
 use crate::runtime::clock;
 use crate::runtime::raft_types::{LeaderId, LogId, Membership, SnapshotMeta, StoredMembership, Vote};
@@ -66,7 +65,7 @@ pub enum RestoreError {
         wanted: String,
     },
     /// The state does not take the node.
-    #[error("the restored state rejected the new node: {}", describe_refusal(.0))]
+    #[error("the restored state rejected the new node: {0}")]
     Refused(Box<Refusal>),
 }
 

@@ -14,7 +14,7 @@ use guideway_model::{NodeId, Outcome, wire};
 use hyper::StatusCode;
 
 use crate::config::audit::WriteErrand;
-use crate::raft::messages::{Beside, describe_refusal};
+use crate::raft::messages::Beside;
 use crate::raft::propose::{Handed, ProposeError};
 use crate::raft::shared::Engine;
 use crate::transport::authentication::{Caller, RemotePeer};
@@ -111,7 +111,7 @@ impl Engine {
             let committed = self.propose(&command).await;
             let done = match &committed {
                 Ok(committed) => match &committed.outcome {
-                    Outcome::Refused(refusal) => Err(describe_refusal(refusal)),
+                    Outcome::Refused(refusal) => Err(refusal.to_string()),
                     _ => Ok(((), Some(committed.index))),
                 },
                 Err(error) => Err(error.to_string()),

@@ -23,7 +23,7 @@ use crate::identity::credentials::directory::{self, IdentityDirectory};
 use crate::identity::credentials::keyring::StoredAuthorities;
 use crate::identity::credentials::{Credentials, CredentialsError, Names, certified};
 use crate::identity::file::Identity;
-use crate::raft::messages::{JOIN_TIMEOUT, JoinRequest, JoinResponse, describe_refusal};
+use crate::raft::messages::{JOIN_TIMEOUT, JoinRequest, JoinResponse};
 use crate::raft::shared::Raft;
 use crate::raft::shared::blocking;
 use crate::raft::state_machine::{Machine, SnapshotPressure};
@@ -50,7 +50,7 @@ pub enum InitError {
     #[error("the first command of a cluster must be InitCluster")]
     NotInitCluster,
     /// The state refused the command.
-    #[error("the new cluster's first command was rejected: {}", describe_refusal(.0))]
+    #[error("the new cluster's first command was rejected: {0}")]
     Refused(Box<Refusal>),
     /// The folder cannot be written.
     #[error("{path:?}: {source}")]
@@ -109,7 +109,7 @@ pub enum JoinError {
     #[error(transparent)]
     Credentials(#[from] CredentialsError),
     /// The cluster refused.
-    #[error("the cluster rejected the join request: {}", describe_refusal(.0))]
+    #[error("the cluster rejected the join request: {0}")]
     Refused(Box<Refusal>),
     /// The cluster could not decide.
     #[error("member {member} failed to commit the join request: {problem}")]

@@ -10,7 +10,6 @@ use guideway_model::Outcome;
 use guideway_model::command::Command;
 
 use crate::raft::disk_space::SAMPLE_INTERVAL;
-use crate::raft::messages::describe_refusal;
 use crate::raft::shared::{Engine, blocking};
 use crate::raft::status::StoreHealth;
 use crate::runtime::metrics;
@@ -38,7 +37,9 @@ pub(crate) async fn announce(engine: Arc<Engine>) {
             let record = now.state.node(engine.node_id());
             // An in-place upgrade keeps the incarnation, and may change the version and the addresses.
             record.map(|record| {
-                record.live && record.incarnation == Some(engine.config.incarnation) && record.facts == engine.config.facts
+                record.live
+                    && record.incarnation == Some(engine.config.incarnation)
+                    && record.facts == engine.config.facts
             })
         };
         match known {
@@ -99,7 +100,7 @@ async fn say_up(engine: &Engine) -> bool {
     match engine.propose(&up(engine)).await.map(|committed| committed.outcome) {
         Ok(Outcome::Refused(refusal)) => {
             tracing::error!(
-                reason = describe_refusal(&refusal),
+                reason = engine.named(&refusal),
                 "node registration rejected by the cluster"
             );
             // Each try is written to every log, and only somebody can change the answer.

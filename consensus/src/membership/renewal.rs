@@ -15,7 +15,6 @@ use guideway_model::{Outcome, digest};
 use rustls_pki_types::UnixTime;
 
 use crate::identity::credentials::CredentialsError;
-use crate::raft::messages::describe_refusal;
 use crate::raft::propose::ProposeError;
 use crate::raft::shared::{Engine, blocking};
 use crate::runtime::metrics;
@@ -108,7 +107,7 @@ impl Engine {
         };
         let committed = self.propose(&command).await?;
         match committed.outcome {
-            Outcome::Refused(refusal) => Err(RotateError::Refused(describe_refusal(&refusal))),
+            Outcome::Refused(refusal) => Err(RotateError::Refused(refusal.to_string())),
             _ => Ok(committed.index),
         }
     }

@@ -75,34 +75,3 @@ pub(crate) enum JoinResponse {
     /// The cluster could not decide.
     Undecided(String),
 }
-
-/// Why the state machine rejected a command, as text for errors and logs.
-pub(crate) fn describe_refusal(refusal: &Refusal) -> String {
-    match refusal {
-        Refusal::NotFound(key) => format!("{key} not found"),
-        Refusal::AlreadyExists(key) => format!("{key} already exists"),
-        Refusal::Conflict { key, .. } => format!("{key} was modified concurrently"),
-        Refusal::Invalid { key, causes } => {
-            let causes: Vec<String> = causes
-                .iter()
-                .map(|cause| format!("{}: {}", cause.field, cause.message))
-                .collect();
-            format!("{key} is invalid: {}", causes.join("; "))
-        }
-        Refusal::Forbidden { key, message } => format!("{key} is forbidden: {message}"),
-        Refusal::TooMany { what, limit } => format!("the limit of {limit} {what} is exceeded"),
-        Refusal::StaleIncarnation(node) => format!("the command comes from a stale incarnation of node {node}"),
-        Refusal::UnknownNode(node) => format!("node {node} is not a member"),
-        Refusal::AlreadyInitialised => "the cluster is already initialised".to_owned(),
-        Refusal::NodeNameTaken(name) => format!("the node name {name:?} is already in use"),
-        Refusal::JoinToken { id, fault } => format!("join token {id} {fault}"),
-        Refusal::LevelTooLow { needed, level } => {
-            format!("the command needs cluster level {needed}, but the cluster is at level {level}")
-        }
-        Refusal::Together { refusal, .. } => describe_refusal(refusal),
-        Refusal::NodeTooOld { name, version, needed } => {
-            format!("{name} runs Guideway {version}, which does not support cluster level {needed}")
-        }
-        Refusal::NodeNotLive(name) => format!("{name} is down"),
-    }
-}

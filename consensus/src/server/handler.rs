@@ -15,7 +15,7 @@ use serde::de::DeserializeOwned;
 use tokio::sync::watch;
 
 use crate::identity::file::Identity;
-use crate::raft::messages::{JoinRequest, JoinResponse, Pong, describe_refusal};
+use crate::raft::messages::{JoinRequest, JoinResponse, Pong};
 use crate::raft::shared::{Engine, Running, blocking};
 use crate::runtime::metrics;
 use crate::runtime::raft_types::Types;
@@ -128,7 +128,7 @@ impl Engine {
             let (given, index) = self.admit(joiner, question).await;
             let done = match &given {
                 JoinResponse::Given { .. } => Ok(((), index)),
-                JoinResponse::Refused(refusal) => Err(describe_refusal(refusal)),
+                JoinResponse::Refused(refusal) => Err(refusal.to_string()),
                 JoinResponse::Undecided(problem) => Err(problem.clone()),
             };
             place = Some(given);

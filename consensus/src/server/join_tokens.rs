@@ -8,7 +8,6 @@ use guideway_model::meta::UnixMillis;
 use guideway_model::{Outcome, Refusal, digest};
 use rustls_pki_types::UnixTime;
 
-use crate::raft::messages::describe_refusal;
 use crate::raft::propose::{Committed, ProposeError};
 use crate::server::Consensus;
 use crate::server::local_client::{Beside, BesideError};
@@ -20,7 +19,7 @@ pub enum InviteError {
     #[error(transparent)]
     Token(#[from] TokenError),
     /// The cluster does not take it.
-    #[error("failed to create a join token: {}; revoke unused tokens, or wait until they expire", describe_refusal(.0))]
+    #[error("failed to create a join token: {0}; revoke unused tokens, or wait until they expire")]
     Refused(Box<Refusal>),
     /// The cluster level has no tokens for several nodes.
     #[error(

@@ -74,7 +74,9 @@ macro_rules! for_each_pair {
             ) => $body,
             ($crate::object::Object::ApiToken($first), $crate::object::Object::ApiToken($second)) => $body,
             ($crate::object::Object::IpAddressPool($first), $crate::object::Object::IpAddressPool($second)) => $body,
-            ($crate::object::Object::KubernetesSource($first), $crate::object::Object::KubernetesSource($second)) => $body,
+            ($crate::object::Object::KubernetesSource($first), $crate::object::Object::KubernetesSource($second)) => {
+                $body
+            }
             ($crate::object::Object::FloatingAddress($first), $crate::object::Object::FloatingAddress($second)) => {
                 $body
             }

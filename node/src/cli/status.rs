@@ -76,7 +76,10 @@ impl Report {
         let mut text = columns::aligned(&rows, "");
         for node in &self.nodes {
             if let Some(sessions) = node.old_process_sessions {
-                text += &format!("TLS-terminated sessions in old processes of {}: {sessions}.\n", node.name);
+                text += &format!(
+                    "TLS-terminated sessions in old processes of {}: {sessions}.\n",
+                    node.name
+                );
             }
             // The better one needs no explanation.
             if let Some(driver) = node

@@ -21,7 +21,6 @@ use self::reports::Counted;
 use crate::rpc::{RpcClient, RpcRequest, RpcResponse};
 use crate::shared::node_name::node_name;
 use crate::telemetry::metrics::NodeMetrics;
-use crate::text::refusal::describe;
 
 /// Shortest pause between two looks, which is kept while something is awaited.
 const LOOK_INTERVAL: Duration = Duration::from_millis(100);
@@ -148,7 +147,7 @@ impl LeaderTask {
             Ok(Ok(committed)) => {
                 match committed.outcome {
                     Outcome::Refused(refusal) => {
-                        tracing::debug!(reason = %describe(&refusal), "leader proposal rejected");
+                        tracing::debug!(reason = %self.consensus.named(&refusal), "leader proposal rejected");
                     }
                     _ if is_pass_over => self.metrics.passed_over.increment(1),
                     _ => {}

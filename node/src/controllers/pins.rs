@@ -24,7 +24,6 @@ use tokio::sync::watch;
 use crate::shared::hooks::Parts;
 use crate::telemetry::metrics::NodeMetrics;
 use crate::text::duration;
-use crate::text::refusal::describe;
 
 /// Needs that are taken from the data plane in one step, and steps before other work has its turn.
 const STEP: usize = 16_384;
@@ -203,7 +202,7 @@ fn answer_of(consensus: &Consensus, committed: &Result<guideway_consensus::Commi
     match committed {
         Ok(committed) => match &committed.outcome {
             Outcome::Refused(refusal) => {
-                tracing::debug!(reason = %describe(refusal), "pin batch rejected; retrying");
+                tracing::debug!(reason = %consensus.named(refusal), "pin batch rejected; retrying");
                 Answer::Refused
             }
             Outcome::Done | Outcome::Object(_) | Outcome::NodeId(_) | Outcome::Together(_) => {

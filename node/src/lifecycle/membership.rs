@@ -18,7 +18,6 @@ use crate::client::{Access, AccessError, Client, RequestError};
 use crate::config::Config;
 use crate::lifecycle::node_info;
 use crate::shared::admin_kubeconfig::{ADMIN_KUBECONFIG, AdminError, administrator, write_private};
-use crate::text::refusal::describe;
 
 /// Why no cluster was made.
 #[derive(Debug, thiserror::Error)]
@@ -218,7 +217,7 @@ fn join_error(config: &Config, member: &str, error: consensus::JoinError) -> Joi
             Refusal::NodeNameTaken(name) => JoinError::NameTaken { member, name },
             other => JoinError::Member {
                 member,
-                problem: format!("the cluster rejected {}: {}", config.name, describe(&other)),
+                problem: format!("the cluster rejected {}: {other}", config.name),
             },
         },
         Cause::Unreachable { problem, .. } => JoinError::Member {

@@ -9,8 +9,6 @@ use guideway_consensus::Consensus;
 use guideway_model::{Command, Outcome};
 use metrics::Counter;
 
-use crate::text::refusal::describe;
-
 /// First wait after a report that was not committed; doubles up to [`MAX_BACKOFF`].
 const MIN_BACKOFF: Duration = Duration::from_millis(100);
 
@@ -76,7 +74,7 @@ impl Reporter {
             Ok(committed) => {
                 if let Outcome::Refused(refusal) = committed.outcome {
                     self.failed.increment(1);
-                    tracing::warn!(reason = %describe(&refusal), what, "report rejected by the cluster; retrying");
+                    tracing::warn!(reason = %self.consensus.named(&refusal), what, "report rejected by the cluster; retrying");
                     return None;
                 }
                 self.committed.increment(1);

@@ -113,7 +113,7 @@ impl Usage {
         if before == amount {
             return false;
         }
-        if amounts == [0; 5] {
+        if amounts == [0; 6] {
             self.of_object.remove(key);
         } else {
             self.of_object.insert(key.clone(), amounts);
