@@ -9,6 +9,7 @@ use guideway_model::plan::{
     Affinity, AffinityKind, Amplification, BackendSettings, ClientPrefix, ClientSettings, DatagramBounds,
     GuardSettings, Keepalive, ProxyIn, ProxyOut, ProxyVersion, Rate, Refusal, Replication, UdpSettings,
 };
+use guideway_model::resource::ForwardingMode;
 
 use crate::{accept, decode, object, reject};
 
@@ -168,6 +169,7 @@ fn every_field_of_a_backend_policy_reaches_the_data_plane() {
         }),
         max_connections: Some(50),
         max_waiting: 7,
+        forwarding: ForwardingMode::Proxy,
         udp: UdpSettings {
             idle_timeout: Some(Duration::from_secs(5)),
             one_way: false,

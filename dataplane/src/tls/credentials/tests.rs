@@ -48,7 +48,7 @@ fn plan(listener: &TlsListener) -> Plan {
         address: BindAddress::NodeDefault,
         port: 443,
     };
-    Plan::new(1, guideway_maglev::Seed([1; 16]), vec![Listener { socket, service }])
+    Plan::new(1, Seed([1; 16]), vec![Listener { socket, service }])
 }
 
 #[test]

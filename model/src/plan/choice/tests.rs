@@ -7,12 +7,13 @@ use crate::meta::Uid;
 use crate::plan::{PoolId, Upstream};
 
 const KINDS: [KeyKind; 3] = [KeyKind::Relayed, KeyKind::Flow, KeyKind::Client];
-const STANDINGS: [Standing; 5] = [
+const STANDINGS: [Standing; 6] = [
     Standing::Ready,
     Standing::Draining,
     Standing::Closing,
     Standing::Leaving,
     Standing::Down,
+    Standing::Standby,
 ];
 
 fn address(number: u8) -> SocketAddr {
@@ -130,16 +131,17 @@ fn hash_where(wanted: &[(&[u8], u8)]) -> u64 {
 
 #[test]
 fn a_pin_is_followed_where_its_endpoint_allows() {
-    use Standing::{Closing, Down, Draining, Leaving, Ready};
+    use Standing::{Closing, Down, Draining, Leaving, Ready, Standby};
     let hash = hash_where(&[(&[1, 2], 1)]);
     for kind in KINDS {
         for standing in STANDINGS {
             let pool = pool(&[1, 2]).standing_of(2, standing);
             let expected = match (kind, standing) {
                 (KeyKind::Flow, Ready | Draining) | (KeyKind::Client, Ready) => (2, Why::Pin),
-                (KeyKind::Relayed, Ready | Draining | Closing | Leaving | Down)
-                | (KeyKind::Flow, Closing | Leaving | Down)
-                | (KeyKind::Client, Draining | Closing | Leaving | Down) => (1, Why::Table),
+                // A standby endpoint keeps its pins only with `failback: Keep`, which this pool does not have.
+                (KeyKind::Relayed, Ready | Draining | Closing | Leaving | Down | Standby)
+                | (KeyKind::Flow, Closing | Leaving | Down | Standby)
+                | (KeyKind::Client, Draining | Closing | Leaving | Down | Standby) => (1, Why::Table),
             };
             let chosen = pool.chosen(kind, hash, Some(2));
             assert_eq!(chosen, Ok(expected), "{kind:?} pinned to one that is {standing:?}");
