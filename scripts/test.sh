@@ -104,6 +104,9 @@ lint_others() {
   scripts/ui.sh --check || return
   [[ -z $(lacking Python) ]] || return 0
   scripts/generated.sh --check || return
+  if have clang-19 || [[ $(id -u) -eq 0 ]]; then
+    scripts/bpf.sh --check || return
+  fi
   scripts/lint.py || [[ $? -eq 3 && $(id -u) -ne 0 ]]
 }
 

@@ -8,7 +8,7 @@ use std::path::PathBuf;
 use guideway_chaos_tests::repository::{self, Graph};
 
 /// Our crates that each of our crates may need directly.
-const MAY_SEE: [(&str, &[&str]); 18] = [
+const MAY_SEE: [(&str, &[&str]); 20] = [
     ("maglev", &[]),
     ("model", &["maglev"]),
     ("identity", &[]),
@@ -16,7 +16,9 @@ const MAY_SEE: [(&str, &[&str]); 18] = [
     ("consensus", &["identity", "model"]),
     ("dataplane", &["maglev", "model", "x509"]),
     ("health", &["model", "x509"]),
-    ("vip", &["model"]),
+    ("netlink", &[]),
+    ("vip", &["model", "netlink"]),
+    ("forwarding", &["model", "netlink"]),
     ("kubernetes", &["model"]),
     ("duties", &["model"]),
     ("api", &["identity", "model"]),
@@ -27,6 +29,7 @@ const MAY_SEE: [(&str, &[&str]); 18] = [
             "consensus",
             "dataplane",
             "duties",
+            "forwarding",
             "health",
             "identity",
             "kubernetes",
@@ -80,7 +83,7 @@ const LAYERS: [(&str, &str); 4] = [
 ];
 
 /// What a crate never reaches, through however many dependencies.
-const NEVER_REACHES: [(&str, &[&str]); 7] = [
+const NEVER_REACHES: [(&str, &[&str]); 8] = [
     (
         "maglev",
         &[
@@ -113,6 +116,7 @@ const NEVER_REACHES: [(&str, &[&str]); 7] = [
     ("dataplane", &["tokio", "hyper", "axum", "h2", "openraft", "sled"]),
     ("health", &["hyper", "axum", "h2", "openraft", "sled"]),
     ("vip", &["tokio", "hyper", "openraft", "sled", "tracing"]),
+    ("forwarding", &["tokio", "hyper", "openraft", "sled"]),
     ("api", &["openraft", "sled"]),
 ];
 
@@ -314,9 +318,9 @@ fn one_module_names_sled() {
 }
 
 #[test]
-fn only_the_data_plane_may_be_unsafe() {
+fn only_the_data_plane_and_the_forwarder_may_be_unsafe() {
     for member in Graph::load().members() {
-        if member.name == "guideway-dataplane" {
+        if matches!(member.name.as_str(), "guideway-dataplane" | "guideway-forwarding") {
             continue;
         }
         assert!(!member.roots.is_empty(), "{} has no root", member.name);

@@ -30,9 +30,11 @@ pub use crate::io::host;
 
 pub use crate::config::error::StartError;
 pub use crate::config::{AccessLogConfig, AccessLogTarget, Config, Driver};
+pub use crate::control::plane::ExternalReporter;
 pub use crate::control::plane::{Answer, DataPlane, Figures, Observer, ShutdownReport};
 pub use crate::core::close_reason::CloseReason;
 pub use crate::io::driver::Running;
 pub use crate::state::descriptors::open_descriptors;
+pub use crate::state::inspect::ExternalSessions;
 pub use crate::state::watch::{SessionEvent, SessionWatch, Watched};
 pub use crate::telemetry::traffic::external::{ExternalEvent, ExternalSession};

@@ -470,7 +470,7 @@ fn steer(pool: &Pool, hash: u64, first: First, shared: &Shared, now: Micros) -> 
 
 /// Says of an entry whether sessions pass it by, since this node does not reach it or its own have failed there; `None` if
 /// there is none such.
-fn avoided(pool: &Pool, shared: &Shared, now: Micros) -> Option<impl Fn(u16) -> bool> {
+pub(crate) fn avoided(pool: &Pool, shared: &Shared, now: Micros) -> Option<impl Fn(u16) -> bool> {
     let avoided = shared.avoided.load();
     let ejected = shared.ejections.of(&pool.id, now);
     if avoided.is_empty() && ejected.is_empty() {

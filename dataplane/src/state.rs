@@ -94,6 +94,7 @@ pub(crate) struct Shared {
     pub(crate) schedulers: Schedulers,
     pub(crate) guards: SharedLimits,
     pub(crate) watch: Watch,
+    pub(crate) external: std::sync::OnceLock<std::sync::Weak<dyn inspect::ExternalSessions>>,
     pub(crate) binds: Mutex<BTreeMap<SocketKey, BindResult>>,
     pub(crate) inbox: Inbox,
     pub(crate) idle_warnings: IdleWarnings,

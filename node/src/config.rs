@@ -49,6 +49,8 @@ pub struct Config {
     pub data: Data,
     /// Heartbeats of floating addresses.
     pub failover: Failover,
+    /// Slots of the flow table of kernel forwarding.
+    pub forwarding_max_flows: u32,
     /// How DNS names of endpoints are looked up.
     pub dns: Dns,
     /// Where session records go.
@@ -255,6 +257,7 @@ fn read(reader: &mut Reader<'_>) -> Option<Config> {
     let data = read_data(reader);
     let failover_port = reader.read(&keys::FAILOVER_PORT, value::port);
     let heartbeat_interval = reader.read(&keys::FAILOVER_INTERVAL, value::heartbeat_interval);
+    let forwarding_max_flows = reader.read(&keys::FORWARDING_MAX_FLOWS, value::forwarded_flows);
     let name_servers = reader.read(&keys::DNS_SERVERS, value::name_servers);
     let keep_names = reader.read(&keys::DNS_KEEP, value::keep_names);
     let access_target = reader.read(&keys::ACCESS_LOG_TO, value::access_log_target);
@@ -282,6 +285,7 @@ fn read(reader: &mut Reader<'_>) -> Option<Config> {
             port: failover_port?,
             heartbeat_interval: heartbeat_interval?,
         },
+        forwarding_max_flows: forwarding_max_flows?,
         dns: Dns {
             servers: name_servers?,
             keep: keep_names?,

@@ -5,6 +5,7 @@ pub(crate) mod change_log;
 pub(crate) mod diagnosis;
 pub(crate) mod drains;
 pub(crate) mod floating;
+pub(crate) mod forwarding;
 pub(crate) mod health;
 pub(crate) mod key_rotation;
 pub(crate) mod leader;

@@ -33,6 +33,7 @@ use tokio::task::{JoinError, JoinSet};
 
 use crate::controllers::floating::Floating;
 use crate::shared::data_plane::DataPlaneSlot;
+use crate::shared::forwarding::Forwarding;
 use crate::telemetry::exporter::ExporterError;
 use crate::telemetry::readiness::Readiness;
 
@@ -46,6 +47,7 @@ pub struct Node {
     consensus: Consensus,
     data_plane: Arc<DataPlane>,
     floating: Floating,
+    forwarding: Arc<Forwarding>,
     slot: DataPlaneSlot,
     readiness: Readiness,
     workers: Tasks,
@@ -94,6 +96,9 @@ pub enum StartError {
     /// The threads of floating addresses could not be started.
     #[error("failed to start the floating address threads: {0}")]
     Floating(io::Error),
+    /// Kernel forwarding could not be started, or not be taken over from the old process of an upgrade.
+    #[error("failed to start kernel forwarding: {0}")]
+    Forwarding(io::Error),
     /// The process is out of file descriptors.
     #[error("failed to set up a listening socket: {0}")]
     Socket(io::Error),

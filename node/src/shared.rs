@@ -3,5 +3,6 @@
 pub(crate) mod admin_kubeconfig;
 pub(crate) mod data_plane;
 pub(crate) mod egress;
+pub(crate) mod forwarding;
 pub mod hooks;
 pub(crate) mod node_name;

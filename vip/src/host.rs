@@ -6,6 +6,7 @@ use std::io;
 use std::net::IpAddr;
 
 use guideway_model::floating::{AddressProblem, ProblemKind};
+pub(crate) use guideway_netlink::LOOPBACK;
 use nix::net::if_::InterfaceFlags;
 use nix::sys::socket::LinkAddr;
 use rustix::thread::{CapabilitySet, capabilities};
@@ -15,9 +16,6 @@ use crate::core::Mac;
 
 /// `ARPHRD_ETHER`
 const ETHERNET: u16 = 1;
-
-/// The index of the loopback interface in every network namespace.
-pub(crate) const LOOPBACK: u32 = 1;
 
 /// The capabilities that floating addresses need and this process lacks. BGP needs only `CAP_NET_ADMIN`.
 pub fn missing_capabilities(layer2: bool) -> Vec<&'static str> {

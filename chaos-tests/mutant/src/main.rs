@@ -37,6 +37,7 @@ fn main() -> ExitCode {
         Ok("descriptors-kept") => Arc::new(DescriptorsKept::default()),
         Ok("every-node-owns") => Arc::new(EveryNodeOwns),
         Ok("no-node-owns") => Arc::new(NoNodeOwns),
+        Ok("replication-off") => Arc::new(ReplicationOff),
         part => {
             let problem =
                 format!("GUIDEWAY_FAULTY_PART is {part:?}: docs/correctness.md has the faulty parts there are");
@@ -164,5 +165,14 @@ struct NoNodeOwns;
 impl Parts for NoNodeOwns {
     fn assignments(&self, _assignments: Vec<Assignment>) -> Vec<Assignment> {
         Vec::new()
+    }
+}
+
+/// Each node keeps its forwarded flows to itself.
+struct ReplicationOff;
+
+impl Parts for ReplicationOff {
+    fn replicates_flows(&self) -> bool {
+        false
     }
 }

@@ -1,5 +1,6 @@
 //! The running data plane, as the node sees it.
 
+mod external;
 pub mod handover;
 mod sessions;
 mod traffic;
@@ -42,6 +43,7 @@ use crate::telemetry::metrics::node::NodeMetrics;
 use crate::telemetry::traffic::TrafficBoard;
 use crate::worker;
 
+pub use self::external::ExternalReporter;
 pub use self::sessions::Answer;
 
 /// Is told what changes in the data plane. Called from the data plane's control thread, one call at a time; a slow
@@ -325,6 +327,7 @@ fn share_with(config: Config, clock: Clock) -> Result<Shared, StartError> {
         suspects: Mutex::default(),
         ejections: Arc::default(),
         watch: Watch::default(),
+        external: std::sync::OnceLock::new(),
         affinity: Affinity::new(config.max_affinity_entries),
         guards: SharedLimits::new(config.max_sources),
         binds: Mutex::default(),

@@ -53,12 +53,22 @@ fn bound(listen: Listen, shared: bool) -> Result<OwnedFd, Errno> {
     }
     if listen.freebind {
         match listen.address {
-            SocketAddr::V4(_) => sockopt::set_ip_freebind(&socket, true)?,
+            SocketAddr::V4(_) => {
+                sockopt::set_ip_freebind(&socket, true)?;
+                // Lets accepted connections go on sending after a floating address has left the node. IPv6 does not check the source,
+                // and a process without the capability has no floating addresses.
+                let _unprivileged = set_transparent(&socket).is_err();
+            }
             SocketAddr::V6(_) => sockopt::set_ipv6_freebind(&socket, true)?,
         }
     }
     rustix::net::bind(&socket, &listen.address)?;
     Ok(socket)
+}
+
+/// `IP_TRANSPARENT`, which needs `CAP_NET_ADMIN` or `CAP_NET_RAW`.
+fn set_transparent(socket: &OwnedFd) -> std::io::Result<()> {
+    socket2::SockRef::from(socket).set_ip_transparent_v4(true)
 }
 
 /// Has the kernel keep a client out of the accept queue until it has said something, or has been silent for a second; or no

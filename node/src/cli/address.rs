@@ -25,7 +25,7 @@ const POLL: Duration = Duration::from_millis(50);
 pub(crate) enum Task {
     /// List floating addresses with their pool, users, owner and last move
     List,
-    /// Move a Layer2 address to another node; its TCP connections are reset
+    /// Move a Layer2 address to another node
     Move {
         /// Floating address to move
         address: IpAddr,

@@ -245,8 +245,8 @@ pub(crate) const FAILOVER_PORT: Key = Key {
     name: "failover.port",
     default: Some("7446"),
     rule: "a port from 1 to 65535",
-    meaning: "UDP port of the heartbeats that nodes broadcast on the interface of each Layer2 floating address. Use \
-        the same value on every node.",
+    meaning: "UDP port of the heartbeats that nodes broadcast on the interface of each Layer2 floating address, and of \
+        the records by which they replicate forwarded flows. Use the same value on every node.",
 };
 
 pub(crate) const FAILOVER_INTERVAL: Key = Key {
@@ -255,6 +255,15 @@ pub(crate) const FAILOVER_INTERVAL: Key = Key {
     rule: "a duration such as \"100ms\", from 20ms to 300ms",
     meaning: "Interval between failover heartbeats. An address fails over after its owner misses three. Use the \
         same value on every node.",
+};
+
+pub(crate) const FORWARDING_MAX_FLOWS: Key = Key {
+    name: "forwarding.max_flows",
+    default: Some("262144"),
+    rule: "an integer from 1024 to 16777216",
+    meaning: "Maximum number of flows that the kernel forwards, and of their affinity entries. Every node holds those of \
+        the whole cluster, so use the same value on all. The table takes about 390 bytes a flow, and is allocated when it is \
+        first needed. When it is full, new flows are dropped.",
 };
 
 pub(crate) const DNS_SERVERS: Key = Key {
@@ -367,6 +376,7 @@ pub(crate) const ALL: &[&Key] = &[
     &DATA_DRIVER,
     &FAILOVER_PORT,
     &FAILOVER_INTERVAL,
+    &FORWARDING_MAX_FLOWS,
     &DNS_SERVERS,
     &DNS_KEEP,
     &ACCESS_LOG_TO,

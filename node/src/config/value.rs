@@ -153,6 +153,10 @@ pub(super) fn flows(value: &DeValue<'_>) -> Option<u32> {
     number(value, 1, MOST_FLOWS)
 }
 
+pub(super) fn forwarded_flows(value: &DeValue<'_>) -> Option<u32> {
+    number(value, 1024, MOST_FLOWS)
+}
+
 pub(super) fn port(value: &DeValue<'_>) -> Option<u16> {
     u16::try_from(number(value, 1, u16::MAX.into())?).ok()
 }

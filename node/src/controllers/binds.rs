@@ -49,6 +49,7 @@ impl BindReporter {
         loop {
             self.changed.mark_unchanged();
             self.binds.refused.mark_unchanged();
+            self.binds.not_forwarded.mark_unchanged();
             let state = applied.borrow_and_update().state.clone();
             if let Some(command) = self.difference(&state, &mut locality) {
                 reporter.report(command).await;
@@ -58,6 +59,7 @@ impl BindReporter {
             tokio::select! {
                 changed = self.changed.changed() => if changed.is_err() { return },
                 Ok(()) = self.binds.refused.changed() => {}
+                Ok(()) = self.binds.not_forwarded.changed() => {}
                 changed = applied.changed() => if changed.is_err() { return },
                 _ = ticks.tick(), if !locality.known.is_empty() => locality.known.clear(),
             }

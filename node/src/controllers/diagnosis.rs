@@ -19,6 +19,7 @@ use tokio::time::MissedTickBehavior;
 
 use self::detector::Detector;
 use crate::controllers::planner::Loops;
+use crate::shared::forwarding::Forwarding;
 use crate::telemetry::metrics::NodeMetrics;
 
 /// Pause between two looks.
@@ -29,6 +30,7 @@ pub(crate) struct Diagnosis {
     pub(crate) consensus: Consensus,
     pub(crate) incarnation: Incarnation,
     pub(crate) data_plane: Arc<DataPlane>,
+    pub(crate) forwarding: Arc<Forwarding>,
     pub(crate) loops: watch::Receiver<Arc<Loops>>,
     pub(crate) metrics: NodeMetrics,
 }
@@ -51,17 +53,27 @@ impl Diagnosis {
         looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
             looks.tick().await;
+            let mut symptoms = self.data_plane.symptoms();
+            self.forwarding.add_symptoms(&mut symptoms);
             judge.look(
                 started.elapsed().as_secs(),
-                self.data_plane.symptoms(),
+                symptoms,
                 kernel::datagrams_without_socket(),
             );
             let loops = self.loops.borrow().findings();
-            self.metrics.findings(judge.count() + loops.len());
+            let forwarding = Arc::clone(&self.forwarding);
+            let forwarded = tokio::task::spawn_blocking(move || forwarding.forwarder.findings())
+                .await
+                .unwrap_or_default();
+            self.metrics
+                .findings(judge.count() + loops.len() + forwarded.values().map(Vec::len).sum::<usize>());
             let state = applied.borrow().state.clone();
             let mut found = judge.findings();
             for (subject, finding) in loops {
                 found.entry(subject).or_default().push(finding);
+            }
+            for (subject, findings) in forwarded {
+                found.entry(subject).or_default().extend(findings);
             }
             let own = self.consensus.node_id();
             let mut difference = state.findings_report(own, self.incarnation, &found);

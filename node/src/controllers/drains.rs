@@ -125,7 +125,7 @@ impl DrainTask {
             let mut found = Vec::new();
             // What a thread did not tell in time the next look finds.
             data_plane.visit_sessions(|row| {
-                if which.means(row.id.protocol, row.endpoint) {
+                if which.means(row.id, row.endpoint) {
                     found.push(row.id);
                 }
             });

@@ -80,11 +80,15 @@ impl Floating {
         })
     }
 
+    pub(crate) fn view(&self) -> watch::Receiver<View> {
+        self.view.clone()
+    }
+
     pub(crate) fn announcer(&self) -> &Announcer {
         &self.announcer
     }
 
-    /// Hands the addresses to other nodes and resets their connections. The tasks must still run.
+    /// Hands the addresses to other nodes, and resets the connections that cannot go on. The tasks must still run.
     pub(crate) async fn leave(&mut self, slot: &DataPlaneSlot) {
         self.stopping.send_replace(true);
         if self.view.borrow().reports.is_empty() {
@@ -94,7 +98,8 @@ impl Floating {
         if tokio::time::timeout(HANDOVER_DEADLINE, left).await.is_err() {
             tracing::warn!("floating address handover timed out; the addresses fail over when this node has stopped");
         }
-        let addresses = stranded::addresses(self.node, &self.view.borrow(), true);
+        let view = self.view.borrow().clone();
+        let addresses = stranded::without_second_chance(slot, &view, stranded::addresses(self.node, &view, true)).await;
         stranded::close_connections(slot, addresses).await;
     }
 }

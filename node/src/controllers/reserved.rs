@@ -19,6 +19,7 @@ use tokio::sync::watch;
 
 use crate::config::Config;
 use crate::shared::egress::chosen_for;
+use crate::shared::forwarding::{Forwarding, proxied_ports};
 use crate::shared::hooks::Parts;
 
 /// File descriptors that listeners leave to the store, peers and the API; half of the limit if that is less.
@@ -32,6 +33,7 @@ pub(crate) struct ListenerFilter {
     config: Config,
     applied: watch::Receiver<Applied>,
     data_plane: Arc<DataPlane>,
+    forwarding: Arc<Forwarding>,
     next: Arc<dyn Parts>,
     refused: watch::Sender<Refused>,
 }
@@ -41,15 +43,15 @@ pub(crate) struct ListenerFilter {
 pub(crate) struct Binds {
     data_plane: Arc<DataPlane>,
     pub(crate) refused: watch::Receiver<Refused>,
+    pub(crate) not_forwarded: watch::Receiver<Refused>,
 }
 
 impl Binds {
     pub(crate) fn all(&self) -> BTreeMap<SocketKey, BindResult> {
         let mut binds = self.data_plane.binds();
-        let refused = self.refused.borrow();
+        let (not_forwarded, refused) = (self.not_forwarded.borrow(), self.refused.borrow());
         binds.extend(
-            refused
-                .iter()
+            (not_forwarded.iter().chain(refused.iter()))
                 .map(|(socket, failure)| (*socket, BindResult::Failed(failure.clone()))),
         );
         binds
@@ -67,13 +69,14 @@ impl ListenerFilter {
     pub(crate) fn new(
         config: &Config,
         applied: watch::Receiver<Applied>,
-        data_plane: Arc<DataPlane>,
+        (data_plane, forwarding): (Arc<DataPlane>, Arc<Forwarding>),
         next: Arc<dyn Parts>,
     ) -> ListenerFilter {
         ListenerFilter {
             config: config.clone(),
             applied,
             data_plane,
+            forwarding,
             next,
             refused: watch::Sender::default(),
         }
@@ -83,6 +86,7 @@ impl ListenerFilter {
         Binds {
             data_plane: self.data_plane.clone(),
             refused: self.refused.subscribe(),
+            not_forwarded: self.forwarding.failures.subscribe(),
         }
     }
 
@@ -182,7 +186,7 @@ impl ListenerFilter {
                 .address
                 .resolve(self.config.data.address)
                 .map_or(2, |_| 1);
-            threads * addresses * listener.ports().len() as u64
+            threads * addresses * proxied_ports(listener) as u64
         };
         let mut sockets: Vec<(SocketKey, u64)> = plan
             .listeners
@@ -224,7 +228,7 @@ impl Parts for ListenerFilter {
             *known = refused;
             has_changed
         });
-        self.next.serve(plan)
+        self.forwarding.apply(self.next.serve(plan), &self.data_plane)
     }
 }
 

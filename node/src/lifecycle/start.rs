@@ -19,7 +19,7 @@ use tokio::task::JoinSet;
 use uuid::Uuid;
 
 use super::upgrade::take_over::Predecessor;
-use super::upgrade::{API_SOCKET, METRICS_SOCKET, PEER_SOCKET};
+use super::upgrade::{API_SOCKET, FORWARDING, METRICS_SOCKET, PEER_SOCKET};
 use super::{Node, StartError, TakeOverError, Tasks, api};
 use crate::config::{AccessLogTarget, AuditTarget, Config};
 use crate::controllers::binds::BindReporter;
@@ -27,6 +27,7 @@ use crate::controllers::change_log;
 use crate::controllers::diagnosis::Diagnosis;
 use crate::controllers::drains::DrainTask;
 use crate::controllers::floating::{Floating, Sources};
+use crate::controllers::forwarding;
 use crate::controllers::health::HealthTask;
 use crate::controllers::key_rotation;
 use crate::controllers::leader::LeaderTask;
@@ -40,6 +41,7 @@ use crate::lifecycle::api_backend::ConsensusCluster;
 use crate::lifecycle::node_info;
 use crate::rpc::{RpcClient, RpcServer};
 use crate::shared::data_plane::DataPlaneSlot;
+use crate::shared::forwarding::Forwarding;
 use crate::shared::hooks::Parts;
 use crate::system::old_processes;
 use crate::telemetry::exporter;
@@ -134,7 +136,10 @@ impl Node {
             data_plane: data_plane.clone(),
             parts: parts.clone(),
         }));
-        let filter = ListenerFilter::new(config, consensus.watch(), data_plane.clone(), parts.clone());
+        let forwarding = start_forwarding(config, (&consensus, &data_plane), &*parts, predecessor.as_deref_mut())?;
+        slot.set_forwarding(forwarding.clone());
+        let planes = (data_plane.clone(), forwarding.clone());
+        let filter = ListenerFilter::new(config, consensus.watch(), planes, parts.clone());
         let binds = filter.binds();
         let api_addresses = watch::Sender::default();
         let start_floating = |inherited: Option<guideway_vip::Handover>, workers: &mut Tasks| {
@@ -188,7 +193,28 @@ impl Node {
             import.adopt();
             serving.send_replace(true);
             predecessor.confirm();
+            let (own, view) = (forwarding.clone(), floating.view().borrow().clone());
+            let cluster = forwarding::cluster(
+                &consensus.watch().borrow().state,
+                consensus.node_id(),
+                &view,
+                &[].into(),
+            );
+            let activate = move || {
+                own.forwarder.set_cluster(cluster);
+                own.forwarder.activate();
+            };
+            tokio::task::spawn_blocking(activate)
+                .await
+                .map_err(|error| StartError::Forwarding(error.into()))?;
         }
+        servers.spawn(forwarding::follow(
+            consensus.clone(),
+            forwarding.clone(),
+            slot.clone(),
+            floating.view(),
+        ));
+        servers.spawn(forwarding::replication::run(consensus.clone(), forwarding.clone()));
         workers.spawn(change_log::run(consensus.watch(), readiness.clone()));
         let reporter = BindReporter {
             consensus: consensus.clone(),
@@ -199,6 +225,7 @@ impl Node {
         };
         workers.running.spawn(reporter.run(workers.stop.subscribe()));
         let diagnosis = Diagnosis {
+            forwarding: forwarding.clone(),
             loops,
             consensus: consensus.clone(),
             incarnation,
@@ -269,6 +296,7 @@ impl Node {
             consensus,
             data_plane,
             floating,
+            forwarding,
             slot,
             readiness,
             workers,
@@ -278,6 +306,26 @@ impl Node {
             sockets,
         })
     }
+}
+
+/// The program is loaded with the first plan. In an upgrade it is attached only after the commit.
+fn start_forwarding(
+    config: &Config,
+    (consensus, data_plane): (&Consensus, &DataPlane),
+    parts: &dyn Parts,
+    predecessor: Option<&mut Predecessor<'_>>,
+) -> Result<Arc<Forwarding>, StartError> {
+    let node = consensus.node_id();
+    let settings = forwarding::forwarder_config(config, node, parts.replicates_flows());
+    let started = Forwarding::start(settings, data_plane).map_err(StartError::Forwarding)?;
+    if let Some(mut section) = predecessor.and_then(|predecessor| predecessor.sections.take(FORWARDING)) {
+        let taken = started.forwarder.take_over(&section.payload, section.descriptors.pop());
+        taken.map_err(StartError::Forwarding)?;
+    }
+    let state = consensus.watch().borrow().state.clone();
+    let cluster = forwarding::cluster(&state, node, &guideway_vip::View::default(), &[].into());
+    started.forwarder.set_cluster(cluster);
+    Ok(started)
 }
 
 impl Tasks {

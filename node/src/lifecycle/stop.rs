@@ -46,7 +46,12 @@ impl Node {
         let resigned = log_transfer(&self.consensus, self.consensus.resign());
         let (drained, ()) = tokio::join!(drain(self.data_plane, deadline), resigned);
         // Removing addresses may wait for the kernel.
-        if let Err(error) = tokio::task::spawn_blocking(move || drop(self.floating)).await {
+        let release = move || {
+            drop(self.floating);
+            // Only now: without the program, the host's stack would reset forwarded connections on an address that it still has.
+            self.forwarding.forwarder.stop();
+        };
+        if let Err(error) = tokio::task::spawn_blocking(release).await {
             tracing::warn!(%error, "failed to remove floating addresses; they expire with their leases");
         }
         self.servers.end(SERVERS_DEADLINE, "servers").await;

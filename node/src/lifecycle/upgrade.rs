@@ -33,3 +33,4 @@ pub(super) const METRICS_SOCKET: &str = "metrics.listen";
 pub(super) const PEER_SOCKET: &str = "peer.listen";
 pub(super) const CONTROL_SOCKET: &str = "control";
 const FLOATING_ADDRESSES: &str = "floating-addresses";
+pub(super) const FORWARDING: &str = "forwarding";

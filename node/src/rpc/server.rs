@@ -11,6 +11,7 @@ use futures_util::future::BoxFuture;
 use guideway_api::AuditLog;
 use guideway_api::ports::AuditQuery;
 use guideway_dataplane::{CloseReason, DataPlane};
+use guideway_forwarding::Forwarder;
 use guideway_model::health::{Met, Watched};
 use guideway_model::impact::{Comparison, Deadlines, EffectCounts};
 use guideway_model::node::Protocol;
@@ -57,6 +58,13 @@ impl RpcServer {
     pub(crate) fn answer(&self, question: Bytes) -> BoxFuture<'static, Bytes> {
         let answerer = self.clone();
         async move {
+            if Forwarder::is_request(&question) {
+                let response = answerer
+                    .slot
+                    .block_on_forwarder(move |forwarder| forwarder.answer(&question))
+                    .await;
+                return response.flatten().map(Bytes::from).unwrap_or_default();
+            }
             let bytes = match serde_json::from_slice(&question) {
                 Ok(RpcRequest::Session {
                     incarnation,
@@ -121,7 +129,7 @@ impl RpcServer {
             RpcRequest::Close { .. } => Some(RpcResponse::Closed(0)),
             RpcRequest::Count { endpoints } => {
                 let gone = self.slot.state()?.addresses_not_held_by(self.slot.node()?);
-                count(data_plane, &endpoints, gone)
+                count(data_plane, &endpoints, gone, self.slot.forwarded_sessions())
             }
             RpcRequest::Deeds => Some(RpcResponse::Deeds(self.deeds.kept())),
             // No data plane is needed for it.
@@ -168,7 +176,16 @@ impl RpcServer {
         let after = plan::compile(&tried, Some(&before));
         let deadlines = Deadlines::new(&state, &tried);
         let comparison = Comparison::new(&before, &after).with_deadlines(deadlines, self.slot.node()?);
-        let leaving = data_plane.sessions_at(state.addresses_leaving(&tried, self.slot.node()?));
+        let mut leaving = state.addresses_leaving(&tried, self.slot.node()?);
+        if self
+            .slot
+            .forwarding()
+            .is_some_and(|forwarding| forwarding.forwarder.has_second_chance())
+        {
+            // Their connections go on, unless the address is given up.
+            leaving.retain(|address| !tried.is_announced(*address));
+        }
+        let leaving = data_plane.sessions_at(leaving);
         let reset = leaving
             .found
             .iter()
@@ -196,7 +213,12 @@ fn close(data_plane: &DataPlane, ids: &[LocalSessionId]) -> Option<RpcResponse> 
 }
 
 /// `all` leaves out the UDP flows on addresses that are `gone` from this node: they only keep their pins until they expire.
-fn count(data_plane: &DataPlane, endpoints: &[SocketAddr], gone: BTreeSet<IpAddr>) -> Option<RpcResponse> {
+fn count(
+    data_plane: &DataPlane,
+    endpoints: &[SocketAddr],
+    gone: BTreeSet<IpAddr>,
+    forwarded: u64,
+) -> Option<RpcResponse> {
     let answer = data_plane.count_at(endpoints);
     let stranded = data_plane.sessions_at(gone);
     let flows = stranded
@@ -205,7 +227,7 @@ fn count(data_plane: &DataPlane, endpoints: &[SocketAddr], gone: BTreeSet<IpAddr
         .filter(|row| row.id.protocol == Protocol::Udp)
         .count();
     (answer.silent + stranded.silent == 0).then(|| RpcResponse::Count {
-        all: data_plane.figures().sessions.saturating_sub(flows as u64),
+        all: data_plane.figures().sessions.saturating_sub(flows as u64) + forwarded,
         at: answer.found.into_iter().collect(),
     })
 }

@@ -5,6 +5,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use guideway_dataplane::DataPlane;
+use guideway_forwarding::Forwarder;
 use guideway_health::Prober;
 use guideway_model::node::{DriverFacts, NodeFigures, NodeId};
 use guideway_model::state::Applied;
@@ -12,6 +13,7 @@ use guideway_model::{Plan, State};
 use tokio::sync::{Semaphore, watch};
 
 use crate::shared::egress;
+use crate::shared::forwarding::Forwarding;
 use crate::text::duration;
 
 /// Calls at once that block on the data plane; more wait.
@@ -35,6 +37,7 @@ struct Sources {
     planned: u64,
     data_plane: Option<Arc<DataPlane>>,
     prober: Option<Prober>,
+    forwarding: Option<Arc<Forwarding>>,
     /// `data.source_addresses`
     source_addresses: Vec<IpAddr>,
 }
@@ -64,6 +67,32 @@ impl DataPlaneSlot {
     /// From now on sessions and generation are those of `data_plane`.
     pub(crate) fn fill(&self, data_plane: Arc<DataPlane>) {
         self.sources().data_plane = Some(data_plane);
+    }
+
+    pub(crate) fn set_forwarding(&self, forwarding: Arc<Forwarding>) {
+        self.sources().forwarding = Some(forwarding);
+    }
+
+    /// Kernel forwarding, once it has started. It outlasts the data plane.
+    pub(crate) fn forwarding(&self) -> Option<Arc<Forwarding>> {
+        self.sources().forwarding.clone()
+    }
+
+    /// Calls the forwarder on a blocking thread: it is locked while it loads its program.
+    pub(crate) async fn block_on_forwarder<T: Send + 'static>(
+        &self,
+        work: impl FnOnce(&Forwarder) -> T + Send + 'static,
+    ) -> Option<T> {
+        let forwarding = self.forwarding()?;
+        tokio::task::spawn_blocking(move || work(&forwarding.forwarder))
+            .await
+            .ok()
+    }
+
+    /// The sessions that the kernel forwards for this node. Does not block.
+    pub(crate) fn forwarded_sessions(&self) -> u64 {
+        self.forwarding()
+            .map_or(0, |forwarding| forwarding.forwarder.session_count())
     }
 
     /// From now on endpoints are probed by `prober`.
@@ -140,6 +169,7 @@ impl DataPlaneSlot {
         };
         // The kernel is asked, and meanwhile nobody waits for the sources.
         let source_addresses = egress::source_addresses(&configured, plan.as_deref());
+        let forwarded = self.forwarded_sessions();
         let sources = self.sources();
         let traffic = sources.data_plane.as_ref().map(|data_plane| data_plane.figures());
         let traffic = traffic.unwrap_or_default();
@@ -152,7 +182,7 @@ impl DataPlaneSlot {
             old_process_sessions: 0,
             source_addresses,
             applied_index: applied.index,
-            sessions: traffic.sessions,
+            sessions: traffic.sessions + forwarded,
             plan_generation: traffic.generation,
             active_generation: applied.state.active_generation(),
             prepared_generation: applied.state.prepared_generation(),

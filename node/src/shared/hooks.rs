@@ -31,6 +31,11 @@ pub trait Parts: Send + Sync {
     /// The new process of an in-place upgrade has reached a step before the commit.
     fn upgrade_step(&self, _step: &str) {}
 
+    /// Whether forwarded flows are sent to the other nodes.
+    fn replicates_flows(&self) -> bool {
+        true
+    }
+
     /// An entry of the log, on its way to the state.
     fn entry(&self, proposal: Proposal) -> Proposal {
         proposal

@@ -18,6 +18,7 @@ pub(crate) fn metrics_page() -> String {
     metrics::with_local_recorder(&described, || {
         guideway_api::describe_metrics();
         guideway_consensus::describe_metrics();
+        guideway_forwarding::metrics::describe_metrics();
         guideway_health::metrics::describe_metrics();
         guideway_kubernetes::describe_metrics();
         guideway_vip::metrics::describe_metrics();

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
+use guideway_model::resource::ForwardingMode;
 use guideway_model::session::{LocalSessionId, SessionDetail, SessionRow};
 
 use super::DataPlane;
@@ -25,6 +26,9 @@ impl DataPlane {
     /// Shows every live session to `visit`, in no order. One that begins or ends meanwhile may be shown or not; none is
     /// shown twice. Blocks; gives how many relay threads did not answer in time.
     pub fn visit_sessions(&self, mut visit: impl FnMut(SessionRow)) -> usize {
+        if let Some(external) = self.external() {
+            external.visit(&mut visit);
+        }
         self.ask_all(Question::List, |piece| {
             if let Piece::Rows(rows) = piece {
                 rows.into_iter().for_each(&mut visit);
@@ -43,7 +47,7 @@ impl DataPlane {
         Answer { found, silent }
     }
 
-    /// The live sessions whose clients dialled one of these local addresses, in no order. Blocks.
+    /// The workers' live sessions whose clients dialled one of these local addresses, in no order. Blocks.
     pub fn sessions_at(&self, addresses: BTreeSet<IpAddr>) -> Answer<Vec<SessionRow>> {
         let mut found = Vec::new();
         if addresses.is_empty() {
@@ -59,6 +63,10 @@ impl DataPlane {
 
     /// All about one session; `None` if it has ended. Blocks.
     pub fn session(&self, id: LocalSessionId) -> Answer<Option<SessionDetail>> {
+        if id.forwarding() != ForwardingMode::Proxy {
+            let found = self.external().and_then(|external| external.detail(id));
+            return Answer { found, silent: 0 };
+        }
         let mut found = None;
         let question = (usize::from(id.seat), Question::Detail(id));
         let silent = inspect::ask(&self.shared, vec![question], |piece| {
@@ -84,7 +92,10 @@ impl DataPlane {
         by_seat.retain(|seat, _| *seat < self.shared.seats.len());
         let questions = by_seat.into_iter();
         let questions = questions.map(|(seat, ids)| (seat, Question::Close(ids, reason)));
-        let mut found = 0;
+        let mut found = self.external().map_or(0, |external| {
+            let forwarded = ids.iter().filter(|id| id.forwarding() != ForwardingMode::Proxy);
+            forwarded.filter(|id| external.close(**id, reason)).count()
+        });
         let silent = inspect::ask(&self.shared, questions.collect(), |piece| {
             if let Piece::Closed(count) = piece {
                 found += count;
@@ -97,6 +108,13 @@ impl DataPlane {
     pub fn count_at(&self, endpoints: &[SocketAddr]) -> Answer<BTreeMap<SocketAddr, u64>> {
         let wanted: BTreeSet<SocketAddr> = endpoints.iter().copied().collect();
         let mut found: BTreeMap<SocketAddr, u64> = wanted.iter().map(|endpoint| (*endpoint, 0)).collect();
+        if let Some(external) = self.external().filter(|_| !wanted.is_empty()) {
+            external.visit(&mut |row| {
+                if let Some(count) = row.endpoint.and_then(|endpoint| found.get_mut(&endpoint)) {
+                    *count += 1;
+                }
+            });
+        }
         let silent = self.ask_all(Question::Count(Arc::new(wanted)), |piece| {
             if let Piece::Counts(counts) = piece {
                 for (endpoint, count) in counts {

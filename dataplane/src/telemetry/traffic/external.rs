@@ -48,6 +48,8 @@ pub enum ExternalEvent {
         /// Time since the first packet was sent to the endpoint.
         took: Duration,
     },
+    /// The endpoint did not accept it, and it goes to another. No other event is reported for this endpoint's TCP attempt.
+    Redispatched(ConnectFailure),
     /// Bytes since the previous `Transferred`.
     Transferred {
         /// From the client.
@@ -111,6 +113,7 @@ impl ExternalBatch {
                 counters.relayed(&listener, Side::Client, to_endpoint);
                 counters.relayed(&listener, Side::Endpoint, to_client.unwrap_or(0));
             }
+            ExternalEvent::Redispatched(_) => counters.redispatched(&listener),
             ExternalEvent::Closed { .. } => {}
         }
         if let Some(endpoint) = &endpoint {
@@ -207,6 +210,11 @@ fn count_at_endpoint(
                 counters.attempt_failed(listener);
             }
         }
+        ExternalEvent::Redispatched(failure) => {
+            counters.connect_failed(endpoint, failure);
+            counters.attempt_failed(listener);
+            counters.redispatched_from(endpoint);
+        }
         ExternalEvent::Denied { .. } => {}
     }
 }
@@ -223,6 +231,7 @@ fn closing_of(event: ExternalEvent) -> Option<Closing> {
         ExternalEvent::Opened
         | ExternalEvent::Connected { .. }
         | ExternalEvent::Transferred { .. }
+        | ExternalEvent::Redispatched(_)
         | ExternalEvent::Resumed
         | ExternalEvent::Released => return None,
     };

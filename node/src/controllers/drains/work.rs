@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 use std::net::SocketAddr;
 
 use guideway_model::meta::Uid;
-use guideway_model::node::Protocol;
 use guideway_model::resource::{AtDeadline, Drain, Drained};
+use guideway_model::session::LocalSessionId;
 use guideway_model::{NodeId, State};
 
 use super::closing::Pace;
@@ -23,7 +23,7 @@ pub(super) struct Work {
 /// Which sessions are closed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Which {
-    /// All connections of this node. Not its flows: the next datagram would open each anew, and elsewhere if it was pinned. They are
+    /// All proxied connections of this node. Not its flows: the next datagram would open each anew, and elsewhere if it was pinned. They are
     /// there until they end, or others take them over when the node stops.
     Connections,
     /// Those to these endpoints.
@@ -31,10 +31,10 @@ pub(super) enum Which {
 }
 
 impl Which {
-    /// Whether a session of this protocol to this endpoint is meant.
-    pub(super) fn means(&self, protocol: Protocol, endpoint: Option<SocketAddr>) -> bool {
+    /// Whether this session to this endpoint is meant.
+    pub(super) fn means(&self, id: LocalSessionId, endpoint: Option<SocketAddr>) -> bool {
         match self {
-            Which::Connections => protocol == Protocol::Tcp,
+            Which::Connections => id.is_proxied_connection(),
             Which::To(endpoints) => endpoint.is_some_and(|endpoint| endpoints.contains(&endpoint)),
         }
     }

@@ -62,7 +62,16 @@ pub(super) async fn follow(sources: Sources, announcer: Arc<Announcer>, mut stop
         // Most log entries are pins, which change no object.
         if revision.replace(applied.state.revision()) != Some(applied.state.revision()) || Instant::now() >= refresh {
             let is_current = sources.readiness.is_caught_up() || advanced.elapsed() >= NO_LEADER;
-            let current = sources.addresses(&applied, is_current, &mut listeners);
+            let forwarder = sources
+                .slot
+                .block_on_forwarder(|forwarder| (forwarder.is_ready(), forwarder.has_table()));
+            let has_addresses = applied.state.address_pools().next().is_some();
+            let (has_flows, has_table) = if has_addresses {
+                forwarder.await.unwrap_or_default()
+            } else {
+                (true, false)
+            };
+            let current = sources.addresses(&applied, (is_current && has_flows, has_table), &mut listeners);
             if current != *addresses {
                 addresses = Arc::new(current);
             }
@@ -95,11 +104,12 @@ impl Sources {
         }
     }
 
-    /// Each announced address, with whether this node listens on it: it has tried every port and bound at least one.
+    /// Each announced address, with whether this node listens on it: it has tried every port and bound at least one. A NAT
+    /// source address needs the flow table instead.
     fn addresses(
         &self,
         applied: &Applied,
-        is_current: bool,
+        (is_current, has_flow_table): (bool, bool),
         listeners: &mut BTreeMap<IpAddr, Listeners>,
     ) -> Vec<(Assignment, Listening)> {
         let assignments = self.parts.assignments(applied.state.address_assignments());
@@ -125,6 +135,9 @@ impl Sources {
                 .entry(address)
                 .or_default()
                 .push(Some(self.api.borrow().contains(&address)));
+        }
+        for address in applied.state.source_addresses().into_keys() {
+            results.entry(address).or_default().push(Some(has_flow_table));
         }
         let judge = |assignment: Assignment| {
             let results = results.remove(&assignment.address).unwrap_or_default();

@@ -1,16 +1,18 @@
-//! Resets TCP connections whose address has left the node. No packet of their clients arrives any more, so they would stay until
-//! their idle timeout, and keep a Drain waiting.
+//! Proxied TCP connections whose address has left the node.
+//!
+//! After a planned move the new owner passes their packets on (the second chance), until the last of them has ended. Otherwise no packet
+//! of their clients arrives any more, and they are reset: they would stay until their idle timeout, and keep a Drain waiting.
 //!
 //! UDP flows are left to expire: their pins keep them on the same endpoint at the new owner, however long they are silent.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use guideway_dataplane::{CloseReason, DataPlane};
 use guideway_model::NodeId;
-use guideway_model::floating::ProblemKind;
-use guideway_model::node::Protocol;
+use guideway_model::floating::{MoveReason, ProblemKind};
+use guideway_model::session::LocalSessionId;
 use guideway_vip::View;
 use tokio::sync::watch;
 
@@ -19,25 +21,36 @@ use crate::shared::data_plane::DataPlaneSlot;
 /// When to look again for connections that were accepted while the address was leaving.
 const SECOND_LOOK: Duration = Duration::from_millis(500);
 
+/// How often to look whether an address still has connections. It is released after this many looks without one, by when the kernel has
+/// sent what the last had buffered.
+const RETAINED_LOOK: Duration = Duration::from_secs(5);
+const EMPTY_LOOKS: u8 = 3;
+
 pub(super) async fn reset(node: NodeId, slot: DataPlaneSlot, mut views: watch::Receiver<View>) {
-    let (mut known, mut again) = (BTreeSet::new(), false);
+    let (mut known, mut lost, mut look_until) = (BTreeSet::new(), BTreeSet::new(), None);
+    let (mut empty_looks, mut next_retained_look) = (BTreeMap::new(), Instant::now());
     loop {
         let state = slot.state().unwrap_or_default();
         let is_drained = state.draining_nodes().any(|(drained, _)| drained == node);
-        let stranded = addresses(node, &views.borrow_and_update(), is_drained);
-        let has_grown = !stranded.is_subset(&known);
-        if has_grown || again {
-            close_connections(&slot, stranded.clone()).await;
+        let view = views.borrow_and_update().clone();
+        let stranded = addresses(node, &view, is_drained);
+        let newly_lost = without_second_chance(&slot, &view, &stranded - &known).await;
+        if !newly_lost.is_empty() {
+            look_until = Some(Instant::now() + SECOND_LOOK);
         }
-        (known, again) = (stranded, has_grown);
-        let has_addresses = !views.borrow().reports.is_empty();
+        lost = &(&lost & &stranded) | &newly_lost;
+        known = stranded;
+        if let Some(until) = look_until {
+            look_until = (Instant::now() < until).then_some(until);
+            close_connections(&slot, lost.clone()).await;
+        }
+        if Instant::now() >= next_retained_look {
+            empty_looks = release_unused(&slot, empty_looks).await;
+            next_retained_look = Instant::now() + RETAINED_LOOK;
+        }
         tokio::select! {
             changed = views.changed() => if changed.is_err() { return },
-            () = tokio::time::sleep(SECOND_LOOK), if has_addresses => continue,
-        }
-        // The second look is still to come.
-        if again {
-            known.clear();
+            () = tokio::time::sleep(SECOND_LOOK), if !view.reports.is_empty() => {}
         }
     }
 }
@@ -59,10 +72,32 @@ pub(super) fn addresses(node: NodeId, view: &View, is_leaving: bool) -> BTreeSet
     stranded.map(|(address, _)| *address).collect()
 }
 
+/// Those of the addresses that have just left whose connections cannot go on.
+pub(super) async fn without_second_chance(
+    slot: &DataPlaneSlot,
+    view: &View,
+    mut left: BTreeSet<IpAddr>,
+) -> BTreeSet<IpAddr> {
+    if !left.is_empty() && slot.block_on_forwarder(|forwarder| forwarder.has_second_chance()).await == Some(true) {
+        // The node that took over from a lost owner has reset the clients.
+        let owner = |address: &IpAddr| view.reports.get(address).and_then(|report| report.owner);
+        left.retain(|address| owner(address).is_some_and(|owner| owner.reason == MoveReason::OwnerLost));
+    }
+    left
+}
+
+fn connections_at(data_plane: &DataPlane, addresses: BTreeSet<IpAddr>) -> (Vec<LocalSessionId>, bool) {
+    let answer = data_plane.sessions_at(addresses);
+    let ids = answer.found.into_iter().map(|row| row.id);
+    (
+        ids.filter(LocalSessionId::is_proxied_connection).collect(),
+        answer.silent == 0,
+    )
+}
+
 pub(super) async fn close_connections(slot: &DataPlaneSlot, addresses: BTreeSet<IpAddr>) {
     let close = move |data_plane: &DataPlane| {
-        let sessions = data_plane.sessions_at(addresses).found.into_iter().map(|row| row.id);
-        let connections: Vec<_> = sessions.filter(|id| id.protocol == Protocol::Tcp).collect();
+        let (connections, _) = connections_at(data_plane, addresses);
         data_plane.close_sessions(&connections, CloseReason::Drained).found
     };
     if let Some(connections @ 1..) = slot.block_on_sessions(close).await {
@@ -71,4 +106,26 @@ pub(super) async fn close_connections(slot: &DataPlaneSlot, addresses: BTreeSet<
             "reset connections whose floating address has left this node"
         );
     }
+}
+
+/// Ends the second chances of addresses without connections. Takes and returns how many looks in a row have found none on each.
+async fn release_unused(slot: &DataPlaneSlot, before: BTreeMap<IpAddr, u8>) -> BTreeMap<IpAddr, u8> {
+    let Some(forwarding) = slot.forwarding() else {
+        return before;
+    };
+    let look = move |data_plane: &DataPlane| {
+        let mut empty_looks = BTreeMap::new();
+        for address in forwarding.forwarder.retained_addresses() {
+            let (connections, is_complete) = connections_at(data_plane, [address].into());
+            if connections.is_empty() && is_complete {
+                let looks = before.get(&address).map_or(1, |looks| looks + 1);
+                match looks < EMPTY_LOOKS {
+                    true => empty_looks.extend([(address, looks)]),
+                    false => forwarding.forwarder.release_address(address),
+                }
+            }
+        }
+        empty_looks
+    };
+    slot.block_on_sessions(look).await.unwrap_or_default()
 }

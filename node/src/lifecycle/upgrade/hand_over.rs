@@ -12,7 +12,7 @@ use guideway_dataplane::plane::handover::{ExportError, Frozen};
 use super::control::{ControlSocket, Request, Response, Upgraded};
 use super::protocol::{FORMATS, Message, Offer};
 use super::successor::{Successor, SuccessorError};
-use super::{CONTROL_SOCKET, FLOATING_ADDRESSES, PEER_SOCKET};
+use super::{CONTROL_SOCKET, FLOATING_ADDRESSES, FORWARDING, PEER_SOCKET};
 use crate::lifecycle::{Node, stop};
 use crate::system::sections::{Section, Sections};
 use crate::system::{notify, old_processes};
@@ -95,6 +95,9 @@ impl Node {
         }
         sections.insert_descriptor(PEER_SOCKET, self.consensus.peer_socket()?)?;
         sections.insert_descriptor(CONTROL_SOCKET, control.duplicate()?)?;
+        let (payload, table) = self.forwarding.forwarder.export()?;
+        let descriptors = table.into_iter().collect();
+        sections.insert(FORWARDING, Section { payload, descriptors })?;
         Ok(sections)
     }
 
@@ -185,6 +188,7 @@ impl Node {
     ) -> Committed {
         let (pid, sessions) = (successor.child.id(), frozen.counts());
         self.workers.stop.send_replace(true);
+        self.forwarding.forwarder.stand_by();
         let serving = (successor.begin("resuming traffic", PAUSE_TIMEOUT * 2))
             .and_then(|()| successor.wait_for(|message| matches!(message, Message::Serving).then_some(())));
         let pause = paused.elapsed();

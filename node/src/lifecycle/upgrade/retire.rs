@@ -31,6 +31,7 @@ impl Node {
             stop::close_consensus(self.consensus),
         );
         self.slot.empty().await;
+        self.forwarding.forwarder.stop();
         let relayed = async {
             let mut known = 0;
             loop {

@@ -1,0 +1,104 @@
+//! Sessions that no worker carries, such as those that the kernel forwards. They are listed, closed, counted and logged like the
+//! workers' own.
+
+use std::net::SocketAddr;
+use std::sync::{Arc, Weak};
+
+use guideway_model::health::Watched;
+use guideway_model::plan::{Entry, Pool};
+use guideway_model::session::SessionRow;
+
+use super::DataPlane;
+use crate::core::close_reason::CloseReason;
+use crate::core::ejection;
+use crate::state::Shared;
+use crate::state::inspect::ExternalSessions;
+use crate::state::watch::SessionEvent;
+use crate::telemetry::metrics::counters::Counters;
+use crate::telemetry::traffic::external::{ExternalBatch, ExternalEvent, ExternalSession};
+
+/// Reports external sessions to the data plane. Any thread may use it, and it never waits for a worker or for I/O.
+#[derive(Clone, Debug)]
+pub struct ExternalReporter {
+    shared: Arc<Shared>,
+}
+
+impl DataPlane {
+    /// Includes these sessions in listings and counts by endpoint, and passes requests to close them on. Only the first call counts.
+    pub fn include_sessions(&self, sessions: Weak<dyn ExternalSessions>) {
+        self.shared.external.get_or_init(|| sessions);
+    }
+
+    /// A handle that does not keep the data plane from shutting down.
+    pub fn external_reporter(&self) -> ExternalReporter {
+        ExternalReporter {
+            shared: Arc::clone(&self.shared),
+        }
+    }
+
+    pub(super) fn external(&self) -> Option<Arc<dyn ExternalSessions>> {
+        self.shared.external.get()?.upgrade()
+    }
+}
+
+impl ExternalReporter {
+    /// Counts events in the traffic statistics, the closed sessions, the listener and endpoint metrics and the access log.
+    ///
+    /// Each call resolves the metric handles of its listeners and endpoints, so report in batches, a few times a second.
+    pub fn count(&self, events: &[(ExternalSession, ExternalEvent)]) {
+        let shared = &self.shared;
+        // These sessions take no file descriptors, so they do not count toward the workers' fair share.
+        let counters = Counters::new(&shared.symptoms, &Arc::default(), &shared.traffic);
+        let log = shared
+            .log
+            .as_ref()
+            .map(|log| log.batch(shared.metrics.lines_dropped.clone()));
+        let mut batch = ExternalBatch::new(counters, log, shared.config.access_log.open_lines);
+        for (session, event) in events {
+            batch.count(session, *event);
+        }
+        batch.finish();
+    }
+
+    /// Tells the watchers of sessions that one has opened, or has closed for a reason.
+    pub fn tell_watchers(&self, row: &SessionRow, reason: Option<CloseReason>) {
+        if self.shared.watch.is_on() {
+            self.shared.watch.tell(match reason {
+                Some(reason) => SessionEvent::Closed(row.clone(), reason),
+                None => SessionEvent::Opened(row.clone()),
+            });
+        }
+    }
+
+    /// Feeds the outcome of a connection attempt to the endpoint's health checks.
+    pub fn note_attempt(&self, (route, pool): (&Arc<str>, &Arc<Pool>), endpoint: SocketAddr, was_accepted: bool) {
+        let Some(Entry::Endpoint { upstream, .. }) = pool
+            .entry(endpoint)
+            .and_then(|entry| pool.entries.get(usize::from(entry)))
+        else {
+            return;
+        };
+        let shared = &self.shared;
+        if let Some(passive) = &upstream.passive {
+            let event = if was_accepted {
+                ejection::Event::Accepted
+            } else {
+                ejection::Event::NotAccepted
+            };
+            let conduct = shared.ejections.conduct(route, pool, endpoint, passive);
+            shared.ejections.tell(&conduct, event, shared.clock.now());
+        }
+        if let Some(check) = upstream.check.clone().filter(|_| !was_accepted) {
+            shared.suspect(Watched { endpoint, check });
+        }
+    }
+
+    /// The endpoints of a pool that fail this node's active or passive checks.
+    pub fn avoided(&self, pool: &Pool) -> Vec<SocketAddr> {
+        let Some(is_avoided) = crate::listener::avoided(pool, &self.shared, self.shared.clock.now()) else {
+            return Vec::new();
+        };
+        let entries = (0..).take(pool.entries.len()).filter(|entry| is_avoided(*entry));
+        entries.filter_map(|entry| pool.address(entry)).collect()
+    }
+}

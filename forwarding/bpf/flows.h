@@ -1,0 +1,187 @@
+/* The flow table: slots in an array that user space maps into memory, and a hash index with one entry per direction.
+ *
+ * Nothing is ever evicted here. User space decides when a flow ends, and frees its slot only after packets in flight have let go. */
+#pragma once
+#include "maps.h"
+
+enum { NONE = -1 };
+
+#define set_flags(flow, bits) __sync_fetch_and_or(&(flow)->flags, bits)
+#define clear_flags(flow, bits) __sync_fetch_and_and(&(flow)->flags, ~(u32)(bits))
+
+/* A multilinear hash with a random key, so that clients cannot aim at a collision. Lookups compare the whole tuple. */
+INLINE u64 index_key(const struct config *c, const struct tuple *tuple)
+{
+	const u32 *words = (const u32 *)tuple;
+	u64 sum = 0;
+#pragma unroll
+	for (int word = 0; word < 10; word++)
+		sum += c->index_key[word] * words[word];
+	return sum;
+}
+
+INLINE int same_tuple(const struct tuple *one, const struct tuple *other)
+{
+	const u64 *a = (const u64 *)one, *b = (const u64 *)other;
+	return ((a[0] ^ b[0]) | (a[1] ^ b[1]) | (a[2] ^ b[2]) | (a[3] ^ b[3]) | (a[4] ^ b[4])) == 0;
+}
+
+/* Returns the flow of a tuple, and sets `scratch.slot` to twice its slot plus the direction. */
+INLINE struct flow *lookup(const struct config *c, struct scratch *s, const struct tuple *tuple)
+{
+	s->index_key = index_key(c, tuple);
+	const u32 *found = map_lookup(&flow_index, &s->index_key);
+	if (!found)
+		return NULL;
+	s->slot = *found;
+	s->low = s->slot >> 1;
+	struct flow *f = map_lookup(&flows, &s->low);
+	if (!f)
+		return NULL;
+	if (s->slot & 1)
+		return same_tuple(tuple, &f->mapping.reply) ? f : NULL;
+	return same_tuple(tuple, &f->mapping.client) ? f : NULL;
+}
+
+/* The slot of the flow that has the tuple `scratch.wanted`, or NONE. */
+GLOBAL int find(u32 context)
+{
+	SCRATCH(context, NONE);
+	CONFIG(NONE);
+	return lookup(c, s, &s->wanted) ? (int)(s->slot >> 1) : NONE;
+}
+
+INLINE void scope_key(struct key *key, u32 kind, u32 listener, u32 route, const struct mapping *mapping)
+{
+	*key = (struct key){ .kind = kind, .id = kind == OF_LISTENER || kind == OF_CLIENT ? listener : route };
+	if (kind == OF_CLIENT)
+		mask_address(&key->address, &mapping->client.source, mapping->client_prefix);
+	if (kind == OF_ENDPOINT) {
+		key->address = mapping->reply.source;
+		key->port = mapping->reply.source_port;
+	}
+}
+
+/* Counts a flow toward one kind of connection limit, or stops counting it. */
+GLOBAL int set_counted(u32 context, u32 slot, u32 kind, u32 is_counted)
+{
+	SCRATCH(context, 0);
+	struct flow *f = element(&flows, slot);
+	u32 flag = COUNTED << (kind & 3);
+	if (!f || !is_counted == !((is_counted ? set_flags(f, flag) : clear_flags(f, flag)) & flag))
+		return 0;
+	scope_key(&s->key, kind, f->listener, f->route, &f->mapping);
+	s64 *value = map_lookup(&counts, &s->key), one = 1;
+	if (!value && is_counted && map_update(&counts, &s->key, &one, BPF_NOEXIST))
+		value = map_lookup(&counts, &s->key);
+	if (value && __sync_fetch_and_add(value, is_counted ? 1 : -1) <= 1 && !is_counted)
+		map_delete(&counts, &s->key);
+	return 0;
+}
+
+GLOBAL int release_limits(u32 context, u32 slot)
+{
+	const struct flow *f = element(&flows, slot);
+	if (f && f->flags & (COUNTED * 15))
+		for (u32 kind = OF_LISTENER; kind <= OF_ENDPOINT; kind++)
+			set_counted(context, slot, kind, 0);
+	return 0;
+}
+
+/* Returns whether the flow was half-open. */
+INLINE int leave_half_open(struct flow *f)
+{
+	struct state *shared = element(&state, 0);
+	if (!shared || !(clear_flags(f, HALF_OPEN) & HALF_OPEN))
+		return 0;
+	__sync_fetch_and_add(&shared->half_open, -1);
+	return 1;
+}
+
+/* Removes a flow from the index. Only the first caller does, so that nobody deletes the entries of its successor. */
+GLOBAL int unlink_flow(u32 context, u32 slot)
+{
+	SCRATCH(context, 0);
+	CONFIG(0);
+	struct flow *f = element(&flows, slot);
+	if (!f || set_flags(f, UNLINKED | CHANGED) & UNLINKED)
+		return 0;
+	s->index_key = index_key(c, &f->mapping.client);
+	map_delete(&flow_index, &s->index_key);
+	if (f->mapping.mode == MODE_NAT) {
+		s->index_key = index_key(c, &f->mapping.reply);
+		map_delete(&flow_index, &s->index_key);
+	}
+	/* The flag stays, to tell user space that the handshake never finished. */
+	if (leave_half_open(f))
+		set_flags(f, HALF_OPEN);
+	return release_limits(context, slot);
+}
+
+INLINE int allocate_slot(struct scratch *s, struct state *shared)
+{
+	if (!map_pop(&free_slots, &s->slot))
+		return s->slot;
+	u32 slot = __sync_fetch_and_add(&shared->slots, 1);
+	if (element(&flows, slot))
+		return slot;
+	__sync_fetch_and_add(&shared->slots, -1);
+	return NONE;
+}
+
+/* Adds a flow for `scratch.mapping`. Returns its slot, or the negated counter that says why not. */
+GLOBAL int install(u32 context, u32 carrier, u32 flags)
+{
+	SCRATCH(context, -CONFLICT);
+	CONFIG(-CONFLICT);
+	struct state *shared = element(&state, 0);
+	if (!shared)
+		return -CONFLICT;
+	if (flags & HALF_OPEN && shared->half_open >= c->max_half_open)
+		return -HALF_OPEN_FULL;
+	int slot = allocate_slot(s, shared);
+	struct flow *f = element(&flows, slot);
+	if (!f)
+		return -TABLE_FULL;
+	__builtin_memset(&f->ifindex, 0, sizeof(*f) - __builtin_offsetof(struct flow, ifindex));
+	f->mapping = s->mapping;
+	f->flags = flags;
+	f->seen = f->created = now_ns();
+	f->sequence[FROM_CLIENT] = s->mapping.initial;
+	f->carrier = carrier;
+	u64 reply = index_key(c, &s->mapping.reply), client = index_key(c, &s->mapping.client);
+	int is_nat = s->mapping.mode == MODE_NAT;
+	s->slot = slot * 2 + FROM_ENDPOINT;
+	if (!is_nat || !map_update(&flow_index, &reply, &s->slot, BPF_NOEXIST)) {
+		s->slot = slot * 2 + FROM_CLIENT;
+		if (!map_update(&flow_index, &client, &s->slot, BPF_NOEXIST)) {
+			if (flags & HALF_OPEN)
+				__sync_fetch_and_add(&shared->half_open, 1);
+			set_flags(f, USED | CHANGED);
+			return slot;
+		}
+		if (is_nat)
+			map_delete(&flow_index, &reply);
+	}
+	s->slot = slot;
+	map_push(&free_slots, &s->slot, 0);
+	return -CONFLICT;
+}
+
+/* Adds another node's mapping in place of any that has one of its tuples. */
+GLOBAL int install_replica(u32 context, u32 carrier, u32 flags)
+{
+	SCRATCH(context, -CONFLICT);
+	s->wanted = s->mapping.client;
+	int slot = find(context);
+	const struct flow *old = element(&flows, slot);
+	if (old && old->mapping.id == s->mapping.id)
+		return slot;
+	if (old)
+		unlink_flow(context, slot);
+	if (s->mapping.mode == MODE_NAT) {
+		s->wanted = s->mapping.reply;
+		unlink_flow(context, find(context));
+	}
+	return install(context, carrier, flags);
+}

@@ -1,0 +1,191 @@
+/* Kernel forwarding. `forward` runs at tc ingress, `transmit` at the egress of loopback, and user space calls `control` and `inject`
+ * with BPF_PROG_TEST_RUN. scripts/bpf.sh builds the object.
+ *
+ * Lookup order: flow table, local socket, second chance, then drop (forwarded listener) or the host's stack (proxied listener). */
+#include "open.h"
+#include "parse.h"
+#include "second_chance.h"
+
+/* The program outlives a crashed process, so that the host's stack resets nothing while the addresses expire. After this long it
+ * passes everything. */
+#define ABANDONED_NS 10000000000ULL
+
+GLOBAL int track_and_send(struct __sk_buff *skb, u32 slot, u32 direction)
+{
+	SCRATCH(PACKET, TC_ACT_SHOT);
+	struct flow *f = element(&flows, slot);
+	if (!f)
+		return TC_ACT_SHOT;
+	if (s->packet.kind != ICMP_ERROR) {
+		if (direction == FROM_CLIENT)
+			track(skb, s, f, slot, FROM_CLIENT);
+		else
+			track(skb, s, f, slot, FROM_ENDPOINT);
+	}
+	return send(skb, slot, direction);
+}
+
+INLINE int forward_known(struct __sk_buff *skb, struct scratch *s, const struct flow *f)
+{
+	const struct packet *p = &s->packet;
+	u32 flags = f->flags, direction = s->slot & 1;
+	int slot = s->slot >> 1, is_udp = p->tuple.protocol == UDP;
+	if (direction == FROM_CLIENT && (p->tcp_flags == TCP_SYN || (is_udp && flags & REFUSED && p->kind <= FIRST_FRAGMENT))) {
+		int old = slot;
+		slot = reopen(skb, old);
+		/* The listener is proxied now. */
+		if (slot == NONE) {
+			unlink_flow(PACKET, old);
+			return TC_ACT_UNSPEC;
+		}
+		if (slot < 0)
+			return refuse(skb, -slot);
+	} else if (flags & ABORTED && !(p->tcp_flags & TCP_RST)) {
+		if (p->tcp_flags & TCP_ACK)
+			report(skb, EVENT_ABORTED, slot);
+		return TC_ACT_SHOT;
+	} else if (direction == FROM_ENDPOINT && (is_udp || flags & HALF_OPEN)) {
+		int is_refusal = p->kind == ICMP_ERROR ? p->is_unreachable : p->tcp_flags & TCP_RST;
+		if (is_refusal && note_refusal(slot))
+			return TC_ACT_SHOT;
+	}
+	return track_and_send(skb, slot, direction);
+}
+
+/* A packet without a flow. */
+GLOBAL int forward_unknown(struct __sk_buff *skb)
+{
+	SCRATCH(PACKET, TC_ACT_UNSPEC);
+	CONFIG(TC_ACT_UNSPEC);
+	const struct packet *p = &s->packet;
+	int is_tcp = p->tuple.protocol == TCP;
+	if (p->tuple.destination_port == c->port && p->kind == PLAIN) {
+		if (!is_tcp && p->payload == sizeof(struct record) && same_address(&p->tuple.destination, &c->own))
+			return receive_record(skb);
+		/* The answer of a DirectReturn endpoint to a probe. */
+		if (p->tcp_flags & TCP_ACK && p->tcp_flags & (TCP_SYN | TCP_RST) && map_lookup(&addresses, &p->tuple.source)) {
+			report(skb, EVENT_PROBE, 0);
+			return TC_ACT_SHOT;
+		}
+	}
+	struct floating *address = map_lookup(&addresses, &p->tuple.destination);
+	if (!address)
+		return TC_ACT_UNSPEC;
+	if (address->flags & SOURCE)
+		return drop(NO_MAPPING);
+	int is_forwarded = address->flags & FORWARDED && load_listener(s, &p->tuple);
+	int is_opening = is_tcp ? p->tcp_flags == TCP_SYN : p->kind <= FIRST_FRAGMENT;
+	if (is_forwarded && !is_tcp && is_proxied_flow(s))
+		return TC_ACT_UNSPEC;
+	if (is_forwarded && is_opening) {
+		int slot = create(skb, NONE, 1);
+		return slot < 0 ? refuse(skb, -slot) : track_and_send(skb, slot, FROM_CLIENT);
+	}
+	if (!is_tcp)
+		return is_forwarded ? drop(NO_MAPPING) : TC_ACT_UNSPEC;
+	int may_pass_on = address->candidates && p->ttl > 1;
+	if (is_opening || (!is_forwarded && !may_pass_on) || has_socket(skb))
+		return deliver(skb, address->flags);
+	/* The host's stack would reset the connection, which may yet be repaired. */
+	return may_pass_on ? pass_on(skb, s, address) : drop(NO_MAPPING);
+}
+
+/* Whether the packet is for an address on which flows are forwarded. */
+INLINE int is_ours(const struct packet *p)
+{
+	const struct floating *address = map_lookup(&addresses, &p->tuple.destination);
+	return address && address->flags & (FORWARDED | SOURCE);
+}
+
+SECTION("classifier") int forward(struct __sk_buff *skb)
+{
+	if (skb->pkt_type != PACKET_HOST || skb->vlan_present || (skb->protocol != swap16(ETH_P_IP) && skb->protocol != swap16(ETH_P_IPV6)))
+		return TC_ACT_UNSPEC;
+	SCRATCH(PACKET, TC_ACT_UNSPEC);
+	CONFIG(TC_ACT_UNSPEC);
+	if (coarse_now_ns() > c->lease_until + ABANDONED_NS)
+		return TC_ACT_UNSPEC;
+	const struct packet *p = &s->packet;
+	int parsed = parse(skb, s);
+	if (parsed != GOOD)
+		return parsed == BAD && is_ours(p) ? drop(MALFORMED) : TC_ACT_UNSPEC;
+	if (p->kind == FIRST_FRAGMENT || p->kind == LATER_FRAGMENT) {
+		if (!is_ours(p))
+			return TC_ACT_UNSPEC;
+		if (!follow_fragments())
+			return drop(ORPHAN_FRAGMENT);
+	}
+	const struct flow *f = lookup(c, s, &p->tuple);
+	return f ? forward_known(skb, s, f) : forward_unknown(skb);
+}
+
+SECTION("classifier") int transmit(struct __sk_buff *skb)
+{
+	u32 mark = skb->mark;
+	if (mark != MARK_RECORD && mark != MARK_INJECTED)
+		return TC_ACT_UNSPEC;
+	SCRATCH(mark == MARK_RECORD ? PACKET : CONTROL, TC_ACT_SHOT);
+	CONFIG(TC_ACT_SHOT);
+	skb->mark = 0;
+	if (mark == MARK_RECORD)
+		return transmit_record(skb, s, c);
+	if (s->hop.next.family)
+		return redirect_neigh(s->hop.ifindex, &s->hop.next, sizeof(s->hop.next), 0);
+	return redirect_neigh(s->hop.ifindex, NULL, 0, 0);
+}
+
+/* Sends a packet that user space has built. Its last bytes are the next hop. */
+SECTION("classifier") int inject(struct __sk_buff *skb)
+{
+	SCRATCH(CONTROL, 1);
+	u32 length = skb->len - sizeof(s->hop);
+	if (load_bytes(skb, length, &s->hop, sizeof(s->hop)) || change_tail(skb, length, 0))
+		return 1;
+	skb->mark = MARK_INJECTED;
+	clone_redirect(skb, LOOPBACK, 0);
+	return 0;
+}
+
+enum operation_code { FIND, INSTALL, UNLINK, FREE, ESTABLISH, ADOPT, RELEASE, REFRESH_AFFINITY };
+enum { OPERATIONS = 32 };
+
+/* Runs the operation at an offset, and writes the resulting slot back. */
+GLOBAL int operate(struct __sk_buff *skb, u32 offset)
+{
+	SCRATCH(CONTROL, 0);
+	if (load_bytes(skb, offset, &s->operation, sizeof(s->operation)))
+		return 0;
+	u32 slot = s->operation.slot, code = s->operation.code;
+	struct flow *f = element(&flows, slot);
+	s->mapping = s->operation.mapping;
+	s->wanted = s->mapping.client;
+	if (code == FIND) {
+		slot = find(CONTROL);
+	} else if (code == INSTALL) {
+		/* In place of a slot it has the flags. */
+		slot = install_replica(CONTROL, 0, slot);
+	} else if (code == UNLINK) {
+		unlink_flow(CONTROL, slot);
+	} else if (code == FREE && f) {
+		f->flags = 0;
+		map_push(&free_slots, &s->operation.slot, 0);
+	} else if (code == ESTABLISH && f && !(f->flags & UNLINKED)) {
+		leave_half_open(f);
+	} else if (code == ADOPT) {
+		adopt(slot);
+	} else if (code == RELEASE) {
+		release_limits(CONTROL, slot);
+	} else if (code == REFRESH_AFFINITY) {
+		remember_client(CONTROL, slot, 0);
+	}
+	s->operation.slot = slot;
+	return !store_bytes(skb, offset, &s->operation, 8, 0);
+}
+
+SECTION("classifier") int control(struct __sk_buff *skb)
+{
+	for (u32 index = 0; index < OPERATIONS && operate(skb, ETH_HLEN + index * sizeof(struct operation)); index++) {}
+	return 0;
+}
+
+char program_license[] SECTION("license") = "Apache-2.0";

@@ -1,0 +1,318 @@
+/* The program's maps and their types. src/abi.rs declares the same types for user space, and documents their fields. */
+#pragma once
+#include "kernel.h"
+
+/* IPv4 addresses are IPv4-mapped. */
+union address {
+	be32 word[4];
+	u64 half[2];
+};
+
+struct tuple {
+	union address source, destination;
+	be16 source_port, destination_port;
+	u8 protocol, padding[3];
+};
+
+enum mode { MODE_NAT = 1, MODE_DIRECT_RETURN, MODE_AFFINITY };
+enum direction { FROM_CLIENT, FROM_ENDPOINT };
+enum why { WHY_TABLE, WHY_LEAVING, WHY_GRACE, WHY_REDISPATCH, WHY_PIN, WHY_AFFINITY, WHY_ROUND_ROBIN, WHY_LEAST_CONNECTIONS, WHY_STANDBY };
+
+struct mapping {
+	struct tuple client, reply;
+	u64 id;
+	u32 initial;
+	u8 mode, why, tries, client_prefix;
+};
+
+/* Flags that come in pairs are shifted left by the direction. */
+enum flow_flag {
+	ACTIVE = 1 << 0,
+	SEEN = 1 << 2,
+	KNOWN = 1 << 4,
+	FIN = 1 << 6,
+	RST = 1 << 8,
+	ENDPOINT_FIRST = 1 << 10,
+	HALF_OPEN = 1 << 11,
+	REFUSED = 1 << 12,
+	CLOSED = 1 << 13,
+	ABORTED = 1 << 14,
+	STICKY = 1 << 15,
+	USED = 1 << 16,
+	CHANGED = 1 << 17,
+	UNLINKED = 1 << 18,
+	REDISPATCHED = 1 << 19,
+	/* Four flags, shifted left by `enum scope_kind`. */
+	COUNTED = 1 << 20,
+};
+
+struct flow {
+	struct mapping mapping;
+	u32 flags, ifindex;
+	u64 seen, bytes[2], packets[2];
+	u32 sequence[2], ack, connect_us;
+	u64 created;
+	u32 carrier, term, listener, route;
+};
+
+struct rate {
+	u64 interval_ns, burst_ns;
+};
+
+enum listener_flag { SAME_PORT = 1, DROP_REFUSED = 2, HAS_PINS = 4, HAS_PROXIED = 8, ANY_PORT = 16 };
+enum algorithm { MAGLEV, ROUND_ROBIN, LEAST_CONNECTIONS };
+
+struct listener {
+	struct rate rate, client_rate;
+	u32 id, route, scope, table, acl, limits[3], affinity_seconds, padding;
+	be16 key_port;
+	u8 key_protocol, mode, flags, algorithm, client_prefix, affinity_prefix;
+};
+
+/* An address with a port and a number that qualifies them; the key of several maps. */
+struct key {
+	union address address;
+	u32 id;
+	be16 port;
+	u8 kind, padding;
+};
+
+enum scope_kind { OF_LISTENER, OF_ROUTE, OF_CLIENT, OF_ENDPOINT };
+enum endpoint_flag { READY = 1, DRAINING = 2, WAITS = 4, STANDBY = 8, AVOIDED = 16 };
+
+/* An endpoint of a table, or a boundary of an ACL. */
+struct entry {
+	union address address;
+	be16 port;
+	u16 fallback;
+	u32 flags, weight, limit;
+};
+
+enum { ENTRIES_PER_CHUNK = 128, ROWS_PER_CHUNK = 2048, ROW_INDEX = 0x3fff, ROW_REJECTED = 0x3ffe, NO_TABLE = 0 };
+
+struct table_header {
+	u32 entries, rows, first_row_chunk, admits, primary_tries, last_primary;
+};
+
+union chunk {
+	struct table_header header;
+	struct entry entries[ENTRIES_PER_CHUNK];
+	u16 rows[ROWS_PER_CHUNK];
+};
+
+struct hop {
+	u32 ifindex;
+	struct bpf_redir_neigh next;
+};
+
+enum address_flag { FORWARDED = 1, SOURCE = 2, LOCAL = 4 };
+
+struct floating {
+	u32 flags, ifindex, candidates;
+	struct hop second_chance;
+};
+
+enum { MAX_SOURCES = 64, MAX_PEERS = 15, WINDOW = 1024, CURSORS = 4096 };
+
+struct sources {
+	u64 count;
+	union address addresses[MAX_SOURCES];
+};
+
+struct peer {
+	union address address, own;
+	struct hop hop;
+};
+
+struct sender {
+	u64 key[2], floor;
+};
+
+struct window {
+	u64 sequences[WINDOW];
+};
+
+struct config {
+	u64 index_key[10], lease_until, seed[2], record_key[2];
+	union address own;
+	u32 node, peers, max_half_open, min_mtu;
+	be16 port;
+	u8 max_tries, padding[5];
+};
+
+struct state {
+	u64 sequence, slots, half_open;
+};
+
+struct record {
+	u32 magic, node;
+	u64 sequence;
+	struct mapping mapping;
+	u64 mac;
+};
+
+enum event_kind { EVENT_REFUSED, EVENT_ABORTED, EVENT_TOO_BIG, EVENT_PROBE };
+
+struct event {
+	struct tuple tuple;
+	u32 kind, value, ifindex, sequence, ack, tcp_flags;
+	u8 quote[64];
+};
+
+/* Why a packet was dropped, and other counters. */
+enum counter {
+	NO_MAPPING, MALFORMED, ORPHAN_FRAGMENT, TABLE_FULL, HALF_OPEN_FULL, PORTS_EXHAUSTED, NO_SOURCE, NO_ROUTE, TOO_BIG, TTL_EXPIRED,
+	ACL_DENIED, RATE_LIMITED, CONNECTION_LIMIT, ENDPOINT_LIMIT, NO_ENDPOINT, REJECTED_SHARE, CONFLICT,
+	RECORDS_SENT, RECORDS_ACCEPTED, RECORDS_FORGED, RECORDS_REPLAYED, SECOND_CHANCES, EVENTS_LOST, COUNTERS
+};
+
+enum packet_kind { PLAIN, FIRST_FRAGMENT, LATER_FRAGMENT, ICMP_ERROR };
+
+struct packet {
+	/* Of an ICMP error: the quoted tuple reversed, which is the tuple of a packet that travels the same way as the error. */
+	struct tuple tuple;
+	union address icmp_source;
+	u32 kind, is_ipv6, length, l4, quoted_l4, payload, fragment_id, sequence, ack;
+	u8 tcp_flags, ttl, may_fragment, is_unreachable;
+};
+
+struct operation {
+	u32 code, slot;
+	struct mapping mapping;
+};
+
+/* Working memory. The stack is too small, and without CAP_PERFMON the verifier adds a speculation barrier to stack stores. */
+struct scratch {
+	struct packet packet;
+	struct tuple translated, wanted;
+	struct listener listener;
+	struct mapping mapping;
+	struct entry entry;
+	struct key key;
+	struct hop hop;
+	struct peer peer;
+	struct record record;
+	struct event event;
+	struct operation operation;
+	struct table_header table;
+	u64 hash, index_key, best_count;
+	u32 slot, low, high, row, first, best, best_weight, full, is_retry, zero;
+	union address failed;
+	be16 failed_port;
+	union {
+		u8 bytes[128];
+		u16 shorts[64];
+		u32 words[32];
+	} buffer;
+};
+
+/* User space has its own scratch, because its calls may be interrupted by a packet. */
+enum context { PACKET, CONTROL };
+
+MAP(scratches, MAP_PERCPU_ARRAY, u32, struct scratch, 2, 0);
+MAP(counters, MAP_PERCPU_ARRAY, u32, u64, COUNTERS, 0);
+MAP(config, MAP_ARRAY, u32, struct config, 1, 0);
+MAP(state, MAP_ARRAY, u32, struct state, 1, 0);
+MAP(addresses, MAP_HASH, union address, struct floating, 2048, BPF_F_NO_PREALLOC);
+MAP(hops, MAP_HASH, union address, struct hop, 65536, BPF_F_NO_PREALLOC);
+MAP(mtus, MAP_HASH, u32, u32, 4096, BPF_F_NO_PREALLOC);
+MAP(sources, MAP_ARRAY, u32, struct sources, 2, 0);
+MAP(cursors, MAP_ARRAY, u32, u64, CURSORS, 0);
+MAP(peers, MAP_ARRAY, u32, struct peer, MAX_PEERS, 0);
+MAP(senders, MAP_HASH, u32, struct sender, MAX_PEERS, BPF_F_NO_PREALLOC);
+MAP(windows, MAP_HASH, u32, struct window, MAX_PEERS, BPF_F_NO_PREALLOC);
+
+/* The loader sets the sizes of the following maps. */
+MAP(flows, MAP_ARRAY, u32, struct flow, 1, BPF_F_MMAPABLE);
+/* From the hash of a tuple to twice the flow's slot, plus the direction. */
+MAP(flow_index, MAP_HASH, u64, u32, 1, 0);
+MAP(listeners, MAP_HASH, struct key, struct listener, 1, BPF_F_NO_PREALLOC);
+/* Pins, and the UDP flows that the proxy had when their route changed its mode. */
+MAP(pins, MAP_HASH, struct tuple, struct key, 1, BPF_F_NO_PREALLOC);
+MAP(counts, MAP_HASH, struct key, s64, 1, BPF_F_NO_PREALLOC);
+MAP(rates, MAP_LRU_HASH, struct key, u64, 1, 0);
+/* From the addresses and identification of a fragmented packet to its ports. */
+MAP(fragments, MAP_LRU_HASH, struct tuple, u32, 1, 0);
+
+struct {
+	MAP_FIELDS(MAP_STACK, 1, 0);
+	int (*value_size)[sizeof(u32)];
+} free_slots SECTION(".maps");
+
+struct {
+	MAP_FIELDS(MAP_RINGBUF, 1 << 19, 0);
+} events SECTION(".maps");
+
+struct table {
+	MAP_FIELDS(MAP_ARRAY, 1, BPF_F_INNER_MAP);
+	int (*key_size)[sizeof(u32)];
+	int (*value_size)[sizeof(union chunk)];
+};
+
+struct {
+	MAP_FIELDS(MAP_ARRAY_OF_MAPS, 16384, 0);
+	u32 *key;
+	struct table *values[];
+} tables SECTION(".maps");
+
+INLINE void *element(void *array, u32 index)
+{
+	return map_lookup(array, &index);
+}
+
+/* Array lookups cannot fail, but the verifier requires the check. */
+#define SCRATCH(context, failure) struct scratch *s = element(&scratches, context); if (!s) return failure
+#define CONFIG(failure) const struct config *c = element(&config, 0); if (!c) return failure
+
+INLINE void count(u32 counter)
+{
+	u64 *value = element(&counters, counter);
+	if (value)
+		*value += 1;
+}
+
+INLINE int drop(u32 reason)
+{
+	count(reason);
+	return TC_ACT_SHOT;
+}
+
+INLINE int is_ipv4(const union address *address)
+{
+	return address->half[0] == 0 && address->word[2] == swap32(0xffff);
+}
+
+INLINE int same_address(const union address *one, const union address *other)
+{
+	return ((one->half[0] ^ other->half[0]) | (one->half[1] ^ other->half[1])) == 0;
+}
+
+INLINE u64 prefix_mask(s32 bits)
+{
+	return bits <= 0 ? 0 : bits >= 64 ? ~0ULL : __builtin_bswap64(~0ULL << (64 - bits));
+}
+
+INLINE void mask_address(union address *masked, const union address *address, s32 prefix)
+{
+	masked->half[0] = address->half[0] & prefix_mask(prefix);
+	masked->half[1] = address->half[1] & prefix_mask(prefix - 64);
+}
+
+/* Reports the current packet to user space. */
+GLOBAL int report(struct __sk_buff *skb, u32 kind, u32 value)
+{
+	SCRATCH(PACKET, 0);
+	const struct packet *p = &s->packet;
+	s->event.tuple = p->tuple;
+	s->event.kind = kind;
+	s->event.value = value;
+	s->event.ifindex = skb->ifindex;
+	s->event.sequence = p->sequence + p->payload;
+	s->event.ack = p->ack;
+	s->event.tcp_flags = p->tcp_flags;
+	if (kind == EVENT_TOO_BIG)
+		load_bytes(skb, ETH_HLEN, s->event.quote, sizeof(s->event.quote));
+	if (ringbuf_output(&events, &s->event, sizeof(s->event), 0))
+		count(EVENTS_LOST);
+	return 0;
+}

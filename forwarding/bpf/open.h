@@ -1,0 +1,146 @@
+/* Creates flows: the first SYN or datagram, and redispatch when the endpoint does not answer. */
+#pragma once
+#include "admission.h"
+#include "rewrite.h"
+#include "tracking.h"
+
+enum { FIRST_PORT = 1024, PORTS = 65536 - FIRST_PORT, PORTS_IN_ORDER = 4, PORT_TRIES = 64 };
+
+/* A duplicate SYN that comes sooner was not caused by a timeout. A sticky client waits longer for its endpoint. */
+#define RETRANSMISSION_NS 500000000ULL
+#define STICKY_RETRANSMISSION_NS 2500000000ULL
+
+/* Tries one source address and port. A cursor for each endpoint hands them out in turn, so that the one which has rested longest after
+ * TIME_WAIT comes first. Random tries get past a long run of ports that are still in use. */
+GLOBAL int try_source(u32 is_random)
+{
+	SCRATCH(PACKET, 0);
+	struct tuple *reply = &s->mapping.reply;
+	const struct sources *own = element(&sources, s->packet.is_ipv6);
+	u64 *cursor = element(&cursors, (reply->source.word[3] + reply->source_port) * 0x9e3779b1 >> 20);
+	if (!own || !cursor)
+		return 0;
+	u64 turn = is_random ? random_u32() : __sync_fetch_and_add(cursor, 1), index = turn % own->count;
+	opaque(index);
+	reply->destination = own->addresses[index % MAX_SOURCES];
+	reply->destination_port = swap16(FIRST_PORT + turn / own->count % PORTS);
+	s->wanted = *reply;
+	return find(PACKET) == NONE;
+}
+
+/* Returns 0, or the counter that says why there is no source port. */
+GLOBAL int allocate_source(void)
+{
+	SCRATCH(PACKET, NO_SOURCE);
+	CONFIG(NO_SOURCE);
+	const struct sources *own = element(&sources, s->packet.is_ipv6);
+	if (!own || !own->count || coarse_now_ns() > c->lease_until)
+		return NO_SOURCE;
+	for (int attempt = 0; attempt < PORT_TRIES; attempt++)
+		if (try_source(attempt >= PORTS_IN_ORDER))
+			return 0;
+	return PORTS_EXHAUSTED;
+}
+
+/* Creates the flow of the current packet in place of the one in slot `old`. Returns its slot, or the negated counter. */
+GLOBAL int create(struct __sk_buff *skb, int old, u32 tries)
+{
+	SCRATCH(PACKET, -CONFLICT);
+	CONFIG(-CONFLICT);
+	const struct packet *p = &s->packet;
+	s->mapping = (struct mapping){ .client = p->tuple, .reply.protocol = p->tuple.protocol, .mode = s->listener.mode, .tries = tries };
+	s->mapping.id = (u64)random_u32() << 32 | random_u32();
+	s->mapping.initial = p->sequence + 1;
+	s->mapping.client_prefix = s->listener.client_prefix;
+	s->is_retry = tries > 1;
+	int refusal = s->is_retry ? 0 : admit();
+	if (!refusal)
+		refusal = select_endpoint();
+	if (!refusal && s->mapping.mode == MODE_NAT)
+		refusal = allocate_source();
+	if (refusal)
+		return -refusal;
+	struct flow *replaced = element(&flows, old);
+	if (replaced) {
+		set_flags(replaced, s->is_retry ? REDISPATCHED : 0);
+		unlink_flow(PACKET, old);
+	}
+	u32 sticky = s->listener.affinity_seconds && !s->full ? STICKY : 0;
+	int slot = install(PACKET, c->node, sticky | (p->tuple.protocol == TCP ? HALF_OPEN | KNOWN : 0));
+	if (slot < 0)
+		return slot;
+	take_limits(PACKET, slot);
+	replicate(skb);
+	if (sticky && p->tuple.protocol == UDP)
+		remember_client(PACKET, slot, 1);
+	return slot;
+}
+
+/* Drops a packet that got no flow. User space counts it for its listener, and resets a TCP client unless a retransmission may succeed. */
+GLOBAL int refuse(struct __sk_buff *skb, u32 reason)
+{
+	SCRATCH(PACKET, TC_ACT_SHOT);
+	if (reason == ENDPOINT_LIMIT && s->full & WAITS)
+		s->packet.tcp_flags = 0;
+	if (reason >= ACL_DENIED && reason <= CONNECTION_LIMIT && s->listener.flags & DROP_REFUSED)
+		s->packet.tcp_flags = 0;
+	report(skb, EVENT_REFUSED, reason);
+	return drop(reason);
+}
+
+INLINE int has_tries_left(const struct config *c, struct scratch *s, const struct flow *f)
+{
+	return f->mapping.tries < c->max_tries && load_listener(s, &f->mapping.client);
+}
+
+/* A SYN, or a datagram after an ICMP error, has arrived for an existing flow. Returns the slot to use, or the negated counter. */
+GLOBAL int reopen(struct __sk_buff *skb, u32 slot)
+{
+	SCRATCH(PACKET, slot);
+	CONFIG(slot);
+	const struct flow *f = element(&flows, slot);
+	if (!f)
+		return slot;
+	u32 flags = f->flags;
+	if (s->packet.tuple.protocol == TCP) {
+		int is_repeated = s->packet.sequence + 1 == f->mapping.initial;
+		int has_ended = is_finished(flags) || (f->mapping.mode == MODE_DIRECT_RETURN && flags & FIN);
+		if (has_ended || (flags & HALF_OPEN && !is_repeated))
+			return load_listener(s, &s->packet.tuple) ? create(skb, slot, 1) : NONE;
+		/* The endpoint of an established connection answers a stray SYN itself (RFC 5961). */
+		u64 wait = flags & STICKY ? STICKY_RETRANSMISSION_NS : RETRANSMISSION_NS;
+		if (!(flags & HALF_OPEN) || flags & KNOWN << FROM_ENDPOINT || (!(flags & REFUSED) && now_ns() - f->created < wait))
+			return slot;
+	}
+	if (!has_tries_left(c, s, f))
+		return slot;
+	s->failed = f->mapping.reply.source;
+	s->failed_port = f->mapping.reply.source_port;
+	int next = create(skb, slot, f->mapping.tries + 1);
+	return next >= 0 || f->flags & UNLINKED ? next : (int)slot;
+}
+
+/* The endpoint has refused a flow. Returns whether to hide that from the client, because its next packet goes to another endpoint. */
+GLOBAL int note_refusal(u32 slot)
+{
+	SCRATCH(PACKET, 0);
+	CONFIG(0);
+	struct flow *f = element(&flows, slot);
+	if (!f)
+		return 0;
+	int is_repeated = set_flags(f, REFUSED | CHANGED) & REFUSED;
+	if (is_repeated || !has_tries_left(c, s, f) || !load_header(s, s->listener.table))
+		return 0;
+	s->key.address = f->mapping.reply.source;
+	s->key.port = f->mapping.reply.source_port;
+	return !load_endpoint(PACKET) || s->entry.fallback != ROW_INDEX;
+}
+
+/* Whether the proxy had this UDP flow when its route changed to kernel forwarding. */
+INLINE int is_proxied_flow(struct scratch *s)
+{
+	const struct tuple *tuple = &s->packet.tuple;
+	s->wanted = (struct tuple){ .source = tuple->source, .source_port = tuple->source_port, .protocol = PROXIED_KEY };
+	s->wanted.destination.word[0] = s->listener.id;
+	return s->listener.flags & HAS_PROXIED && map_lookup(&pins, &s->wanted);
+}

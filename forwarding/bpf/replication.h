@@ -1,0 +1,117 @@
+/* Sends each new mapping to the other nodes before its first packet is forwarded, and installs theirs.
+ *
+ * A tc program cannot allocate a packet, but it can clone one to an interface, whose egress program runs before the call returns.
+ * So the first packet is cloned to loopback once for each peer, and `transmit` turns the clone into a UDP datagram. */
+#pragma once
+#include "flows.h"
+#include "siphash.h"
+
+/* "GWM1" on the wire; the digit is the record's version. */
+#define RECORD_MAGIC 0x314d5747
+enum { MARK_RECORD = 0x67770001, MARK_INJECTED = 0x67770002 };
+
+GLOBAL int authenticate(u64 k0, u64 k1)
+{
+	SCRATCH(PACKET, 0);
+	const u64 *words = (const u64 *)&s->record;
+	struct siphash h = sip_start(k0, k1);
+#pragma unroll
+	for (u32 word = 0; word < __builtin_offsetof(struct record, mac) / 8; word++)
+		sip_add(&h, words[word]);
+	s->hash = sip_finish(&h, 0, __builtin_offsetof(struct record, mac));
+	return 0;
+}
+
+GLOBAL int send_record(struct __sk_buff *skb, u32 index)
+{
+	SCRATCH(PACKET, 0);
+	const struct peer *peer = element(&peers, index);
+	if (!peer)
+		return 0;
+	s->peer = *peer;
+	u32 mark = skb->mark;
+	skb->mark = MARK_RECORD;
+	clone_redirect(skb, LOOPBACK, 0);
+	skb->mark = mark;
+	return 0;
+}
+
+GLOBAL int replicate(struct __sk_buff *skb)
+{
+	SCRATCH(PACKET, 0);
+	CONFIG(0);
+	struct state *shared = element(&state, 0);
+	if (!shared || !c->peers)
+		return 0;
+	s->record.magic = RECORD_MAGIC;
+	s->record.node = c->node;
+	s->record.sequence = __sync_fetch_and_add(&shared->sequence, 1) + 1;
+	s->record.mapping = s->mapping;
+	authenticate(c->record_key[0], c->record_key[1]);
+	s->record.mac = s->hash;
+	for (u32 index = 0; index < MAX_PEERS && index < c->peers; index++)
+		send_record(skb, index);
+	return 0;
+}
+
+INLINE u16 fold(u64 sum)
+{
+	sum = (sum & 0xffffffff) + (sum >> 32);
+	sum = (sum & 0xffff) + (sum >> 16);
+	sum = (sum & 0xffff) + (sum >> 16);
+	return sum + (sum >> 16);
+}
+
+/* Puts the record in front of the clone's headers. They stay, as padding after the datagram, because the packet may have a pending
+ * checksum offload that points into them. The UDP checksum is zero: the authenticator covers the record. */
+INLINE int transmit_record(struct __sk_buff *skb, struct scratch *s, const struct config *c)
+{
+	u32 kept = s->packet.l4 + (s->packet.tuple.protocol == TCP ? 20 : 8), datagram = 8 + sizeof(struct record);
+	u32 *words = s->buffer.words, to_ipv4 = is_ipv4(&s->peer.address), header = to_ipv4 ? 20 : 40;
+	u64 flags = to_ipv4 != s->packet.is_ipv6 ? 0 : to_ipv4 ? BPF_F_ADJ_ROOM_ENCAP_L3_IPV4 : BPF_F_ADJ_ROOM_ENCAP_L3_IPV6;
+	if (change_tail(skb, kept, 0) || adjust_room(skb, header + datagram, BPF_ADJ_ROOM_MAC, flags))
+		return TC_ACT_SHOT;
+	if (to_ipv4) {
+		words[0] = swap32(0x45000000 | (20 + datagram));
+		words[1] = swap32(0x4000);
+		words[2] = swap32(64 << 24 | UDP << 16);
+		words[3] = s->peer.own.word[3];
+		words[4] = s->peer.address.word[3];
+		s->buffer.shorts[5] = ~fold((u64)words[0] + words[1] + words[2] + words[3] + words[4]);
+		store_bytes(skb, ETH_HLEN, words, 20, 0);
+	} else {
+		words[0] = swap32(0x60000000);
+		words[1] = swap32(datagram << 16 | UDP << 8 | 64);
+		__builtin_memcpy(&words[2], &s->peer.own, 16);
+		__builtin_memcpy(&words[6], &s->peer.address, 16);
+		store_bytes(skb, ETH_HLEN, words, 40, 0);
+	}
+	s->buffer.shorts[0] = s->buffer.shorts[1] = c->port;
+	words[1] = swap32(datagram << 16);
+	if (store_bytes(skb, ETH_HLEN + header, words, 8, 0) || store_bytes(skb, ETH_HLEN + header + 8, &s->record, sizeof(s->record), 0))
+		return TC_ACT_SHOT;
+	count(RECORDS_SENT);
+	return redirect_neigh(s->peer.hop.ifindex, &s->peer.hop.next, sizeof(s->peer.hop.next), 0);
+}
+
+/* Each sender has its own key and numbers its records. A number is accepted once, and only above the floor: up to there the
+ * user-space stream has taken over, and may have deleted the mapping. */
+GLOBAL int receive_record(struct __sk_buff *skb)
+{
+	SCRATCH(PACKET, TC_ACT_UNSPEC);
+	if (load_bytes(skb, s->packet.l4 + 8, &s->record, sizeof(s->record)) || s->record.magic != RECORD_MAGIC)
+		return TC_ACT_UNSPEC;
+	const struct sender *sender = map_lookup(&senders, &s->record.node);
+	struct window *window = map_lookup(&windows, &s->record.node);
+	if (!sender || !window)
+		return drop(RECORDS_FORGED);
+	authenticate(sender->key[0], sender->key[1]);
+	if (s->hash != s->record.mac)
+		return drop(RECORDS_FORGED);
+	u64 sequence = s->record.sequence, *last = &window->sequences[sequence % WINDOW], before = *last;
+	if (sequence <= sender->floor || sequence <= before || __sync_val_compare_and_swap(last, before, sequence) != before)
+		return drop(RECORDS_REPLAYED);
+	s->mapping = s->record.mapping;
+	int slot = install_replica(PACKET, s->record.node, s->mapping.client.protocol == TCP ? HALF_OPEN | KNOWN : 0);
+	return drop(slot < 0 ? -slot : RECORDS_ACCEPTED);
+}

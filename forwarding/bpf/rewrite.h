@@ -1,0 +1,137 @@
+/* Address translation, and the way out of the node. */
+#pragma once
+#include "replication.h"
+
+enum { IPV4_TTL = ETH_HLEN + 8, IPV4_CHECKSUM = ETH_HLEN + 10, IPV4_SOURCE = ETH_HLEN + 12, IPV6_HOP_LIMIT = ETH_HLEN + 7 };
+
+/* What a checksum gains when one address replaces another. The constant words of IPv4-mapped addresses cancel out. */
+INLINE u64 address_difference(const union address *from, const union address *to)
+{
+	u64 sum = 0;
+#pragma unroll
+	for (int word = 0; word < 4; word++)
+		sum += (u64)(u32)~from->word[word] + to->word[word];
+	return sum;
+}
+
+INLINE long set_ttl(struct __sk_buff *skb, struct scratch *s, u8 ttl)
+{
+	s->buffer.bytes[0] = ttl;
+	if (s->packet.is_ipv6)
+		return store_bytes(skb, IPV6_HOP_LIMIT, s->buffer.bytes, 1, 0);
+	return store_bytes(skb, IPV4_TTL, s->buffer.bytes, 1, 0) || l3_csum_replace(skb, IPV4_CHECKSUM, s->packet.ttl, ttl, 2);
+}
+
+/* Writes two addresses into the IP header at `offset`. */
+INLINE long store_addresses(struct __sk_buff *skb, struct scratch *s, u32 offset, const union address *source, const union address *destination)
+{
+	if (s->packet.is_ipv6)
+		return store_bytes(skb, offset + 8, source, 16, 0) || store_bytes(skb, offset + 24, destination, 16, 0);
+	s->buffer.words[0] = source->word[3];
+	s->buffer.words[1] = destination->word[3];
+	return store_bytes(skb, offset + 12, s->buffer.words, 8, 0);
+}
+
+/* Translates the packet that an ICMP error quotes, which travelled in the opposite direction. */
+GLOBAL int translate_quote(struct __sk_buff *skb)
+{
+	SCRATCH(PACKET, 1);
+	const struct packet *p = &s->packet;
+	const struct tuple *from = &p->tuple, *to = &s->translated;
+	u64 addresses = address_difference(&from->source, &to->source) + address_difference(&from->destination, &to->destination);
+	u64 difference = (u64)(u16)~from->source_port + (u16)~from->destination_port + to->source_port + to->destination_port;
+	if (store_addresses(skb, s, p->l4 + 8, &to->destination, &to->source))
+		return 1;
+	/* In IPv4 the quoted header's own checksum makes up for its addresses. */
+	if (p->is_ipv6)
+		difference += addresses;
+	else if (l3_csum_replace(skb, p->l4 + 8 + 10, 0, fold(addresses), 0))
+		return 1;
+	s->buffer.shorts[0] = to->destination_port;
+	s->buffer.shorts[1] = to->source_port;
+	return store_bytes(skb, p->quoted_l4, s->buffer.shorts, 4, 0) || l4_csum_replace(skb, p->l4 + 2, 0, fold(difference), 0);
+}
+
+/* Gives the packet the tuple `scratch.translated`. Returns 0 on success. */
+INLINE long translate(struct __sk_buff *skb, struct scratch *s)
+{
+	const struct packet *p = &s->packet;
+	const struct tuple *from = &p->tuple, *to = &s->translated;
+	u64 sum = address_difference(&from->destination, &to->destination);
+	if (p->kind == ICMP_ERROR)
+		sum += address_difference(&p->icmp_source, &to->source);
+	else
+		sum += address_difference(&from->source, &to->source);
+	u32 addresses = fold(sum);
+	if (set_ttl(skb, s, p->ttl - 1) || store_addresses(skb, s, ETH_HLEN, &to->source, &to->destination))
+		return 1;
+	if (!p->is_ipv6 && l3_csum_replace(skb, IPV4_CHECKSUM, 0, addresses, 0))
+		return 1;
+	if (p->kind == LATER_FRAGMENT)
+		return 0;
+	if (p->kind == ICMP_ERROR)
+		return translate_quote(skb) || (p->is_ipv6 && l4_csum_replace(skb, p->l4 + 2, 0, addresses, BPF_F_PSEUDO_HDR));
+	u32 checksum = p->l4 + (from->protocol == TCP ? 16 : 6), flags = from->protocol == UDP ? BPF_F_MARK_MANGLED_0 : 0;
+	return l4_csum_replace(skb, checksum, 0, addresses, flags | BPF_F_PSEUDO_HDR) ||
+	       l4_csum_replace(skb, checksum, *(const u32 *)&from->source_port, *(const u32 *)&to->source_port, flags | 4) ||
+	       store_bytes(skb, p->l4, &to->source_port, 4, 0);
+}
+
+/* Whether the packet, or each segment of a GSO packet, exceeds the MTU of an interface. User space answers with ICMP. */
+GLOBAL int is_too_big(struct __sk_buff *skb, u32 ifindex, u32 length)
+{
+	SCRATCH(PACKET, 0);
+	const u32 *mtu = map_lookup(&mtus, &ifindex);
+	if (!mtu || length <= *mtu)
+		return 0;
+	if (!s->packet.may_fragment && s->packet.kind <= FIRST_FRAGMENT)
+		report(skb, EVENT_TOO_BIG, *mtu);
+	return 1;
+}
+
+INLINE int fits(struct __sk_buff *skb, const struct scratch *s, const struct config *c, u32 ifindex)
+{
+	u32 length = skb->gso_size ? s->packet.length - s->packet.payload + skb->gso_size : s->packet.length;
+	return length <= c->min_mtu || !is_too_big(skb, ifindex, length);
+}
+
+INLINE void reverse(struct tuple *reversed, const struct tuple *tuple)
+{
+	reversed->source = tuple->destination;
+	reversed->destination = tuple->source;
+	reversed->source_port = tuple->destination_port;
+	reversed->destination_port = tuple->source_port;
+}
+
+/* Sends the packet of a flow on its way. */
+GLOBAL int send(struct __sk_buff *skb, u32 slot, u32 direction)
+{
+	SCRATCH(PACKET, TC_ACT_SHOT);
+	CONFIG(TC_ACT_SHOT);
+	const struct flow *f = element(&flows, slot);
+	if (!f)
+		return TC_ACT_SHOT;
+	if (direction == FROM_CLIENT) {
+		const struct hop *hop = map_lookup(&hops, &f->mapping.reply.source);
+		if (!hop)
+			return drop(NO_ROUTE);
+		s->hop = *hop;
+		reverse(&s->translated, &f->mapping.reply);
+	} else {
+		/* A node that has taken over a flow may see replies before any packet of the client. */
+		const struct floating *address = f->ifindex ? NULL : map_lookup(&addresses, &f->mapping.client.destination);
+		s->hop.ifindex = f->ifindex ?: address && address->ifindex ? address->ifindex : skb->ifindex;
+		reverse(&s->translated, &f->mapping.client);
+	}
+	if (!fits(skb, s, c, s->hop.ifindex))
+		return drop(TOO_BIG);
+	if (f->mapping.mode == MODE_NAT) {
+		if (s->packet.ttl <= 1)
+			return drop(TTL_EXPIRED);
+		if (translate(skb, s))
+			return drop(MALFORMED);
+	}
+	if (direction == FROM_CLIENT)
+		return redirect_neigh(s->hop.ifindex, &s->hop.next, sizeof(s->hop.next), 0);
+	return redirect_neigh(s->hop.ifindex, NULL, 0, 0);
+}

@@ -1,0 +1,484 @@
+//! The types that user space shares with the program; `bpf/maps.h` declares the same. The loader checks their sizes.
+
+use std::net::{IpAddr, Ipv6Addr, SocketAddr};
+
+use bytemuck::{Pod, Zeroable};
+use guideway_model::flow::FlowKey;
+use guideway_model::node::Protocol;
+
+/// Declares structs without padding, which maps can hold.
+macro_rules! shared {
+    ($($(#[$meta:meta])* struct $name:ident { $($(#[$field_meta:meta])* $field:ident: $type:ty,)* })*) => {$(
+        $(#[$meta])*
+        #[repr(C)]
+        #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Pod, Zeroable)]
+        pub(crate) struct $name { $($(#[$field_meta])* pub(crate) $field: $type,)* }
+
+        impl Default for $name {
+            fn default() -> Self {
+                Self::zeroed()
+            }
+        }
+
+        // SAFETY: the derived `bytemuck::Pod` has checked that the type has no padding and no invalid bit pattern.
+        unsafe impl aya::Pod for $name {}
+    )*};
+}
+
+/// An IPv6 or IPv4-mapped address.
+pub(crate) type Address = [u8; 16];
+
+/// A port in network byte order.
+pub(crate) type Port = [u8; 2];
+
+shared! {
+    /// The addresses of a packet.
+    struct Tuple {
+        source: Address,
+        destination: Address,
+        source_port: Port,
+        destination_port: Port,
+        protocol: u8,
+        padding: [u8; 3],
+    }
+
+    /// The part of a flow that never changes. An affinity entry is a mapping from a [`Tuple::of_key`] to an endpoint.
+    struct Mapping {
+        /// From the client to the listener.
+        client: Tuple,
+        /// From the endpoint to the NAT source address.
+        reply: Tuple,
+        /// Random; tells apart the flows that have the same tuple one after another.
+        id: u64,
+        /// The sequence number after the client's SYN. In an affinity entry, its timeout in seconds.
+        initial: u32,
+        mode: u8,
+        why: u8,
+        tries: u8,
+        /// The prefix length by which per-client limits count the flow.
+        client_prefix: u8,
+    }
+
+    /// A slot of the flow table, which is also what the stream carries. Arrays are indexed by direction.
+    struct Flow {
+        mapping: Mapping,
+        flags: u32,
+        /// Where the client's last packet arrived.
+        ifindex: u32,
+        /// The last packet on any node, in nanoseconds of this node's monotonic clock.
+        seen: i64,
+        bytes: [u64; 2],
+        packets: [u64; 2],
+        /// The next sequence numbers.
+        sequence: [u32; 2],
+        /// The client's last acknowledgement.
+        ack: u32,
+        connect_us: u32,
+        created: i64,
+        /// The node that lists and ends the flow. The higher term wins, then the higher node.
+        carrier: u32,
+        term: u32,
+        /// What connection limits count the flow under.
+        listener: u32,
+        route: u32,
+    }
+
+    /// A token bucket; an interval of zero means no limit.
+    struct Rate {
+        interval_ns: u64,
+        burst_ns: u64,
+    }
+
+    /// One port of a forwarded listener. Limits of zero mean no limit.
+    struct Listener {
+        rate: Rate,
+        client_rate: Rate,
+        id: u32,
+        route: u32,
+        /// The pool number under which pins and affinity entries are stored.
+        scope: u32,
+        table: u32,
+        acl: u32,
+        /// Sessions of the listener, the route and one client.
+        limits: [u32; 3],
+        affinity_seconds: u32,
+        padding: u32,
+        /// The listener port and protocol byte of the flow key.
+        key_port: Port,
+        key_protocol: u8,
+        mode: u8,
+        flags: u8,
+        algorithm: u8,
+        /// Prefix lengths of 128-bit addresses.
+        client_prefix: u8,
+        affinity_prefix: u8,
+    }
+
+    /// The key of a listener, with its protocol as `kind`; also the endpoint of a pin.
+    struct Key {
+        address: Address,
+        id: u32,
+        port: Port,
+        kind: u8,
+        padding: u8,
+    }
+
+    /// An endpoint of a table, or a boundary of an ACL.
+    struct Entry {
+        address: Address,
+        port: Port,
+        /// The endpoint to try after this one.
+        fallback: u16,
+        flags: u32,
+        weight: u32,
+        limit: u32,
+    }
+
+    /// The first chunk of a table. Entries follow in ascending order, then rows.
+    struct TableHeader {
+        entries: u32,
+        rows: u32,
+        first_row_chunk: u32,
+        /// Of an ACL: the verdict below its first boundary.
+        admits: u32,
+        /// Tries after which a flow goes on with the fallback of `last_primary`.
+        primary_tries: u32,
+        last_primary: u32,
+    }
+
+    /// An interface and a next hop on it. With a family of zero the kernel routes the packet.
+    struct Hop {
+        ifindex: u32,
+        family: u32,
+        address: [u8; 16],
+    }
+
+    /// An address for which the program looks at packets.
+    struct Floating {
+        flags: u32,
+        /// The interface toward clients.
+        ifindex: u32,
+        /// Other nodes that may have its proxied connections, and the next of them.
+        candidates: u32,
+        second_chance: Hop,
+    }
+
+    /// The source addresses of one family from which this node may allocate ports.
+    struct Sources {
+        count: u64,
+        addresses: [Address; MAX_SOURCES],
+    }
+
+    /// A node that gets this one's replication records.
+    struct Peer {
+        address: Address,
+        own: Address,
+        hop: Hop,
+    }
+
+    /// A node whose replication records this one accepts, if their sequence number is above the floor.
+    struct Sender {
+        key: [u64; 2],
+        floor: u64,
+    }
+
+    /// The program's settings.
+    struct Config {
+        index_key: [u64; 10],
+        /// No port is allocated after this time.
+        lease_until: i64,
+        seed: [u8; 16],
+        record_key: [u64; 2],
+        own: Address,
+        node: u32,
+        peers: u32,
+        max_half_open: u32,
+        min_mtu: u32,
+        port: Port,
+        max_tries: u8,
+        padding: [u8; 5],
+    }
+
+    /// The program's own counters.
+    struct State {
+        /// The number of the last replication record.
+        sequence: u64,
+        /// Slots that have ever been used.
+        slots: u64,
+        half_open: u64,
+    }
+
+    /// A packet that user space must count or answer.
+    struct Event {
+        tuple: Tuple,
+        kind: u32,
+        /// The reason of a refusal, the slot of an aborted flow, or the MTU.
+        value: u32,
+        ifindex: u32,
+        /// The sequence number after the payload.
+        sequence: u32,
+        ack: u32,
+        /// Zero if the packet must not be answered.
+        tcp_flags: u32,
+        quote: [u8; 64],
+    }
+
+    /// A request to the `control` program, which writes its result to `slot`.
+    struct Operation {
+        code: u32,
+        slot: u32,
+        mapping: Mapping,
+    }
+}
+
+pub(crate) const MAX_SOURCES: usize = 64;
+pub(crate) const MAX_PEERS: usize = 15;
+pub(crate) const MAX_TABLES: u32 = 16_384;
+pub(crate) const WINDOW: usize = 1024;
+pub(crate) const CHUNK_BYTES: usize = 4096;
+pub(crate) const OPERATIONS: usize = 32;
+pub(crate) const MARK_LOCAL: u32 = 0x6777_0003;
+pub(crate) const FIRST_PORT: u32 = 1024;
+pub(crate) const FROM_CLIENT: usize = 0;
+pub(crate) const FROM_ENDPOINT: usize = 1;
+pub(crate) const TCP: u8 = 6;
+pub(crate) const UDP: u8 = 17;
+pub(crate) const TCP_SYN: u32 = 2;
+/// The protocol byte of the keys of UDP flows that stay with the proxy.
+pub(crate) const PROXIED_KEY: u8 = 0xff;
+
+pub(crate) mod mode {
+    pub(crate) const NAT: u8 = 1;
+    pub(crate) const DIRECT_RETURN: u8 = 2;
+    pub(crate) const AFFINITY: u8 = 3;
+}
+
+/// [`Flow::flags`]. Arrays are indexed by direction.
+pub(crate) mod flag {
+    /// A packet has passed since the last sweep.
+    pub(crate) const ACTIVE: [u32; 2] = [1, 1 << 1];
+    /// This node has seen the latest packets, so its sequence number is current.
+    pub(crate) const SEEN: [u32; 2] = [1 << 2, 1 << 3];
+    /// The sequence number is set.
+    pub(crate) const KNOWN: [u32; 2] = [1 << 4, 1 << 5];
+    pub(crate) const FIN: [u32; 2] = [1 << 6, 1 << 7];
+    pub(crate) const RST: [u32; 2] = [1 << 8, 1 << 9];
+    pub(crate) const ENDPOINT_FIRST: u32 = 1 << 10;
+    pub(crate) const HALF_OPEN: u32 = 1 << 11;
+    /// The endpoint has answered with a reset or an ICMP error.
+    pub(crate) const REFUSED: u32 = 1 << 12;
+    /// The session has ended. The mapping lingers for late packets.
+    pub(crate) const CLOSED: u32 = 1 << 13;
+    /// Guideway has closed it, and answers its packets with resets.
+    pub(crate) const ABORTED: u32 = 1 << 14;
+    /// Its client has an affinity entry.
+    pub(crate) const STICKY: u32 = 1 << 15;
+    pub(crate) const USED: u32 = 1 << 16;
+    /// The sweep must look at it.
+    pub(crate) const CHANGED: u32 = 1 << 17;
+    /// It is no longer in the index.
+    pub(crate) const UNLINKED: u32 = 1 << 18;
+    /// A flow to another endpoint has replaced it.
+    pub(crate) const REDISPATCHED: u32 = 1 << 19;
+    /// It was closed for being idle, which a node that has seen later packets overrules. Only user space uses this.
+    pub(crate) const EXPIRED: u32 = 1 << 24;
+}
+
+pub(crate) mod listener_flag {
+    pub(crate) const SAME_PORT: u8 = 1;
+    pub(crate) const DROP_REFUSED: u8 = 2;
+    pub(crate) const HAS_PINS: u8 = 4;
+    pub(crate) const HAS_PROXIED: u8 = 8;
+    pub(crate) const ANY_PORT: u8 = 16;
+}
+
+pub(crate) mod endpoint_flag {
+    pub(crate) const READY: u32 = 1;
+    pub(crate) const DRAINING: u32 = 2;
+    pub(crate) const WAITS: u32 = 4;
+    pub(crate) const STANDBY: u32 = 8;
+    pub(crate) const AVOIDED: u32 = 16;
+}
+
+pub(crate) mod address_flag {
+    pub(crate) const FORWARDED: u32 = 1;
+    pub(crate) const SOURCE: u32 = 2;
+    pub(crate) const LOCAL: u32 = 4;
+}
+
+pub(crate) mod event {
+    pub(crate) const REFUSED: u32 = 0;
+    pub(crate) const ABORTED: u32 = 1;
+    pub(crate) const TOO_BIG: u32 = 2;
+    pub(crate) const PROBE: u32 = 3;
+}
+
+/// [`Operation::code`]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Code {
+    Find,
+    /// Takes the initial flags in place of a slot.
+    Install,
+    Unlink,
+    Free,
+    Establish,
+    Adopt,
+    Release,
+    RefreshAffinity,
+}
+
+/// The program's counters, in its order.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Counter {
+    NoMapping,
+    Malformed,
+    OrphanFragment,
+    TableFull,
+    HalfOpenFull,
+    PortsExhausted,
+    NoSource,
+    NoRoute,
+    TooBig,
+    TtlExpired,
+    AclDenied,
+    RateLimited,
+    ConnectionLimit,
+    EndpointLimit,
+    NoEndpoint,
+    RejectedShare,
+    Conflict,
+    RecordsSent,
+    RecordsAccepted,
+    RecordsForged,
+    RecordsReplayed,
+    SecondChances,
+    EventsLost,
+}
+
+impl Counter {
+    /// Every counter, with its label in metrics.
+    pub(crate) const ALL: [(Counter, &str); 23] = [
+        (Counter::NoMapping, "no_mapping"),
+        (Counter::Malformed, "malformed"),
+        (Counter::OrphanFragment, "orphan_fragment"),
+        (Counter::TableFull, "table_full"),
+        (Counter::HalfOpenFull, "half_open_full"),
+        (Counter::PortsExhausted, "ports_exhausted"),
+        (Counter::NoSource, "no_source_address"),
+        (Counter::NoRoute, "no_route"),
+        (Counter::TooBig, "too_big"),
+        (Counter::TtlExpired, "ttl_expired"),
+        (Counter::AclDenied, "acl_denied"),
+        (Counter::RateLimited, "rate_limited"),
+        (Counter::ConnectionLimit, "connection_limit"),
+        (Counter::EndpointLimit, "endpoint_limit"),
+        (Counter::NoEndpoint, "no_endpoint"),
+        (Counter::RejectedShare, "rejected_share"),
+        (Counter::Conflict, "conflict"),
+        (Counter::RecordsSent, "sent"),
+        (Counter::RecordsAccepted, "accepted"),
+        (Counter::RecordsForged, "unauthenticated"),
+        (Counter::RecordsReplayed, "replayed"),
+        (Counter::SecondChances, ""),
+        (Counter::EventsLost, ""),
+    ];
+}
+
+pub(crate) fn address(ip: IpAddr) -> Address {
+    match ip {
+        IpAddr::V4(ip) => ip.to_ipv6_mapped().octets(),
+        IpAddr::V6(ip) => ip.octets(),
+    }
+}
+
+pub(crate) fn ip(address: Address) -> IpAddr {
+    Ipv6Addr::from(address).to_canonical()
+}
+
+pub(crate) fn protocol_number(protocol: Protocol) -> u8 {
+    match protocol {
+        Protocol::Tcp => TCP,
+        Protocol::Udp => UDP,
+    }
+}
+
+impl Tuple {
+    pub(crate) fn source(&self) -> SocketAddr {
+        SocketAddr::new(ip(self.source), u16::from_be_bytes(self.source_port))
+    }
+
+    pub(crate) fn destination(&self) -> SocketAddr {
+        SocketAddr::new(ip(self.destination), u16::from_be_bytes(self.destination_port))
+    }
+
+    pub(crate) fn protocol(&self) -> Protocol {
+        if self.protocol == TCP {
+            Protocol::Tcp
+        } else {
+            Protocol::Udp
+        }
+    }
+
+    /// The key of a pin or an affinity entry: the fields of a flow key, with a pool number in place of the destination.
+    pub(crate) fn of_key(scope: u32, key: &FlowKey) -> Tuple {
+        let bytes = key.as_bytes();
+        let mut tuple = Tuple {
+            protocol: bytes[0],
+            destination_port: [bytes[1], bytes[2]],
+            source_port: [bytes[19], bytes[20]],
+            ..Tuple::default()
+        };
+        tuple.source.copy_from_slice(&bytes[3..19]);
+        tuple.destination[..4].copy_from_slice(&scope.to_ne_bytes());
+        tuple
+    }
+
+    /// The pool number of [`Tuple::of_key`].
+    pub(crate) fn scope(&self) -> u32 {
+        bytemuck::pod_read_unaligned(&self.destination[..4])
+    }
+}
+
+impl Key {
+    pub(crate) fn new(socket: SocketAddr, kind: u8) -> Key {
+        Key {
+            address: address(socket.ip()),
+            port: socket.port().to_be_bytes(),
+            kind,
+            ..Key::default()
+        }
+    }
+}
+
+impl Hop {
+    pub(crate) fn new(ifindex: u32, next: Option<IpAddr>) -> Hop {
+        let mut hop = Hop {
+            ifindex,
+            ..Hop::default()
+        };
+        match next {
+            Some(IpAddr::V4(next)) => {
+                hop.family = 2;
+                hop.address[..4].copy_from_slice(&next.octets());
+            }
+            Some(IpAddr::V6(next)) => (hop.family, hop.address) = (10, next.octets()),
+            None => {}
+        }
+        hop
+    }
+}
+
+impl Flow {
+    /// Whether any of these flags is set.
+    pub(crate) fn has(&self, flags: u32) -> bool {
+        self.flags & flags != 0
+    }
+
+    pub(crate) fn is_tcp(&self) -> bool {
+        self.mapping.client.protocol == TCP
+    }
+
+    pub(crate) fn is_affinity_entry(&self) -> bool {
+        self.mapping.mode == mode::AFFINITY
+    }
+}

@@ -1,0 +1,294 @@
+//! The forwarder's state: what the node has told it, and the program that it runs accordingly.
+
+mod events;
+mod findings;
+mod listing;
+mod merge;
+mod peers;
+mod probes;
+mod program;
+mod routes;
+mod services;
+mod sweep;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
+
+use guideway_model::NodeId;
+use guideway_model::pin::Pins;
+use guideway_model::plan::{ListenerName, PoolId};
+use rustix::time::{ClockId, clock_gettime};
+
+use self::findings::Shortages;
+use self::peers::Peer;
+use self::probes::Probes;
+use self::program::Programmed;
+pub(crate) use self::routes::Routes;
+pub(crate) use self::services::Services;
+pub(crate) use self::sweep::Sweep;
+use self::sweep::Tracked;
+use crate::host;
+use crate::kernel::{Attachments, Kernel, LoadError, Slots};
+use crate::lifetime::SECOND;
+use crate::metrics::Metrics;
+use crate::session::Report;
+use crate::settings::{Cluster, Config};
+use crate::stream::Log;
+
+/// What the node and its peers have said.
+pub(crate) struct Inputs {
+    pub(crate) config: Config,
+    pub(crate) cluster: Cluster,
+    /// `None` before the first plan.
+    pub(crate) services: Option<Services>,
+    pub(crate) pins: Arc<Pins>,
+    pub(crate) avoided: BTreeSet<(PoolId, SocketAddr)>,
+    /// UDP flows that stay with the proxy, by listener and client.
+    pub(crate) proxied: BTreeSet<(Arc<ListenerName>, SocketAddr)>,
+    /// The addresses that this node holds, or has held and may have proxied connections on.
+    pub(crate) local: BTreeSet<IpAddr>,
+    peers: BTreeMap<NodeId, Peer>,
+}
+
+pub(crate) struct Engine {
+    pub(crate) inputs: Inputs,
+    pub(crate) running: Option<Running>,
+    /// Why the program is not running although it is needed.
+    pub(crate) error: Option<String>,
+    /// Whether the maps must be written again.
+    pub(crate) is_stale: bool,
+    /// While another process serves, the program is loaded but not attached.
+    pub(crate) is_standing_by: bool,
+    /// The flow table of the previous process.
+    pub(crate) inherited: Option<Slots>,
+    metrics: Metrics,
+}
+
+/// A loaded program.
+pub(crate) struct Running {
+    pub(crate) kernel: Kernel,
+    pub(crate) routes: Routes,
+    attachments: Attachments,
+    programmed: Programmed,
+    /// Random; identifies this flow table to the peers.
+    session: u64,
+    index_key: [u64; 10],
+    record_key: [u64; 2],
+    /// Whether the routing rule for second chances is in place.
+    delivers_locally: bool,
+    /// By slot.
+    tracked: Vec<Tracked>,
+    /// Sessions that this node carries.
+    pub(crate) carried: u64,
+    /// Whether the next sweep must judge every flow again.
+    needs_full_sweep: bool,
+    /// Whether the table, and the budget of half-open flows, are nearly full.
+    crowded: (bool, bool),
+    log: Log,
+    /// When a peer last read a snapshot.
+    snapshot_read: Option<i64>,
+    probes: Probes,
+    shortages: Shortages,
+    pub(crate) reports: Vec<Report>,
+}
+
+/// Nanoseconds on the clock that the program reads.
+pub(crate) fn now() -> i64 {
+    let time = clock_gettime(ClockId::Monotonic);
+    time.tv_sec * SECOND + time.tv_nsec
+}
+
+fn random<T: bytemuck::Pod>() -> T {
+    let mut value = T::zeroed();
+    // Requests of up to 256 bytes are neither interrupted nor cut short.
+    rustix::rand::getrandom(
+        bytemuck::bytes_of_mut(&mut value),
+        rustix::rand::GetRandomFlags::empty(),
+    )
+    .expect("the kernel has random numbers");
+    value
+}
+
+/// A node's number in a flow. Members are numbered from 1, one after another.
+fn number(node: NodeId) -> u32 {
+    u32::try_from(node.0).unwrap_or(u32::MAX)
+}
+
+impl Engine {
+    pub(crate) fn new(config: Config) -> Engine {
+        Engine {
+            inputs: Inputs {
+                config,
+                cluster: Cluster::default(),
+                services: None,
+                pins: Arc::default(),
+                avoided: BTreeSet::new(),
+                proxied: BTreeSet::new(),
+                local: BTreeSet::new(),
+                peers: BTreeMap::new(),
+            },
+            running: None,
+            error: None,
+            is_stale: false,
+            is_standing_by: false,
+            inherited: None,
+            metrics: Metrics::register(),
+        }
+    }
+
+    pub(crate) fn set_cluster(&mut self, cluster: Cluster) {
+        let inputs = &mut self.inputs;
+        if inputs.cluster == cluster {
+            return;
+        }
+        // A removed member knows the key.
+        if let Some(running) = &mut self.running
+            && inputs
+                .cluster
+                .peers
+                .keys()
+                .any(|node| !cluster.peers.contains_key(node))
+        {
+            running.record_key = random();
+        }
+        inputs.peers.retain(|node, _| cluster.peers.contains_key(node));
+        inputs.local.retain(|address| cluster.addresses.contains_key(address));
+        inputs.local.extend(&cluster.held);
+        inputs.cluster = cluster;
+        self.is_stale = true;
+    }
+
+    /// The slots that the program needs; none if it is not needed.
+    fn wanted_slots(&self) -> Option<u32> {
+        let inputs = &self.inputs;
+        let needs_table = inputs.services.as_ref()?.forwarded().next().is_some()
+            || inputs.cluster.addresses.values().any(|address| address.home.is_some())
+            || inputs.peers.values().any(|peer| peer.status.has_flows)
+            || self.inherited.is_some();
+        match needs_table {
+            true => Some(inputs.config.max_flows),
+            false => (!inputs.cluster.addresses.is_empty()).then_some(1),
+        }
+    }
+
+    /// Loads the program if that is needed, and writes its maps. After a failure to load, only `may_retry` tries again.
+    pub(crate) fn reconcile(&mut self, may_retry: bool) {
+        let loaded = self.running.as_ref().map_or(0, |running| running.kernel.slots.len());
+        if let Some(slots) = self
+            .wanted_slots()
+            .filter(|slots| *slots > loaded && (may_retry || self.error.is_none()))
+        {
+            let error = self.load(slots).err().map(|error| error.to_string());
+            if let Some(error) = error.as_ref().filter(|error| self.error.as_ref() != Some(error)) {
+                tracing::warn!(
+                    "{error}; no route is forwarded in the kernel, and moving an address resets its proxied connections"
+                );
+            }
+            self.error = error;
+        }
+        let Some(running) = self.running.as_mut().filter(|_| self.is_stale) else {
+            return;
+        };
+        running.needs_full_sweep = true;
+        let result = running.program(&self.inputs).map_err(LoadError::from);
+        let result = result.and_then(|()| if self.is_standing_by { Ok(()) } else { running.attach() });
+        self.is_stale = false;
+        if let Err(error) = result {
+            tracing::error!(%error, "failed to update kernel forwarding; retrying");
+            running.programmed.has_failed = true;
+        }
+    }
+
+    fn load(&mut self, slots: u32) -> Result<(), LoadError> {
+        let mut running = Running {
+            kernel: Kernel::load(slots)?,
+            routes: Routes::open()?,
+            attachments: Attachments::default(),
+            programmed: Programmed::default(),
+            session: random(),
+            index_key: random(),
+            record_key: random(),
+            delivers_locally: false,
+            tracked: Vec::new(),
+            carried: 0,
+            needs_full_sweep: true,
+            crowded: (false, false),
+            log: Log::default(),
+            snapshot_read: None,
+            probes: Probes::default(),
+            shortages: Shortages::default(),
+            reports: Vec::new(),
+        };
+        if self.running.is_some() {
+            self.inputs.peers.values_mut().for_each(Peer::start_over);
+        }
+        running.program(&self.inputs)?;
+        if let Some(inherited) = &self.inherited {
+            running.import(inherited);
+        }
+        if !self.is_standing_by {
+            running.attach()?;
+        }
+        tracing::info!(max_flows = (slots > 1).then_some(slots), "loaded the BPF program");
+        self.running = Some(running);
+        Ok(())
+    }
+
+    /// Attaches in place of another process's program.
+    pub(crate) fn activate(&mut self) {
+        self.is_standing_by = false;
+        self.inputs.peers.values_mut().for_each(Peer::resume);
+        let inherited = self.inherited.take();
+        let Some(running) = &mut self.running else { return };
+        running.attachments = Attachments::default();
+        // The other program creates flows until the moment that it is replaced.
+        inherited.iter().for_each(|slots| running.import(slots));
+        self.is_stale = running.attach().is_err();
+        inherited.iter().for_each(|slots| running.import(slots));
+    }
+
+    /// What must happen a few times a second.
+    pub(crate) fn tick(&mut self) {
+        self.is_stale |= !self.is_standing_by && self.inputs.update_connections(now());
+        self.reconcile(false);
+        let Some(running) = &mut self.running else { return };
+        running.programmed.has_failed |= running.renew(&self.inputs).is_err();
+        running.log.trim(now());
+        if !self.is_standing_by {
+            running.probe(&self.inputs);
+        }
+    }
+
+    /// Removes the program from the machine, unless another process has taken over.
+    pub(crate) fn stop(&mut self) {
+        self.inputs.services = None;
+        if let Some(mut running) = self.running.take().filter(|_| !self.is_standing_by) {
+            running.attachments.detach();
+            if let Err(error) = host::set_local_delivery(&running.routes.netlink, false) {
+                tracing::debug!(%error, "failed to remove the routing rule for second chances");
+            }
+        }
+    }
+}
+
+impl Running {
+    pub(crate) fn has_table(&self) -> bool {
+        self.kernel.slots.len() > 1
+    }
+
+    /// Whether a map could not be written since the last call.
+    pub(crate) fn take_failure(&mut self) -> bool {
+        std::mem::take(&mut self.programmed.has_failed)
+    }
+
+    fn attach(&mut self) -> Result<(), LoadError> {
+        if !self.delivers_locally {
+            let added = host::set_local_delivery(&self.routes.netlink, true);
+            self.delivers_locally = added
+                .inspect_err(|error| tracing::warn!(%error, "failed to add a routing rule; moving an address resets its proxied connections"))
+                .is_ok();
+        }
+        self.attachments.update(&mut self.kernel, &self.routes.host)
+    }
+}

@@ -1,0 +1,122 @@
+//! Answers and counts the packets that the program reports, and resets closed connections.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use guideway_model::diagnosis::Cause;
+use guideway_model::resource::ForwardingMode;
+
+use super::{Engine, Inputs, Running, listing, now};
+use crate::abi::{self, Counter, FROM_CLIENT, FROM_ENDPOINT, Flow, Hop, TCP_SYN, event, flag, mode};
+use crate::packets;
+use crate::session::{Event, Reason, Report};
+
+/// Events handled in one call. The thread calls at most a hundred times a second, which bounds the resets and ICMP errors that a flood
+/// can cause; beyond that the buffer fills and events are lost.
+const EVENTS: usize = 256;
+
+impl Engine {
+    pub(crate) fn handle_events(&mut self) {
+        let Some(running) = &mut self.running else { return };
+        for _ in 0..EVENTS {
+            let Some(item) = running.kernel.events.next() else {
+                return;
+            };
+            let read = bytemuck::try_pod_read_unaligned::<abi::Event>(&item);
+            drop(item);
+            if let Ok(event) = read {
+                running.handle(&self.inputs, &event);
+            }
+        }
+    }
+}
+
+impl Running {
+    fn handle(&mut self, inputs: &Inputs, event: &abi::Event) {
+        let (sender, receiver) = (event.tuple.source(), event.tuple.destination());
+        let back = Hop::new(event.ifindex, None);
+        match event.kind {
+            event::REFUSED => self.refuse(inputs, event),
+            event::ABORTED => self
+                .kernel
+                .inject(&packets::reset(receiver, sender, event.ack, None), back),
+            event::TOO_BIG => self.kernel.inject(
+                &packets::too_big(receiver.ip(), sender.ip(), event.value, &event.quote),
+                back,
+            ),
+            event::PROBE => self.probe_answered(event),
+            _ => {}
+        }
+    }
+
+    fn refuse(&mut self, inputs: &Inputs, event: &abi::Event) {
+        let counter = Counter::ALL.get(event.value as usize).map(|(counter, _)| *counter);
+        let Some((counter, service)) = counter.zip(inputs.service(&event.tuple)) else {
+            return;
+        };
+        // Without a reset the client retransmits, which is right for a shortage that may pass.
+        let (reason, resets, shortage) = match counter {
+            Counter::AclDenied => (Reason::AclDenied, true, None),
+            Counter::RateLimited => (Reason::RateLimited, true, None),
+            Counter::ConnectionLimit if event.tuple.protocol == abi::UDP => (Reason::FlowLimit, false, None),
+            Counter::ConnectionLimit => (Reason::ConnectionLimit, true, None),
+            Counter::EndpointLimit => (Reason::EndpointLimit, true, None),
+            Counter::NoEndpoint => (Reason::NoEndpoint, true, None),
+            Counter::RejectedShare => (Reason::RejectedShare, true, None),
+            Counter::PortsExhausted => (Reason::PortsExhausted, false, Some(Cause::NatPortsExhausted)),
+            Counter::TableFull | Counter::HalfOpenFull => (Reason::Overload, false, Some(Cause::FlowTableFull)),
+            _ => return,
+        };
+        if resets && event.tcp_flags == TCP_SYN {
+            let reset = packets::reset(
+                event.tuple.destination(),
+                event.tuple.source(),
+                0,
+                Some(event.sequence.wrapping_add(1)),
+            );
+            self.kernel.inject(&reset, Hop::new(event.ifindex, None));
+        }
+        if let Some(cause) = shortage {
+            self.shortages.note(service.names.socket, cause, now());
+        }
+        let mut flow = Flow::default();
+        (flow.mapping.client, flow.created, flow.seen) = (event.tuple, now(), now());
+        flow.mapping.mode = if service.mode == ForwardingMode::Nat {
+            mode::NAT
+        } else {
+            mode::DIRECT_RETURN
+        };
+        self.reports.push(Report {
+            row: listing::row(u32::MAX, &flow, &service.names, None),
+            socket: service.names.socket,
+            local: event.tuple.destination(),
+            source: None,
+            pool: service.pool.as_ref().map(Arc::clone),
+            event: Event::Refused(reason),
+        });
+    }
+
+    /// If a sequence number is out of date, that side answers with a challenge ACK (RFC 5961), which gets an exact reset.
+    pub(super) fn reset_both_sides(&mut self, flow: &Flow) {
+        let (client, reply) = (&flow.mapping.client, &flow.mapping.reply);
+        let sequence = if flow.has(flag::KNOWN[FROM_ENDPOINT]) {
+            flow.sequence[FROM_ENDPOINT]
+        } else {
+            flow.ack
+        };
+        let address = self.kernel.addresses.get(&client.destination);
+        let ifindex = Some(flow.ifindex)
+            .filter(|ifindex| *ifindex != 0)
+            .or(address.map(|address| address.ifindex));
+        let reset = packets::reset(client.destination(), client.source(), sequence, None);
+        self.kernel.inject(&reset, Hop::new(ifindex.unwrap_or(0), None));
+        let (from, to): (SocketAddr, SocketAddr) = match flow.mapping.mode {
+            mode::NAT => (reply.destination(), reply.source()),
+            _ => (client.source(), client.destination()),
+        };
+        if let Some(hop) = self.kernel.hops.get(&reply.source).copied() {
+            self.kernel
+                .inject(&packets::reset(from, to, flow.sequence[FROM_CLIENT], None), hop);
+        }
+    }
+}

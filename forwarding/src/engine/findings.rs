@@ -1,0 +1,131 @@
+//! What keeps forwarded routes from working, for their conditions.
+
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+
+use guideway_model::diagnosis::{Cause, Finding, Subject};
+use guideway_model::node::SocketKey;
+use guideway_model::plan::Pool;
+use guideway_model::resource::ForwardingMode;
+
+use super::program::{endpoints, path_problem};
+use super::services::Service;
+use super::{Engine, Running, now};
+use crate::lifetime::SECOND;
+
+/// How long a shortage is named after the last packet that it cost.
+const SHORTAGE_MEMORY: i64 = 30 * SECOND;
+
+/// When each listener last ran out of ports or slots.
+#[derive(Default)]
+pub(super) struct Shortages(BTreeMap<(SocketKey, Cause), i64>);
+
+impl Shortages {
+    pub(super) fn note(&mut self, socket: SocketKey, cause: Cause, now: i64) {
+        self.0.insert((socket, cause), now);
+    }
+}
+
+fn finding(cause: Cause, endpoint: Option<SocketAddr>, detail: Option<String>) -> Finding {
+    Finding {
+        cause,
+        seen: 1,
+        of: 1,
+        seconds: 0,
+        endpoint,
+        detail,
+    }
+}
+
+impl Engine {
+    /// At most one finding of each cause for a listener and route.
+    pub(crate) fn findings(&mut self) -> BTreeMap<Subject, Vec<Finding>> {
+        let mut found: BTreeMap<Subject, Vec<Finding>> = BTreeMap::new();
+        let mut add = |subject: Subject, finding: Finding| {
+            let known = found.entry(subject).or_default();
+            if known.iter().all(|other| other.cause != finding.cause) {
+                known.push(finding);
+            }
+        };
+        for ((_, subject), obstacle) in self.inputs.services.iter().flat_map(|services| &services.refused) {
+            add(
+                subject.clone(),
+                finding(Cause::ForwardingNotSupported, None, Some(obstacle.clone())),
+            );
+        }
+        if let Some(running) = &mut self.running {
+            running.shortages.0.retain(|_, last| now() < *last + SHORTAGE_MEMORY);
+            for (service, pool) in self.inputs.forwarded() {
+                (running.findings(service, pool).into_iter()).for_each(|finding| add(service.names.subject(), finding));
+            }
+        }
+        found
+    }
+
+    /// The forwarded listeners that this node cannot serve, with the reason and remedy.
+    pub(crate) fn failures(&self) -> BTreeMap<SocketKey, String> {
+        let (inputs, has_table) = (&self.inputs, self.running.as_ref().is_some_and(Running::has_table));
+        let failure = |service: &Service| {
+            if !has_table {
+                return self.error.clone();
+            }
+            let is_ipv4 = service.address.is_ipv4();
+            let sources = || {
+                (inputs.cluster.addresses.iter())
+                    .filter(|(address, floating)| address.is_ipv4() == is_ipv4 && floating.home.is_some())
+            };
+            if service.mode != ForwardingMode::Nat
+                || sources().any(|(_, floating)| floating.home == Some(inputs.config.node))
+            {
+                return None;
+            }
+            let (family, nodes) = (if is_ipv4 { "IPv4" } else { "IPv6" }, inputs.cluster.peers.len() + 1);
+            Some(format!(
+                "NAT needs an {family} source address for each of the {nodes} nodes, and there are {}; add them to an IPAddressPool with purpose Source",
+                sources().count()
+            ))
+        };
+        let failures = inputs
+            .forwarded()
+            .filter_map(|(service, _)| Some((service.names.socket, failure(service)?)));
+        failures.collect()
+    }
+}
+
+impl Running {
+    fn findings(&mut self, service: &Service, pool: &Pool) -> Vec<Finding> {
+        let shortages = [Cause::NatPortsExhausted, Cause::FlowTableFull].into_iter();
+        let shortages = shortages.filter(|cause| self.shortages.0.contains_key(&(service.names.socket, *cause)));
+        let mut found: Vec<Finding> = shortages.map(|cause| finding(cause, None, None)).collect();
+        let mut ready = endpoints(service, pool)
+            .filter(|(entry, _)| pool.is_ready(*entry))
+            .peekable();
+        if let Some(other) = pool.ready().next().filter(|_| ready.peek().is_none()) {
+            let detail = format!(
+                "the kernel does not translate between IPv4 and IPv6, and the listener is on {}",
+                service.address
+            );
+            found.push(finding(
+                Cause::EndpointNotForwardable,
+                pool.address(other),
+                Some(detail),
+            ));
+        }
+        for (_, endpoint) in ready {
+            if let Some(problem) = path_problem(&mut self.routes, service, endpoint) {
+                found.push(finding(
+                    Cause::EndpointNotForwardable,
+                    Some(endpoint),
+                    Some(problem.to_owned()),
+                ));
+            } else if self.probes.is_unanswered(service.address, endpoint.ip()) {
+                found.push(finding(
+                    Cause::DirectReturnNotConfigured,
+                    Some(endpoint),
+                    Some(service.address.to_string()),
+                ));
+            }
+        }
+        found
+    }
+}

@@ -1,0 +1,157 @@
+//! Flows as sessions: rows, reports, and closing on request.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use guideway_model::resource::ForwardingMode;
+use guideway_model::session::{LocalSessionId, SessionDetail, SessionRow, SessionState};
+
+use super::peers::is_open;
+use super::services::{Names, Service};
+use super::{Engine, Inputs, Running, now, number};
+use crate::abi::{Flow, flag, mode};
+use crate::lifetime;
+use crate::session::{Event, Reason, Report};
+use crate::tables::WHYS;
+
+/// Slots that are listed under one lock.
+const SLICE: u32 = 4096;
+
+fn elapsed(since: i64) -> Duration {
+    Duration::from_nanos(u64::try_from(now() - since).unwrap_or(0))
+}
+
+fn id(slot: u32, flow: &Flow) -> LocalSessionId {
+    let is_nat = flow.mapping.mode == mode::NAT;
+    LocalSessionId {
+        protocol: flow.mapping.client.protocol(),
+        seat: LocalSessionId::seat_of(if is_nat {
+            ForwardingMode::Nat
+        } else {
+            ForwardingMode::DirectReturn
+        }),
+        index: slot,
+        generation: (flow.mapping.id >> 32) as u32,
+    }
+}
+
+fn source(flow: &Flow) -> Option<SocketAddr> {
+    (flow.mapping.mode == mode::NAT).then(|| flow.mapping.reply.destination())
+}
+
+pub(super) fn row(slot: u32, flow: &Flow, names: &Names, endpoint: Option<SocketAddr>) -> SessionRow {
+    SessionRow {
+        id: id(slot, flow),
+        listener: Arc::clone(&names.listener),
+        route: Arc::clone(&names.route),
+        client: flow.mapping.client.source(),
+        peer: None,
+        endpoint,
+        why: WHYS
+            .get(usize::from(flow.mapping.why))
+            .copied()
+            .filter(|_| endpoint.is_some()),
+        sni: None,
+        alpn: None,
+        state: match flow.has(flag::HALF_OPEN) {
+            true => SessionState::Connecting,
+            false if flow.has(flag::FIN[0] | flag::FIN[1]) => SessionState::HalfClosed,
+            false => SessionState::Established,
+        },
+        age: elapsed(flow.created),
+        idle: elapsed(flow.seen),
+        bytes: flow.bytes,
+        packets: flow.packets,
+    }
+}
+
+impl Running {
+    pub(super) fn report(&mut self, slot: u32, flow: &Flow, service: Option<&Service>, event: Event) {
+        let Some((tracked, names)) =
+            (self.tracked.get(slot as usize)).and_then(|tracked| Some((tracked, tracked.names.as_ref()?)))
+        else {
+            return;
+        };
+        let endpoint = SocketAddr::new(flow.mapping.reply.source().ip(), tracked.endpoint_port);
+        self.reports.push(Report {
+            row: row(slot, flow, names, Some(endpoint)),
+            socket: names.socket,
+            local: flow.mapping.client.destination(),
+            source: source(flow),
+            pool: service.and_then(|service| service.pool.clone()),
+            event,
+        });
+    }
+
+    /// The flow in a slot, if it is a session of this node. One that the next sweep takes over counts, so that a drain never misses it.
+    fn session(&self, inputs: &Inputs, slot: u32) -> Option<Flow> {
+        let flow = Some(self.kernel.slots.get(slot)?.read()).filter(is_open)?;
+        let is_own = flow.carrier == number(inputs.config.node) || inputs.adopts(&flow);
+        (is_own && !flow.is_affinity_entry() && lifetime::ending(&flow).is_none()).then_some(flow)
+    }
+
+    fn session_row(&self, inputs: &Inputs, slot: u32, flow: &Flow) -> SessionRow {
+        let endpoint = flow.mapping.reply.source();
+        let tracked = self.tracked.get(slot as usize);
+        if let Some((names, port)) = tracked.and_then(|tracked| Some((tracked.names.as_ref()?, tracked.endpoint_port)))
+        {
+            return row(slot, flow, names, Some(SocketAddr::new(endpoint.ip(), port)));
+        }
+        match inputs.service(&flow.mapping.client) {
+            Some(service) => {
+                let in_pool = service
+                    .entry(endpoint)
+                    .and_then(|entry| service.pool.as_ref()?.address(entry));
+                row(slot, flow, &service.names, in_pool.or(Some(endpoint)))
+            }
+            None => row(slot, flow, &Names::unknown(&flow.mapping.client), Some(endpoint)),
+        }
+    }
+}
+
+impl Engine {
+    /// The sessions in a slice of the table, and where the next begins.
+    pub(crate) fn rows(&self, first: u32) -> (Vec<SessionRow>, Option<u32>) {
+        let Some(running) = &self.running else {
+            return (Vec::new(), None);
+        };
+        let (used, inputs) = (running.kernel.used_slots(), &self.inputs);
+        let end = used.min(first.saturating_add(SLICE));
+        let rows =
+            (first..end).filter_map(|slot| Some(running.session_row(inputs, slot, &running.session(inputs, slot)?)));
+        (rows.collect(), (end < used).then_some(end))
+    }
+
+    fn find(&self, wanted: LocalSessionId) -> Option<Flow> {
+        let flow = self.running.as_ref()?.session(&self.inputs, wanted.index)?;
+        (id(wanted.index, &flow) == wanted).then_some(flow)
+    }
+
+    pub(crate) fn detail(&self, id: LocalSessionId) -> Option<SessionDetail> {
+        let flow = self.find(id)?;
+        Some(SessionDetail {
+            row: self.running.as_ref()?.session_row(&self.inputs, id.index, &flow),
+            local: Some(flow.mapping.client.destination()),
+            source: source(&flow),
+            tcp: [None; 2],
+            place: None,
+            certificate: None,
+            rates: None,
+        })
+    }
+
+    /// Returns whether the session was alive.
+    pub(crate) fn close(&mut self, id: LocalSessionId, reason: Reason) -> bool {
+        let (Some(_), Some(running)) = (self.find(id), &mut self.running) else {
+            return false;
+        };
+        let mut operations = Vec::new();
+        running.visit(&self.inputs, id.index, now(), &mut operations);
+        if let Some(flow) = running.session(&self.inputs, id.index) {
+            running.close(&self.inputs, id.index, &flow, reason, &mut operations);
+        }
+        running.operate(&mut operations);
+        true
+    }
+}

@@ -1,0 +1,141 @@
+//! Applies the flows of another node, or of the previous process, to the flow table.
+
+use std::collections::BTreeMap;
+use std::sync::atomic::Ordering::Relaxed;
+
+use super::peers::is_open;
+use super::sweep::{Tracked, state};
+use super::{Running, now};
+use crate::abi::{Code, FROM_CLIENT, FROM_ENDPOINT, Flow, Operation, flag};
+use crate::kernel::Slots;
+use crate::lifetime::SECOND;
+use crate::stream::BATCH;
+
+/// The flags that mean the same on every node, and are never cleared.
+const SHARED: u32 = flag::FIN[0] | flag::FIN[1] | flag::RST[0] | flag::RST[1] | flag::ENDPOINT_FIRST | flag::STICKY;
+
+/// A node passes deletions on for this long after a peer has read its snapshot, which may have had the flow after the peer deleted it.
+const RELAY: i64 = 10 * SECOND;
+
+/// A packet this much later than the last that the carrier knew of overrules its idle timeout.
+const LATER: i64 = 2 * SECOND;
+
+impl Running {
+    /// Takes over the flows of another table on this machine.
+    pub(super) fn import(&mut self, table: &Slots) {
+        for first in (0..table.len()).step_by(BATCH) {
+            let slots = (first..).take(BATCH).map_while(|slot| table.get(slot));
+            let used = slots.filter(|slot| slot.flags.load(Relaxed) & flag::USED != 0);
+            let flows = used.map(|slot| slot.read()).filter(is_open);
+            self.merge(flows.collect(), 0);
+        }
+    }
+
+    /// `offset` turns the flows' times into this node's. Returns how many flows were missing.
+    pub(super) fn merge(&mut self, flows: Vec<Flow>, offset: i64) -> u64 {
+        let latest: BTreeMap<u64, Flow> = flows.into_iter().map(|flow| (flow.mapping.id, flow)).collect();
+        let mut flows: Vec<Flow> = latest.into_values().collect();
+        flows.sort_by_key(|flow| flow.created);
+        let mut finds: Vec<Operation> = flows
+            .iter()
+            .map(|flow| Operation::with(Code::Find, 0, flow.mapping))
+            .collect();
+        self.operate(&mut finds);
+        let (mut operations, mut missing) = (Vec::new(), Vec::new());
+        for (mut remote, found) in flows.into_iter().zip(finds) {
+            (remote.seen, remote.created) = (
+                remote.seen.saturating_add(offset),
+                remote.created.saturating_add(offset),
+            );
+            match self.kernel.slots.get(found.slot).map(|slot| slot.read()) {
+                Some(own) if own.mapping.id == remote.mapping.id => {
+                    self.update(found.slot, &own, &remote, &mut operations)
+                }
+                Some(own) if own.created > remote.created => {}
+                _ if remote.has(flag::CLOSED) => {}
+                _ => missing.push(remote),
+            }
+        }
+        self.operate(&mut operations);
+        self.install(&missing)
+    }
+
+    fn install(&mut self, flows: &[Flow]) -> u64 {
+        let install = |flow: &Flow| Operation::with(Code::Install, flow.flags & flag::HALF_OPEN, flow.mapping);
+        let mut installs: Vec<Operation> = flows.iter().map(install).collect();
+        self.operate(&mut installs);
+        let (mut operations, mut installed) = (Vec::new(), 0);
+        for (remote, Operation { slot, .. }) in flows.iter().zip(installs) {
+            // The program has counted why there was no room.
+            let Some(cell) = self.kernel.slots.get(slot) else {
+                continue;
+            };
+            cell.created.store(remote.created, Relaxed);
+            cell.seen.store(remote.seen, Relaxed);
+            let own = cell.read();
+            Tracked::of(&mut self.tracked, slot).state |= state::IMPORTED;
+            self.update(slot, &own, remote, &mut operations);
+            installed += 1;
+        }
+        self.operate(&mut operations);
+        installed
+    }
+
+    fn update(&mut self, slot: u32, own: &Flow, remote: &Flow, operations: &mut Vec<Operation>) {
+        let Some(cell) = self.kernel.slots.get(slot).filter(|_| !own.has(flag::CLOSED)) else {
+            return;
+        };
+        let tracked = Tracked::of(&mut self.tracked, slot);
+        if remote.has(flag::EXPIRED) && own.seen > remote.seen + LATER {
+            // Taking the flow over announces it again.
+            cell.term.fetch_max(remote.term, Relaxed);
+            cell.flags.fetch_or(flag::ACTIVE[FROM_CLIENT] | flag::CHANGED, Relaxed);
+            return;
+        }
+        let mut added = remote.flags & SHARED | flag::CHANGED;
+        for direction in [FROM_CLIENT, FROM_ENDPOINT] {
+            let known = flag::KNOWN[direction];
+            let gained = remote.bytes[direction]
+                .saturating_sub(cell.bytes[direction].fetch_max(remote.bytes[direction], Relaxed));
+            // The other node has counted these in its metrics.
+            tracked.accounted[direction] += gained;
+            if remote.has(known) && (gained > 0 || !own.has(known)) {
+                cell.sequence[direction].store(remote.sequence[direction], Relaxed);
+                cell.flags.fetch_and(!flag::SEEN[direction], Relaxed);
+                added |= known;
+            }
+            if cell.packets[direction].fetch_max(remote.packets[direction], Relaxed) < remote.packets[direction]
+                && direction == FROM_CLIENT
+            {
+                cell.ack.store(remote.ack, Relaxed);
+            }
+        }
+        cell.seen.fetch_max(remote.seen, Relaxed);
+        if (remote.term, remote.carrier) > (own.term, own.carrier) {
+            cell.carrier.store(remote.carrier, Relaxed);
+            cell.term.store(remote.term, Relaxed);
+            operations.push(Operation::on(Code::Release, slot));
+        }
+        if own.has(flag::HALF_OPEN) && !remote.has(flag::HALF_OPEN) {
+            operations.push(Operation::on(Code::Establish, slot));
+        }
+        if remote.has(flag::CLOSED) {
+            added |= remote.flags & (flag::CLOSED | flag::ABORTED);
+            cell.seen.store(now(), Relaxed);
+            let lingers = remote.is_tcp() && !remote.has(flag::HALF_OPEN);
+            operations.push(Operation::on(if lingers { Code::Release } else { Code::Unlink }, slot));
+            if self.snapshot_read.is_some_and(|read| now() < read + RELAY) {
+                self.log.push(now(), *remote);
+            }
+        }
+        cell.flags.fetch_or(added, Relaxed);
+    }
+
+    /// Failed operations leave their slot beyond the table.
+    pub(super) fn operate(&mut self, operations: &mut [Operation]) {
+        if let Err(error) = self.kernel.operate(operations) {
+            tracing::error!(%error, "failed to change the flow table");
+            operations.iter_mut().for_each(|operation| operation.slot = u32::MAX);
+        }
+    }
+}

@@ -1,0 +1,320 @@
+//! Both ends of the replication stream, and what follows from the peers' status: who gets records, who takes over the flows of a lost
+//! node, and where second chances go.
+
+use std::net::IpAddr;
+
+use aya::maps::MapError;
+use guideway_model::NodeId;
+
+use super::{Engine, Inputs, Running, now, number};
+use crate::abi::{self, Flow, Hop, MAX_PEERS, flag};
+use crate::lifetime::SECOND;
+use crate::stream::{self, BATCH, Cursor, Header, Request, Status};
+
+/// A peer that has not answered for this long is lost; one that the cluster holds for dead, after the shorter time.
+const LOST: i64 = 3 * SECOND;
+const LOST_AND_DOWN: i64 = SECOND;
+
+/// Slots that one response scans for a snapshot.
+const SCANNED: u32 = 65_536;
+
+#[derive(Debug, Default)]
+pub(super) struct Peer {
+    pub(super) status: Status,
+    cursor: Option<Cursor>,
+    floor: u64,
+    answered: Option<i64>,
+    is_connected: bool,
+    /// Whether this node has had all of the peer's flows, or has failed to reach it, since it loaded its program.
+    is_settled: bool,
+}
+
+impl Peer {
+    pub(super) fn start_over(&mut self) {
+        (self.cursor, self.is_settled) = (None, false);
+    }
+
+    /// A process that has stood by could not ask, so the peer's silence means nothing.
+    pub(super) fn resume(&mut self) {
+        self.answered = self.answered.map(|_| now());
+    }
+}
+
+impl Inputs {
+    fn connected(&self) -> impl Iterator<Item = (NodeId, &Status)> {
+        let connected = self
+            .peers
+            .iter()
+            .filter(|(_, peer)| peer.is_connected && peer.status.is_running);
+        connected.map(|(node, peer)| (*node, &peer.status))
+    }
+
+    /// What the next process of an upgrade must know before it can ask.
+    pub(crate) fn export(&self) -> Vec<u8> {
+        let peers: Vec<(NodeId, &Status)> = self.connected().collect();
+        stream::encode(&(&self.local, peers), &[])
+    }
+
+    pub(crate) fn import(&mut self, bytes: &[u8]) -> Option<()> {
+        let ((local, peers), _) = stream::decode::<(_, Vec<(NodeId, Status)>)>(bytes)?;
+        self.local = local;
+        let peer = |status| Peer {
+            status,
+            answered: Some(now()),
+            is_connected: true,
+            is_settled: true,
+            ..Peer::default()
+        };
+        self.peers = peers.into_iter().map(|(node, status)| (node, peer(status))).collect();
+        Some(())
+    }
+
+    /// Returns whether a peer has been lost or found.
+    pub(super) fn update_connections(&mut self, now: i64) -> bool {
+        let mut has_changed = false;
+        for (node, peer) in &mut self.peers {
+            let is_live = self.cluster.peers.get(node).is_some_and(|member| member.is_live);
+            let is_connected = peer
+                .answered
+                .is_some_and(|at| now < at + if is_live { LOST } else { LOST_AND_DOWN });
+            has_changed |= std::mem::replace(&mut peer.is_connected, is_connected) != is_connected;
+        }
+        has_changed
+    }
+
+    pub(super) fn is_lost(&self, node: u32) -> bool {
+        node != number(self.config.node) && !self.connected().any(|(other, _)| number(other) == node)
+    }
+
+    /// Whether this node should take over an idle flow: its carrier no longer has the address, and this is the first node that has.
+    pub(super) fn adopts(&self, flow: &Flow) -> bool {
+        let (address, own) = (flow.mapping.client.destination().ip(), self.config.node);
+        if flow.is_affinity_entry() || !self.cluster.holds(address) {
+            return false;
+        }
+        let is_announced = self.cluster.addresses.contains_key(&address);
+        let mut holders = (self.connected()).filter(|(_, status)| !is_announced || status.held.contains(&address));
+        !self.is_unsettled(flow.carrier) && holders.all(|(node, _)| node > own && number(node) != flow.carrier)
+    }
+
+    fn is_unsettled(&self, node: u32) -> bool {
+        let mut live = self.cluster.peers.iter().filter(|(_, member)| member.is_live);
+        live.any(|(other, _)| number(*other) == node && self.peers.get(other).is_none_or(|peer| !peer.is_settled))
+    }
+}
+
+impl Engine {
+    /// Whether the node may attract traffic: it has the flows of all live peers, and knows where second chances go.
+    pub(crate) fn is_ready(&self) -> bool {
+        let inputs = &self.inputs;
+        let is_settled = || {
+            !inputs
+                .cluster
+                .peers
+                .keys()
+                .any(|node| inputs.is_unsettled(number(*node)))
+        };
+        inputs.services.is_some() && (self.running.is_none() || is_settled())
+    }
+
+    /// Whether every other node would pass this one the packets of its proxied connections.
+    pub(crate) fn has_second_chance(&mut self) -> bool {
+        let Some(running) = self.running.as_mut().filter(|running| running.delivers_locally) else {
+            return false;
+        };
+        let mut peers = self.inputs.peers.values().filter(|peer| peer.is_connected).peekable();
+        peers.peek().is_some()
+            && peers.all(|peer| peer.status.is_running && running.hop_to(&peer.status, None).is_some())
+    }
+
+    pub(super) fn synchronized_peers(&self) -> usize {
+        let peers = self.inputs.peers.values().filter(|peer| peer.is_connected);
+        peers
+            .filter(|peer| peer.cursor.is_some_and(|cursor| cursor.snapshot.is_none()))
+            .count()
+    }
+
+    /// The next request to a peer, with the session of the table that asks.
+    pub(crate) fn request(&self, node: NodeId) -> Option<(u64, Vec<u8>)> {
+        let running = self.running.as_ref()?;
+        let request = Request {
+            wants_flows: running.has_table() && self.inputs.config.replicates,
+            cursor: self.inputs.peers.get(&node).and_then(|peer| peer.cursor),
+        };
+        Some((running.session, stream::encode(&request, &[])))
+    }
+
+    pub(crate) fn answer(&mut self, request: &[u8]) -> Option<Vec<u8>> {
+        let (request, _) = stream::decode::<Request>(request)?;
+        let mut header = Header {
+            status: Status::default(),
+            now: now(),
+            floor: 0,
+            next: None,
+            has_more: false,
+        };
+        let mut flows = Vec::new();
+        if let Some(running) = &mut self.running {
+            header.status = running.status(&self.inputs);
+            header.floor = running.kernel.state().sequence;
+            if request.wants_flows && running.has_table() {
+                let (next, is_new) = running.read_stream(request.cursor, &mut flows);
+                self.metrics.snapshots.increment(is_new.into());
+                header.has_more = next.snapshot.is_some() || next.position < running.log.end();
+                header.next = Some(next);
+            }
+        }
+        Some(stream::encode(&header, &flows))
+    }
+
+    /// Takes the response to a request that was sent at `asked`; `None` if it failed. Returns whether the peer has more.
+    pub(crate) fn receive(&mut self, node: NodeId, (session, asked): (u64, i64), response: Option<&[u8]>) -> bool {
+        let Some(running) = self.running.as_mut().filter(|running| running.session == session) else {
+            return true;
+        };
+        if !self.inputs.cluster.peers.contains_key(&node) {
+            return false;
+        }
+        let peer = self.inputs.peers.entry(node).or_default();
+        let Some((header, flows)) = response.and_then(stream::decode::<Header>) else {
+            peer.is_settled = true;
+            return false;
+        };
+        let session_of = |cursor: Option<Cursor>| cursor.map(|cursor| cursor.session);
+        let is_new_session = session_of(peer.cursor) != session_of(header.next);
+        self.is_stale |= peer.status != header.status;
+        (peer.status, peer.cursor, peer.floor, peer.answered) = (header.status, header.next, header.floor, Some(now()));
+        let written = running.program_sender(node, peer, is_new_session);
+        running.programmed.has_failed |= written.is_err();
+        // Dating the response to the request makes a delayed flow look older, never newer than its successor.
+        self.metrics.repairs.increment(running.merge(flows, asked - header.now));
+        if !peer.is_settled && !header.has_more {
+            (peer.is_settled, running.needs_full_sweep) = (true, true);
+        }
+        self.is_stale |= self.inputs.update_connections(now());
+        self.reconcile(false);
+        header.has_more
+    }
+}
+
+impl Running {
+    fn status(&self, inputs: &Inputs) -> Status {
+        let interfaces = self.routes.host.interfaces.values();
+        Status {
+            is_running: true,
+            has_table: self.has_table(),
+            has_flows: self.carried > 0,
+            record_key: self.record_key,
+            held: inputs.cluster.held.clone(),
+            local: inputs.local.clone(),
+            addresses: interfaces
+                .flat_map(|interface| &interface.addresses)
+                .copied()
+                .take(64)
+                .collect(),
+        }
+    }
+
+    /// Returns the next cursor, and whether a snapshot has begun.
+    fn read_stream(&mut self, cursor: Option<Cursor>, flows: &mut Vec<Flow>) -> (Cursor, bool) {
+        let cursor = cursor.filter(|cursor| cursor.session == self.session);
+        let resumed = cursor.and_then(|cursor| Some((cursor, self.log.since(cursor.position, BATCH)?)));
+        let is_new = resumed.is_none();
+        let start = Cursor {
+            session: self.session,
+            snapshot: Some(0),
+            position: self.log.end(),
+        };
+        let (mut cursor, changes) = resumed.unwrap_or((start, Vec::new()));
+        cursor.position += changes.len() as u64;
+        *flows = changes;
+        if let Some(first) = cursor.snapshot {
+            self.snapshot_read = Some(now());
+            let (used, most) = (self.kernel.used_slots(), flows.len() + BATCH);
+            let mut slot = first;
+            while slot < used.min(first.saturating_add(SCANNED)) && flows.len() < most {
+                flows.extend(self.kernel.slots.get(slot).map(|slot| slot.read()).filter(is_open));
+                slot += 1;
+            }
+            cursor.snapshot = (slot < used).then_some(slot);
+        }
+        (cursor, is_new)
+    }
+
+    fn program_sender(&mut self, node: NodeId, peer: &Peer, is_new_session: bool) -> Result<(), MapError> {
+        let node = number(node);
+        if is_new_session {
+            self.kernel.senders.set(node, None)?;
+            self.kernel.windows.insert(node, [0; abi::WINDOW], 0)?;
+        }
+        let sender = peer.cursor.map(|_| abi::Sender {
+            key: peer.status.record_key,
+            floor: peer.floor,
+        });
+        self.kernel.senders.set(node, sender)
+    }
+
+    pub(super) fn program_peers(&mut self, inputs: &Inputs) -> Result<(), MapError> {
+        let is_member = |sender: &u32| inputs.peers.keys().any(|node| number(*node) == *sender);
+        self.kernel
+            .senders
+            .replace_where([].into(), |sender| !is_member(sender))?;
+        let removed: Vec<u32> = self
+            .kernel
+            .windows
+            .keys()
+            .flatten()
+            .filter(|sender| !is_member(sender))
+            .collect();
+        removed
+            .iter()
+            .try_for_each(|sender| self.kernel.windows.remove(sender))?;
+        let mut count = 0;
+        let receivers = inputs
+            .connected()
+            .filter(|(_, status)| status.has_table && inputs.config.replicates);
+        for (node, _) in receivers.take(MAX_PEERS) {
+            let address = inputs.cluster.peers.get(&node).and_then(|member| member.address);
+            // The stream alone serves a peer that is not reached through an Ethernet interface.
+            let Some((address, path)) = address.and_then(|address| Some((address, self.routes.path(address)?))) else {
+                continue;
+            };
+            let peer = abi::Peer {
+                address: abi::address(address),
+                own: path.own.map(abi::address).unwrap_or_default(),
+                hop: path.hop,
+            };
+            self.kernel.peers.set(count, peer, 0)?;
+            count += 1;
+        }
+        self.programmed.peers = count;
+        Ok(())
+    }
+
+    /// How many other nodes may have proxied connections on an address, and the way to the next one in the ring of node numbers.
+    pub(super) fn second_chance(&mut self, inputs: &Inputs, address: IpAddr, interface: Option<u32>) -> (u32, Hop) {
+        let nodes = inputs.connected().filter(|(_, status)| status.local.contains(&address));
+        let hops: Vec<(NodeId, Hop)> = nodes
+            .filter_map(|(node, status)| Some((node, self.hop_to(status, interface)?)))
+            .collect();
+        let next = hops
+            .iter()
+            .find(|(node, _)| *node > inputs.config.node)
+            .or(hops.first());
+        (
+            u32::try_from(hops.len()).unwrap_or(0),
+            next.map(|(_, hop)| *hop).unwrap_or_default(),
+        )
+    }
+
+    /// A next hop that is the peer itself, on `interface` if it is there: elsewhere a reverse path filter may drop the packet.
+    fn hop_to(&mut self, peer: &Status, interface: Option<u32>) -> Option<Hop> {
+        let paths = peer.addresses.iter().filter_map(|address| self.routes.path(*address));
+        let hops = paths.filter(|path| path.is_on_link).map(|path| path.hop);
+        hops.min_by_key(|hop| Some(hop.ifindex) != interface)
+    }
+}
+
+pub(super) fn is_open(flow: &Flow) -> bool {
+    flow.has(flag::USED) && !flow.has(flag::CLOSED | flag::UNLINKED)
+}

@@ -1,0 +1,103 @@
+//! Finds DirectReturn endpoints that lack the listener's address.
+//!
+//! The node sends a SYN for that address to the endpoint's MAC address. A host that has the address answers, with a SYN-ACK or a reset,
+//! whatever the listener's protocol. The result only feeds the diagnosis.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::{IpAddr, SocketAddr};
+
+use guideway_model::resource::ForwardingMode;
+
+use super::program::endpoints;
+use super::{Inputs, Running, now, random};
+use crate::abi::{self, TCP_SYN};
+use crate::lifetime::SECOND;
+use crate::packets;
+
+/// Probes sent in one round; the others wait for the next.
+const AT_ONCE: usize = 256;
+const UNANSWERED_INTERVAL: i64 = SECOND;
+const ANSWERED_INTERVAL: i64 = 10 * SECOND;
+/// Probes in a row without an answer, the one under way included, after which an endpoint is named.
+const MISSES: u8 = 4;
+
+#[derive(Default)]
+pub(super) struct Probes {
+    /// By the listener's address and the endpoint's.
+    all: BTreeMap<(IpAddr, IpAddr), Probe>,
+    /// The endpoint of each sequence number.
+    by_sequence: BTreeMap<u32, IpAddr>,
+    next_round: i64,
+}
+
+struct Probe {
+    sequence: u32,
+    due: i64,
+    misses: u8,
+}
+
+impl Probes {
+    pub(super) fn is_unanswered(&self, address: IpAddr, endpoint: IpAddr) -> bool {
+        self.all
+            .get(&(address, endpoint))
+            .is_some_and(|probe| probe.misses >= MISSES)
+    }
+}
+
+impl Running {
+    pub(super) fn probe(&mut self, inputs: &Inputs) {
+        let now = now();
+        if now < self.probes.next_round {
+            return;
+        }
+        self.probes.next_round = now + UNANSWERED_INTERVAL;
+        let (mut wanted, mut sent) = (BTreeSet::new(), 0);
+        for (service, pool) in inputs
+            .forwarded()
+            .filter(|(service, _)| service.mode == ForwardingMode::DirectReturn)
+        {
+            let ready = endpoints(service, pool)
+                .filter(|(entry, _)| pool.is_ready(*entry) && inputs.cluster.holds(service.address));
+            for (_, endpoint) in ready.filter(|(_, endpoint)| !inputs.avoided.contains(&(pool.id.clone(), *endpoint))) {
+                let path = self.routes.path(endpoint.ip()).filter(|path| path.is_on_link);
+                let Some((own, hop)) = path.and_then(|path| Some((path.own?, path.hop))) else {
+                    continue;
+                };
+                let key = (service.address, endpoint.ip());
+                wanted.insert(key);
+                let probe = self.probes.all.entry(key).or_insert_with(|| Probe {
+                    sequence: random(),
+                    due: now,
+                    misses: 0,
+                });
+                if probe.due <= now && sent < AT_ONCE {
+                    (probe.due, probe.misses, sent) =
+                        (now + UNANSWERED_INTERVAL, probe.misses.saturating_add(1), sent + 1);
+                    let (from, to) = (
+                        SocketAddr::new(own, inputs.config.port),
+                        SocketAddr::new(service.address, service.names.socket.port),
+                    );
+                    self.kernel.inject(&packets::syn(from, to, probe.sequence), hop);
+                }
+            }
+        }
+        self.probes.all.retain(|key, _| wanted.contains(key));
+        self.probes.by_sequence = (self.probes.all.iter())
+            .map(|((_, endpoint), probe)| (probe.sequence, *endpoint))
+            .collect();
+    }
+
+    pub(super) fn probe_answered(&mut self, answer: &abi::Event) {
+        let (address, own) = (answer.tuple.source(), answer.tuple.destination());
+        let Some(endpoint) = self.probes.by_sequence.get(&answer.ack.wrapping_sub(1)).copied() else {
+            return;
+        };
+        if let Some(probe) = self.probes.all.get_mut(&(address.ip(), endpoint)) {
+            (probe.due, probe.misses) = (now() + ANSWERED_INTERVAL, 0);
+        }
+        if let Some(path) = self.routes.path(endpoint).filter(|_| answer.tcp_flags & TCP_SYN != 0) {
+            self.kernel
+                .inject(&packets::reset(own, address, answer.ack, None), path.hop);
+        }
+    }
+}

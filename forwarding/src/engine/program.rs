@@ -1,0 +1,413 @@
+//! Writes the program's maps from the inputs. Only what has changed costs a system call.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
+
+use aya::maps::MapError;
+use guideway_model::node::{Protocol, SocketKey};
+use guideway_model::pin::{PinKey, Pins, PoolNumber};
+use guideway_model::plan::{self, AffinityKind, Algorithm, ListenerName, Pool, Refusal, SourceFilter};
+use guideway_model::resource::ForwardingMode;
+
+use super::services::{Service, scope};
+use super::{Inputs, Routes, Running, now, number};
+use crate::abi::{self, Floating, Key, MAX_SOURCES, PROXIED_KEY, Tuple, address_flag, listener_flag, mode};
+use crate::lifetime::{SECOND, nanoseconds};
+use crate::tables::{self, Reach};
+
+/// How long the program may allocate ports without hearing from this process; as long as an address's lease.
+const LEASE: i64 = 2 * SECOND;
+
+/// Each try costs the client a SYN retransmission, and clients give up after about six.
+const MAX_TRIES: u8 = 5;
+
+/// What has been written, as far as the maps' own copies do not tell.
+#[derive(Default)]
+pub(super) struct Programmed {
+    /// Each with its index in the array of tables. By pool and whether the family is IPv4.
+    pools: BTreeMap<(PoolNumber, bool), (u32, Arc<Pool>, Reach)>,
+    /// By listener.
+    acls: BTreeMap<SocketKey, (u32, Arc<SourceFilter>)>,
+    free_tables: Vec<u32>,
+    last_table: u32,
+    listener_ids: BTreeMap<Arc<ListenerName>, u32>,
+    last_listener_id: u32,
+    /// The pools whose pins are written, with their scopes, and those pins.
+    pinned: BTreeMap<PoolNumber, u32>,
+    pins: Arc<Pins>,
+    /// Addresses that have had a forwarded listener, and so may have flows.
+    forwarded: BTreeSet<IpAddr>,
+    pub(super) peers: u32,
+    pub(super) has_failed: bool,
+}
+
+impl Programmed {
+    fn allocate_table(&mut self) -> u32 {
+        self.free_tables.pop().unwrap_or_else(|| {
+            self.last_table += 1;
+            self.last_table
+        })
+    }
+}
+
+/// Why the kernel cannot forward a listener's packets to an endpoint of its address family.
+pub(super) fn path_problem(routes: &mut Routes, service: &Service, endpoint: SocketAddr) -> Option<&'static str> {
+    match routes.path(endpoint.ip()) {
+        None => Some("the node has no route to it through an Ethernet interface, or it is the node itself"),
+        Some(path) if service.mode == ForwardingMode::DirectReturn && !path.is_on_link => {
+            Some("it is behind a router, and DirectReturn needs it on the node's segment")
+        }
+        Some(_) => None,
+    }
+}
+
+/// The endpoints of a listener's address family, with their places in the pool.
+pub(super) fn endpoints<'a>(service: &'a Service, pool: &'a Pool) -> impl Iterator<Item = (u16, SocketAddr)> + 'a {
+    let all = (0..)
+        .take(pool.entries.len())
+        .filter_map(|entry| Some((entry, pool.address(entry)?)));
+    all.filter(|(_, endpoint)| endpoint.is_ipv4() == service.address.is_ipv4())
+}
+
+impl Running {
+    pub(super) fn program(&mut self, inputs: &Inputs) -> Result<(), MapError> {
+        let mtus = self.routes.host.interfaces.iter();
+        self.kernel
+            .mtus
+            .replace(mtus.map(|(index, interface)| (*index, interface.mtu)).collect())?;
+        self.program_peers(inputs)?;
+        self.program_sources(inputs)?;
+        self.renew(inputs)?;
+        if self.has_table() {
+            self.program_listeners(inputs)?;
+        }
+        self.program_addresses(inputs)
+    }
+
+    /// Writes the settings with a new lease, and the pins that have changed.
+    pub(super) fn renew(&mut self, inputs: &Inputs) -> Result<(), MapError> {
+        let mtus = self.routes.host.interfaces.values().map(|interface| interface.mtu);
+        let config = abi::Config {
+            index_key: self.index_key,
+            lease_until: now() + LEASE,
+            seed: inputs
+                .services
+                .as_ref()
+                .map(|services| services.seed)
+                .unwrap_or_default(),
+            record_key: self.record_key,
+            own: inputs.cluster.own_address.map(abi::address).unwrap_or_default(),
+            node: number(inputs.config.node),
+            peers: self.programmed.peers,
+            max_half_open: self.max_half_open(),
+            min_mtu: mtus.min().unwrap_or(u32::MAX),
+            port: inputs.config.port.to_be_bytes(),
+            max_tries: inputs.config.max_tries.min(MAX_TRIES),
+            padding: [0; 5],
+        };
+        self.kernel.config.set(0, config, 0)?;
+        let before = std::mem::replace(&mut self.programmed.pins, Arc::clone(&inputs.pins));
+        if !self.programmed.pinned.is_empty() {
+            inputs
+                .pins
+                .differing(&before)
+                .for_each(|key| self.write_pin(&inputs.pins, &key));
+        }
+        Ok(())
+    }
+
+    pub(super) fn max_half_open(&self) -> u32 {
+        self.kernel.slots.len() / 4
+    }
+
+    /// The source addresses from which this node may allocate ports.
+    pub(super) fn own_sources(inputs: &Inputs) -> impl Iterator<Item = IpAddr> {
+        let (cluster, node) = (&inputs.cluster, inputs.config.node);
+        let own = cluster
+            .addresses
+            .iter()
+            .filter(move |(_, address)| address.home == Some(node));
+        own.map(|(address, _)| *address)
+            .filter(|address| cluster.held.contains(address))
+    }
+
+    fn program_sources(&mut self, inputs: &Inputs) -> Result<(), MapError> {
+        for (index, is_ipv4) in [(0, true), (1, false)] {
+            let mut sources = abi::Sources::default();
+            let own = Running::own_sources(inputs).filter(|address| address.is_ipv4() == is_ipv4);
+            for (place, address) in own.take(MAX_SOURCES).enumerate() {
+                sources.addresses[place] = abi::address(address);
+                sources.count += 1;
+            }
+            self.kernel.sources.set(index, sources, 0)?;
+        }
+        Ok(())
+    }
+
+    fn program_addresses(&mut self, inputs: &Inputs) -> Result<(), MapError> {
+        let listening: BTreeSet<IpAddr> = inputs.forwarded().map(|(service, _)| service.address).collect();
+        let announced = &inputs.cluster.addresses;
+        self.programmed
+            .forwarded
+            .retain(|address| announced.contains_key(address));
+        self.programmed.forwarded.extend(listening);
+        let all: BTreeSet<IpAddr> = announced.keys().chain(&self.programmed.forwarded).copied().collect();
+        let mut wanted = BTreeMap::new();
+        for address in all {
+            let floating = announced.get(&address);
+            let ifindex = self
+                .routes
+                .client_interface(address, floating.and_then(|floating| floating.interface.as_deref()));
+            let flags = [
+                (self.programmed.forwarded.contains(&address), address_flag::FORWARDED),
+                (
+                    floating.is_some_and(|floating| floating.home.is_some()),
+                    address_flag::SOURCE,
+                ),
+                (inputs.local.contains(&address), address_flag::LOCAL),
+            ];
+            let (candidates, second_chance) = self.second_chance(inputs, address, ifindex);
+            let value = Floating {
+                flags: flags
+                    .into_iter()
+                    .filter(|(is_set, _)| *is_set)
+                    .map(|(_, flag)| flag)
+                    .sum(),
+                ifindex: ifindex.unwrap_or(0),
+                candidates,
+                second_chance,
+            };
+            wanted.insert(abi::address(address), value);
+        }
+        self.kernel.addresses.replace(wanted)
+    }
+
+    /// Writes the next hop of every address that the cache of routes has.
+    pub(super) fn program_hops(&mut self) -> Result<(), MapError> {
+        let paths = self.routes.paths.iter();
+        let hops = paths.filter_map(|(address, path)| Some((abi::address(*address), path.as_ref()?.hop)));
+        self.kernel.hops.replace(hops.collect())
+    }
+
+    fn program_listeners(&mut self, inputs: &Inputs) -> Result<(), MapError> {
+        let reaches: Vec<Reach> = (inputs.forwarded())
+            .map(|(service, pool)| self.reach(inputs, service, pool))
+            .collect();
+        self.program_hops()?;
+        let (mut wanted, mut used, mut ids) = (BTreeMap::new(), BTreeSet::new(), BTreeMap::new());
+        for ((service, pool), reach) in inputs.forwarded().zip(reaches) {
+            let listener = abi::Listener {
+                id: self.listener_id(&service.names.listener),
+                table: self.program_table(service, pool, reach)?,
+                acl: self.program_acl(service)?,
+                ..encode_listener(inputs, service, pool)
+            };
+            used.extend([listener.table, listener.acl]);
+            ids.insert(Arc::clone(&service.names.listener), listener.id);
+            for port in service.ports() {
+                let socket = pool.key_socket(
+                    SocketKey {
+                        port,
+                        ..service.names.socket
+                    },
+                    service.range,
+                );
+                let key = Tuple::of_key(0, &pool.flow_key(socket, SocketAddr::new(service.address, 0)));
+                let of_port = abi::Listener {
+                    key_port: key.destination_port,
+                    key_protocol: key.protocol,
+                    ..listener
+                };
+                wanted.insert(
+                    Key::new(
+                        SocketAddr::new(service.address, port),
+                        abi::protocol_number(socket.protocol),
+                    ),
+                    of_port,
+                );
+            }
+        }
+        self.programmed.listener_ids = ids;
+        self.program_pins(inputs)?;
+        self.kernel.listeners.replace(wanted)?;
+        self.free_tables(&used)
+    }
+
+    fn reach(&mut self, inputs: &Inputs, service: &Service, pool: &Pool) -> Reach {
+        let usable = endpoints(service, pool)
+            .filter(|(_, endpoint)| path_problem(&mut self.routes, service, *endpoint).is_none());
+        let is_avoided = |endpoint| !inputs.avoided.is_empty() && inputs.avoided.contains(&(pool.id.clone(), endpoint));
+        let avoided = endpoints(service, pool).filter(|(_, endpoint)| is_avoided(*endpoint));
+        Reach {
+            kind: pool.key_kind(service.names.socket.protocol),
+            usable: usable.map(|(entry, _)| entry).collect(),
+            avoided: avoided.map(|(entry, _)| entry).collect(),
+        }
+    }
+
+    fn listener_id(&mut self, name: &Arc<ListenerName>) -> u32 {
+        let programmed = &mut self.programmed;
+        *programmed.listener_ids.entry(Arc::clone(name)).or_insert_with(|| {
+            programmed.last_listener_id = programmed.last_listener_id.wrapping_add(1);
+            programmed.last_listener_id
+        })
+    }
+
+    fn program_table(&mut self, service: &Service, pool: &Arc<Pool>, reach: Reach) -> Result<u32, MapError> {
+        let key = (pool.number, service.address.is_ipv4());
+        let index = match self.programmed.pools.get(&key) {
+            Some((index, known, known_reach)) if known == pool && *known_reach == reach => return Ok(*index),
+            Some((index, ..)) => *index,
+            None => self.programmed.allocate_table(),
+        };
+        self.kernel.set_table(index, &tables::of_pool(pool, &reach))?;
+        self.programmed.pools.insert(key, (index, Arc::clone(pool), reach));
+        Ok(index)
+    }
+
+    fn program_acl(&mut self, service: &Service) -> Result<u32, MapError> {
+        let Some(filter) = &service.settings.guard.sources else {
+            return Ok(0);
+        };
+        let index = match self.programmed.acls.get(&service.names.socket) {
+            Some((index, known)) if known == filter => return Ok(*index),
+            Some((index, _)) => *index,
+            None => self.programmed.allocate_table(),
+        };
+        self.kernel
+            .set_table(index, &tables::of_acl(filter, service.address.is_ipv4()))?;
+        self.programmed
+            .acls
+            .insert(service.names.socket, (index, Arc::clone(filter)));
+        Ok(index)
+    }
+
+    fn free_tables(&mut self, used: &BTreeSet<u32>) -> Result<(), MapError> {
+        let programmed = &mut self.programmed;
+        let indexes = (programmed.pools.values().map(|(index, ..)| *index))
+            .chain(programmed.acls.values().map(|(index, _)| *index));
+        let unused: Vec<u32> = indexes.filter(|index| !used.contains(index)).collect();
+        programmed.pools.retain(|_, (index, ..)| used.contains(index));
+        programmed.acls.retain(|_, (index, _)| used.contains(index));
+        programmed.free_tables.extend(&unused);
+        unused
+            .into_iter()
+            .try_for_each(|index| self.kernel.set_table(index, &tables::empty()))
+    }
+
+    fn program_pins(&mut self, inputs: &Inputs) -> Result<(), MapError> {
+        let mut pinned = BTreeMap::new();
+        for (_, pool) in inputs.forwarded().filter(|(service, pool)| follows_pins(service, pool)) {
+            let group = pool.group.iter().flat_map(|group| &group.pools);
+            pinned.extend(group.chain([&pool.number]).map(|number| (*number, scope(pool))));
+        }
+        if pinned != self.programmed.pinned {
+            self.programmed.pinned = pinned;
+            self.kernel
+                .pins
+                .replace_where(BTreeMap::new(), |key| key.protocol != PROXIED_KEY)?;
+            inputs
+                .pins
+                .iter()
+                .for_each(|(key, _)| self.write_pin(&inputs.pins, &key));
+        }
+        let proxied = inputs.proxied.iter().filter_map(|(listener, client)| {
+            let mut key = Tuple {
+                source: abi::address(client.ip()),
+                source_port: client.port().to_be_bytes(),
+                protocol: PROXIED_KEY,
+                ..Tuple::default()
+            };
+            key.destination[..4].copy_from_slice(&self.programmed.listener_ids.get(listener)?.to_ne_bytes());
+            Some((key, Key::default()))
+        });
+        let proxied = proxied.take(self.kernel.slots.len() as usize / 2).collect();
+        self.kernel
+            .pins
+            .replace_where(proxied, |key| key.protocol == PROXIED_KEY)
+    }
+
+    /// A pin that does not fit is left out, and its key goes by the table.
+    fn write_pin(&mut self, pins: &Pins, key: &PinKey) {
+        let Some(scope) = self.programmed.pinned.get(&key.pool) else {
+            return;
+        };
+        let endpoint = pins.get(key).map(|endpoint| Key::new(endpoint, 0));
+        if let Err(error) = self.kernel.pins.set(Tuple::of_key(*scope, &key.flow), endpoint) {
+            tracing::debug!(%error, "failed to write a pin");
+        }
+    }
+}
+
+fn follows_pins(service: &Service, pool: &Pool) -> bool {
+    pool.key_kind(service.names.socket.protocol).is_pinned()
+}
+
+/// Without what differs between its ports, and without its ID and tables.
+fn encode_listener(inputs: &Inputs, service: &Service, pool: &Pool) -> abi::Listener {
+    let (settings, config) = (&service.settings, &inputs.config);
+    let guard = &settings.guard;
+    let prefix = |v4: u8, v6: u8| if service.address.is_ipv4() { 96 + v4.min(32) } else { v6 };
+    // A limit that the table cannot reach needs no counting.
+    let binding = |limit: u32| Some(limit).filter(|limit| *limit < config.max_flows);
+    let limits = match service.names.socket.protocol {
+        Protocol::Tcp => [
+            guard.connections,
+            guard.connections_per_route,
+            guard.connections_per_client,
+        ],
+        Protocol::Udp => [
+            binding(settings.max_flows.unwrap_or(config.udp_max_flows)),
+            None,
+            binding(settings.max_flows_per_client.unwrap_or(config.udp_max_flows_per_client)),
+        ],
+    };
+    let flags = [
+        (service.range.is_some(), listener_flag::SAME_PORT),
+        (guard.refusal == Refusal::Drop, listener_flag::DROP_REFUSED),
+        (follows_pins(service, pool), listener_flag::HAS_PINS),
+        (!inputs.proxied.is_empty(), listener_flag::HAS_PROXIED),
+        (pool.group.is_some(), listener_flag::ANY_PORT),
+    ];
+    abi::Listener {
+        rate: encode_rate(guard.rate),
+        client_rate: encode_rate(guard.rate_per_client),
+        route: pool.number.0,
+        scope: scope(pool),
+        limits: limits.map(|limit| limit.unwrap_or(0)),
+        affinity_seconds: service.affinity_seconds(),
+        mode: if service.mode == ForwardingMode::Nat {
+            mode::NAT
+        } else {
+            mode::DIRECT_RETURN
+        },
+        flags: flags
+            .into_iter()
+            .filter(|(is_set, _)| *is_set)
+            .map(|(_, flag)| flag)
+            .sum(),
+        algorithm: match pool.balancing.algorithm {
+            Algorithm::Maglev => 0,
+            Algorithm::RoundRobin => 1,
+            Algorithm::LeastConnections => 2,
+        },
+        client_prefix: prefix(guard.client.v4, guard.client.v6),
+        affinity_prefix: match pool.affinity.kind {
+            AffinityKind::ClientIp {
+                v4_prefix, v6_prefix, ..
+            } => prefix(v4_prefix, v6_prefix),
+            AffinityKind::FiveTuple => 128,
+        },
+        ..abi::Listener::default()
+    }
+}
+
+fn encode_rate(rate: Option<plan::Rate>) -> abi::Rate {
+    let Some(rate) = rate else { return abi::Rate::default() };
+    let interval_ns = (nanoseconds(rate.period).unsigned_abs() / rate.amount.max(1)).max(1);
+    abi::Rate {
+        interval_ns,
+        burst_ns: interval_ns.saturating_mul(rate.burst).min(u64::MAX / 4),
+    }
+}

@@ -1,0 +1,76 @@
+//! A cache of the machine's interfaces and routes.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::net::IpAddr;
+
+use guideway_netlink::Netlink;
+
+use crate::host::{Host, Path};
+
+pub(crate) struct Routes {
+    pub(crate) netlink: Netlink,
+    pub(crate) host: Host,
+    /// Toward endpoints and peers.
+    pub(crate) paths: BTreeMap<IpAddr, Option<Path>>,
+    /// The interface toward the clients of each address, by the address and its pool's interface.
+    client_interfaces: BTreeMap<(IpAddr, Option<String>), Option<u32>>,
+}
+
+impl Routes {
+    pub(crate) fn open() -> io::Result<Routes> {
+        let netlink = Netlink::open()?;
+        Ok(Routes {
+            host: Host::scan(&netlink)?,
+            netlink,
+            paths: BTreeMap::new(),
+            client_interfaces: BTreeMap::new(),
+        })
+    }
+
+    pub(crate) fn path(&mut self, address: IpAddr) -> Option<Path> {
+        *(self.paths.entry(address)).or_insert_with(|| self.host.path(&self.netlink, address))
+    }
+
+    pub(crate) fn client_interface(&mut self, address: IpAddr, named: Option<&str>) -> Option<u32> {
+        let entry = self.client_interfaces.entry((address, named.map(str::to_owned)));
+        *entry.or_insert_with(|| self.host.client_interface(&self.netlink, address, named))
+    }
+
+    /// Returns a function that asks the kernel everything again. It may block on the kernel's rtnl lock, so it runs apart from the cache.
+    pub(crate) fn survey(&self) -> impl FnOnce() -> io::Result<Routes> + use<> {
+        let addresses: Vec<IpAddr> = self.paths.keys().copied().collect();
+        let floating: Vec<(IpAddr, Option<String>)> = self.client_interfaces.keys().cloned().collect();
+        move || {
+            let mut routes = Routes::open()?;
+            for address in addresses {
+                routes.path(address);
+            }
+            for (address, named) in floating {
+                routes.client_interface(address, named.as_deref());
+            }
+            Ok(routes)
+        }
+    }
+
+    /// Takes over the result of a survey, and returns whether anything has changed.
+    pub(crate) fn update(&mut self, found: Routes) -> bool {
+        let mut has_changed = self.host != found.host;
+        self.host = found.host;
+        for (address, path) in &mut self.paths {
+            let new = found.paths.get(address).copied().unwrap_or(*path);
+            has_changed |= std::mem::replace(path, new) != new;
+        }
+        for (key, interface) in &mut self.client_interfaces {
+            let new = found.client_interfaces.get(key).copied().unwrap_or(*interface);
+            has_changed |= std::mem::replace(interface, new) != new;
+        }
+        has_changed
+    }
+
+    /// Forgets the addresses that are no longer `wanted`.
+    pub(crate) fn retain(&mut self, wanted: impl Fn(IpAddr) -> bool) {
+        self.paths.retain(|address, _| wanted(*address));
+        self.client_interfaces.retain(|(address, _), _| wanted(*address));
+    }
+}

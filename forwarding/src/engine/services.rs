@@ -1,0 +1,285 @@
+//! The plan's listeners, indexed for the forwarder.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
+
+use guideway_model::Plan;
+use guideway_model::diagnosis::Subject;
+use guideway_model::node::{BindAddress, Protocol, SocketKey};
+use guideway_model::plan::{
+    AffinityKind, BackendSettings, ClientSettings, Entry, Listener, ListenerName, ListenerService, Pool, Route,
+};
+use guideway_model::resource::{ForwardingMode, PortRange};
+
+use super::Inputs;
+use crate::abi::{Flow, MAX_TABLES, Tuple, mode};
+use crate::kernel::MAX_PORTS;
+use crate::lifetime::{SECOND, Terms, nanoseconds};
+use crate::session::Reason;
+use crate::support;
+
+/// What a session is reported under. It keeps these when its listener changes or goes.
+#[derive(Debug)]
+pub(crate) struct Names {
+    pub(crate) socket: SocketKey,
+    pub(crate) listener: Arc<ListenerName>,
+    pub(crate) route: Arc<str>,
+}
+
+/// A TCP or UDP listener on one address. Proxied ones are included, since flows outlive a change of mode.
+pub(crate) struct Service {
+    pub(crate) names: Arc<Names>,
+    pub(crate) address: IpAddr,
+    pub(crate) range: Option<PortRange>,
+    pub(crate) settings: Arc<ClientSettings>,
+    pub(crate) pool: Option<Arc<Pool>>,
+    pub(crate) mode: ForwardingMode,
+    /// On a port range, the pool's entries by address.
+    by_address: BTreeMap<IpAddr, u16>,
+}
+
+pub(crate) struct Services {
+    pub(crate) seed: [u8; 16],
+    /// By protocol, address and first port.
+    all: BTreeMap<SocketKey, Service>,
+    /// The routes that cannot have the mode that they ask for, with the reason.
+    pub(crate) refused: BTreeMap<(SocketKey, Subject), String>,
+    /// For each affinity scope, the servers that keep their clients.
+    sticky: BTreeMap<u32, BTreeSet<IpAddr>>,
+}
+
+/// The pool number under which a pool's pins and affinity entries are stored; the pools of an affinity group share one.
+pub(crate) fn scope(pool: &Pool) -> u32 {
+    let first = pool.group.as_ref().and_then(|group| group.pools.first());
+    first.unwrap_or(&pool.number).0
+}
+
+fn route_name(route: &Route) -> String {
+    format!("{}/{}", route.namespace, route.name)
+}
+
+impl Names {
+    pub(crate) fn subject(&self) -> Subject {
+        Subject {
+            listener: (*self.listener).clone(),
+            route: self.route.to_string(),
+        }
+    }
+
+    /// For a flow whose listener this node has never known.
+    pub(crate) fn unknown(client: &Tuple) -> Names {
+        let listener = ListenerName {
+            namespace: String::new(),
+            gateway: String::new(),
+            listener: String::new(),
+        };
+        Names {
+            socket: dialed(client),
+            listener: Arc::new(listener),
+            route: Arc::default(),
+        }
+    }
+}
+
+fn dialed(client: &Tuple) -> SocketKey {
+    let destination = client.destination();
+    SocketKey {
+        protocol: client.protocol(),
+        address: BindAddress::Exactly(destination.ip()),
+        port: destination.port(),
+    }
+}
+
+impl Service {
+    pub(crate) fn ports(&self) -> std::ops::RangeInclusive<u16> {
+        let port = self.names.socket.port;
+        self.range.map_or(port..=port, PortRange::ports)
+    }
+
+    /// The pool's entry for the endpoint of a flow.
+    pub(crate) fn entry(&self, endpoint: SocketAddr) -> Option<u16> {
+        match self.range {
+            Some(_) => self.by_address.get(&endpoint.ip()).copied(),
+            None => self.pool.as_ref()?.entry(endpoint),
+        }
+    }
+
+    fn backend_settings(&self, entry: u16) -> Option<&BackendSettings> {
+        match self.pool.as_ref()?.entries.get(usize::from(entry))? {
+            Entry::Endpoint { upstream, .. } => Some(&upstream.settings),
+            Entry::Reject { .. } => None,
+        }
+    }
+
+    /// The timeout of client-IP affinity in seconds; 0 without it.
+    pub(crate) fn affinity_seconds(&self) -> u32 {
+        match self.pool.as_ref().map(|pool| pool.affinity.kind) {
+            Some(AffinityKind::ClientIp { timeout, .. }) => u32::try_from(timeout.as_secs()).unwrap_or(u32::MAX).max(1),
+            Some(AffinityKind::FiveTuple) | None => 0,
+        }
+    }
+}
+
+impl Services {
+    pub(crate) fn of(plan: &Plan) -> Services {
+        let mut services = Services {
+            seed: plan.seed.0,
+            all: BTreeMap::new(),
+            refused: BTreeMap::new(),
+            sticky: BTreeMap::new(),
+        };
+        let (mut ports, mut tables) = (0, 0);
+        for listener in &plan.listeners {
+            let mut mode = ForwardingMode::Proxy;
+            for (name, route) in routes(listener).filter(|(_, route)| support::mode(route) != ForwardingMode::Proxy) {
+                // Each has at most a table and an ACL, and a change may need both twice for a moment.
+                let fits = ports + listener.ports().len() <= MAX_PORTS as usize && 4 * (tables + 1) < MAX_TABLES;
+                let too_many = || {
+                    format!(
+                        "the cluster forwards its maximum of {MAX_PORTS} ports or {} listeners",
+                        MAX_TABLES / 4 - 1
+                    )
+                };
+                if let Some(obstacle) = support::obstacle(listener, route).or_else(|| (!fits).then(too_many)) {
+                    let (listener_name, route) = (name.clone(), route_name(route));
+                    services.refused.insert(
+                        (
+                            listener.socket,
+                            Subject {
+                                listener: listener_name,
+                                route,
+                            },
+                        ),
+                        obstacle,
+                    );
+                } else {
+                    (ports, tables, mode) = (ports + listener.ports().len(), tables + 1, support::mode(route));
+                }
+            }
+            services.add(listener, mode);
+        }
+        services
+    }
+
+    fn add(&mut self, listener: &Listener, mode: ForwardingMode) {
+        let (ListenerService::Opaque(opaque), BindAddress::Exactly(address)) =
+            (&listener.service, listener.socket.address)
+        else {
+            return;
+        };
+        let pool = opaque.route.as_ref().map(|route| Arc::clone(&route.pool));
+        let servers = |wanted: fn(&Pool, u16) -> bool| {
+            let entries = pool
+                .iter()
+                .flat_map(|pool| (0..).take(pool.entries.len()).map(move |entry| (pool, entry)));
+            let entries = entries.filter(move |(pool, entry)| wanted(pool, *entry));
+            entries.filter_map(|(pool, entry)| Some((pool.address(entry)?.ip(), entry)))
+        };
+        let range = listener.port_range();
+        let by_address = range.map(|_| servers(|_, _| true).collect()).unwrap_or_default();
+        if let Some(pool) = pool
+            .as_ref()
+            .filter(|pool| mode != ForwardingMode::Proxy && pool.affinity.kind != AffinityKind::FiveTuple)
+        {
+            let kept = self.sticky.entry(scope(pool)).or_default();
+            kept.extend(servers(Pool::keeps_clients).map(|(server, _)| server));
+        }
+        let names = Names {
+            socket: listener.socket,
+            listener: Arc::new(opaque.name.clone()),
+            route: opaque.route.as_ref().map(route_name).unwrap_or_default().into(),
+        };
+        let service = Service {
+            names: Arc::new(names),
+            address,
+            range,
+            settings: Arc::clone(&opaque.settings),
+            pool,
+            mode,
+            by_address,
+        };
+        self.all.insert(listener.socket, service);
+    }
+
+    /// The forwarded listeners with their pools.
+    pub(crate) fn forwarded(&self) -> impl Iterator<Item = (&Service, &Arc<Pool>)> {
+        let forwarded = self
+            .all
+            .values()
+            .filter(|service| service.mode != ForwardingMode::Proxy);
+        forwarded.filter_map(|service| Some((service, service.pool.as_ref()?)))
+    }
+}
+
+fn routes(listener: &Listener) -> Box<dyn Iterator<Item = (&ListenerName, &Route)> + '_> {
+    match &listener.service {
+        ListenerService::Opaque(opaque) => Box::new(opaque.route.iter().map(|route| (&opaque.name, route))),
+        ListenerService::Tls(port) => {
+            Box::new((port.listeners.iter()).flat_map(|tls| tls.routes.iter().map(|(_, route)| (&tls.name, route))))
+        }
+    }
+}
+
+impl Inputs {
+    pub(crate) fn forwarded(&self) -> impl Iterator<Item = (&Service, &Arc<Pool>)> {
+        self.services.iter().flat_map(Services::forwarded)
+    }
+
+    /// The listener of a client's packet.
+    pub(crate) fn service(&self, client: &Tuple) -> Option<&Service> {
+        let dialed = dialed(client);
+        let (first, service) = self.services.as_ref()?.all.range(..=dialed).next_back()?;
+        ((first.protocol, first.address) == (dialed.protocol, dialed.address) && service.ports().contains(&dialed.port))
+            .then_some(service)
+    }
+
+    pub(crate) fn terms(&self, flow: &Flow, service: Option<&Service>) -> Terms {
+        let endpoint = flow.mapping.reply.source();
+        let mut terms = Terms {
+            idle: i64::from(flow.mapping.initial) * SECOND,
+            max_duration: None,
+            replies: None,
+            gone: None,
+        };
+        if flow.is_affinity_entry() {
+            let kept = self
+                .services
+                .as_ref()
+                .and_then(|all| all.sticky.get(&flow.mapping.client.scope()));
+            terms.gone = kept
+                .is_none_or(|kept| !kept.contains(&endpoint.ip()))
+                .then_some(Reason::EndpointGone);
+            return terms;
+        }
+        let entry = service.and_then(|service| service.entry(endpoint));
+        let backend = service
+            .zip(entry)
+            .and_then(|(service, entry)| service.backend_settings(entry));
+        let client = service.map(|service| &service.settings);
+        if flow.mapping.client.protocol() == Protocol::Tcp {
+            let idle = (backend.and_then(|backend| backend.tcp_idle_timeout))
+                .or(client.and_then(|client| client.tcp_idle_timeout));
+            terms.idle = nanoseconds(idle.unwrap_or(self.config.idle_timeout));
+            terms.max_duration = client
+                .and_then(|client| client.max_connection_duration)
+                .map(nanoseconds);
+        } else {
+            let udp = backend.map(|backend| &backend.udp);
+            terms.idle = nanoseconds(
+                udp.and_then(|udp| udp.idle_timeout)
+                    .unwrap_or(self.config.udp_idle_timeout),
+            );
+            terms.replies = udp
+                .and_then(|udp| udp.expected_replies)
+                .filter(|_| flow.mapping.mode == mode::NAT);
+            terms.gone = match service.and_then(|service| service.pool.as_ref()) {
+                None => Some(Reason::ListenerClosed),
+                Some(pool) => entry
+                    .is_none_or(|entry| !pool.serves(entry))
+                    .then_some(Reason::EndpointGone),
+            };
+        }
+        terms
+    }
+}

@@ -1,0 +1,443 @@
+//! The sweep: looks at the flows that have changed or are due, ends them, reports them to the node and logs them for the peers.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
+
+use super::services::{Names, Service};
+use super::{Engine, Inputs, Running, now, number};
+use crate::abi::{self, Code, FIRST_PORT, FROM_CLIENT, FROM_ENDPOINT, Flow, Operation, flag, mode};
+use crate::lifetime::{self, SECOND, Situation, Terms, Verdict};
+use crate::session::{Event, Failure, Reason};
+
+/// Slots that are swept under one lock.
+const SLICE: u32 = 4096;
+/// An active flow is looked at this often, and an idle one at least at the longer interval.
+const ACTIVE_INTERVAL: i64 = SECOND;
+const IDLE_INTERVAL: i64 = 60 * SECOND;
+/// A packet on another CPU may still use an unlinked slot, but not for this long.
+const GRACE: i64 = SECOND / 10;
+/// A flow this young when its carrier is lost may not have reached every node.
+const YOUNG: i64 = 15 * SECOND;
+
+const ACTIVE: u32 = flag::ACTIVE[FROM_CLIENT] | flag::ACTIVE[FROM_ENDPOINT];
+
+/// [`Tracked::state`]
+pub(super) mod state {
+    /// The node counts the session as active here.
+    pub(crate) const OPEN: u8 = 1;
+    /// The flow came from the stream, so it is not a new session.
+    pub(crate) const IMPORTED: u8 = 2;
+    /// Its next packet makes it due.
+    pub(crate) const QUIET: u8 = 4;
+    /// It has had packets that the peers have not been told of.
+    pub(crate) const UNREPORTED: u8 = 8;
+    pub(crate) const RELAYED: u8 = 16;
+    /// It is unlinked, and is freed when it is due.
+    pub(crate) const FREEING: u8 = 32;
+}
+
+/// What user space keeps about a slot. Times are in tenths of a second, to keep it small.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Tracked {
+    pub(super) names: Option<Arc<Names>>,
+    /// The bytes that some node's metrics include.
+    pub(super) accounted: [u64; 2],
+    due: u32,
+    reported: u32,
+    /// The endpoint's port in the pool, which on a port range is not the flow's.
+    pub(super) endpoint_port: u16,
+    pub(super) state: u8,
+}
+
+fn tenths(time: i64) -> u32 {
+    u32::try_from(time.max(0) / (SECOND / 10)).unwrap_or(u32::MAX)
+}
+
+impl Tracked {
+    pub(super) fn of(all: &mut Vec<Tracked>, slot: u32) -> &mut Tracked {
+        let slot = slot as usize;
+        if all.len() <= slot {
+            all.reserve_exact((slot + 1).next_multiple_of(SLICE as usize) - all.len());
+            all.resize_with(slot + 1, Tracked::default);
+        }
+        &mut all[slot]
+    }
+
+    fn has(&self, state: u8) -> bool {
+        self.state & state != 0
+    }
+
+    /// Sets or clears a state, and returns whether that changed it.
+    fn set(&mut self, state: u8, is_set: bool) -> bool {
+        let has_changed = self.has(state) != is_set;
+        self.state = if is_set {
+            self.state | state
+        } else {
+            self.state & !state
+        };
+        has_changed
+    }
+}
+
+/// One pass over the table.
+#[derive(Default)]
+pub(crate) struct Sweep {
+    next: u32,
+    is_full: bool,
+    /// Carried, replica, closed, affinity.
+    counts: [u32; 4],
+    census: Option<Census>,
+}
+
+/// What takes a look at every flow to find out.
+#[derive(Default)]
+struct Census {
+    endpoints: BTreeSet<IpAddr>,
+    sources: BTreeSet<IpAddr>,
+    /// Ports of `sources` in use, by protocol and endpoint.
+    ports: BTreeMap<(u8, SocketAddr), u32>,
+}
+
+impl Sweep {
+    pub(crate) fn new(takes_census: bool) -> Sweep {
+        Sweep {
+            census: takes_census.then(Census::default),
+            ..Sweep::default()
+        }
+    }
+}
+
+impl Engine {
+    /// Sweeps the next slice. Returns whether there is more.
+    pub(crate) fn sweep(&mut self, sweep: &mut Sweep) -> bool {
+        let synchronized = self.synchronized_peers();
+        let Some(running) = self.running.as_mut().filter(|_| !self.is_standing_by) else {
+            return false;
+        };
+        let inputs = &self.inputs;
+        if sweep.next == 0 {
+            sweep.is_full = std::mem::take(&mut running.needs_full_sweep);
+            if let Some(census) = &mut sweep.census {
+                census.sources = Running::own_sources(inputs).collect();
+            }
+        }
+        let (used, now) = (running.kernel.used_slots(), now());
+        let mut operations = Vec::new();
+        let end = used.min(sweep.next.saturating_add(SLICE));
+        for slot in sweep.next..end {
+            running.sweep_slot(inputs, slot, now, sweep, &mut operations);
+        }
+        running.operate(&mut operations);
+        sweep.next = end;
+        if end < used {
+            return true;
+        }
+        let (capacity, half_open) = (running.kernel.slots.len(), running.kernel.state().half_open);
+        let is_crowded = |count: u64, limit: u32| count * 4 > u64::from(limit) * 3;
+        let crowded = (
+            is_crowded(sweep.counts.iter().sum::<u32>().into(), capacity),
+            is_crowded(half_open, running.max_half_open()),
+        );
+        running.needs_full_sweep |= std::mem::replace(&mut running.crowded, crowded) != crowded;
+        self.metrics.follow(|counter| running.kernel.counter(counter));
+        self.metrics.limit.set(if running.has_table() { capacity } else { 0 });
+        self.metrics.half_open.set(half_open as f64);
+        self.metrics.synchronized.set(synchronized as f64);
+        (self.metrics.flows.iter().zip(sweep.counts)).for_each(|(gauge, count)| gauge.set(count));
+        if let Some(census) = sweep.census.take() {
+            self.metrics.ports_used.set(census.fullest());
+            running.forget_routes(inputs, census.endpoints, sweep.is_full);
+        }
+        false
+    }
+}
+
+impl Census {
+    fn fullest(&self) -> f64 {
+        let shares = self.ports.iter().map(|((_, endpoint), used)| {
+            let sources = self
+                .sources
+                .iter()
+                .filter(|source| source.is_ipv4() == endpoint.is_ipv4());
+            f64::from(*used) / (sources.count() as f64 * f64::from(65_536 - FIRST_PORT))
+        });
+        shares.fold(0.0, f64::max)
+    }
+
+    fn add(&mut self, flow: &Flow) {
+        let reply = &flow.mapping.reply;
+        self.endpoints.insert(reply.source().ip());
+        if flow.mapping.mode == mode::NAT && self.sources.contains(&reply.destination().ip()) {
+            *self.ports.entry((reply.protocol, reply.source())).or_default() += 1;
+        }
+    }
+}
+
+impl Running {
+    fn sweep_slot(&mut self, inputs: &Inputs, slot: u32, now: i64, sweep: &mut Sweep, operations: &mut Vec<Operation>) {
+        let Some(cell) = self.kernel.slots.get(slot) else {
+            return;
+        };
+        let flags = cell.flags.load(Relaxed);
+        if flags & flag::USED == 0 {
+            return;
+        }
+        let tracked = Tracked::of(&mut self.tracked, slot);
+        let kind = match tracked.names {
+            _ if flags & (flag::CLOSED | flag::UNLINKED) != 0 => 2,
+            None if tracked.due != 0 => 3,
+            _ => usize::from(!tracked.has(state::OPEN)),
+        };
+        sweep.counts[kind] += 1;
+        if let Some(census) = &mut sweep.census {
+            census.add(&cell.read());
+        }
+        let is_due = tenths(now) >= tracked.due;
+        if tracked.has(state::FREEING) {
+            if is_due {
+                *tracked = Tracked::default();
+                operations.push(Operation::on(Code::Free, slot));
+            }
+        } else if is_due
+            || sweep.is_full
+            || flags & flag::CHANGED != 0
+            || (tracked.has(state::QUIET) && flags & ACTIVE != 0)
+        {
+            self.visit(inputs, slot, now, operations);
+        }
+    }
+
+    /// Brings everything that follows from a flow up to date, and sets when it is due next.
+    pub(super) fn visit(&mut self, inputs: &Inputs, slot: u32, now: i64, operations: &mut Vec<Operation>) {
+        let Some(cell) = self.kernel.slots.get(slot) else {
+            return;
+        };
+        let before = cell.flags.fetch_and(!(ACTIVE | flag::CHANGED), Relaxed);
+        let (mut flow, own) = (cell.read(), number(inputs.config.node));
+        let is_live = !flow.has(flag::CLOSED | flag::UNLINKED);
+        let takes_over =
+            is_live && flow.carrier != own && (before & flag::ACTIVE[FROM_CLIENT] != 0 || inputs.adopts(&flow));
+        if takes_over {
+            (flow.carrier, flow.term) = (own, flow.term.saturating_add(1));
+            cell.carrier.store(flow.carrier, Relaxed);
+            cell.term.store(flow.term, Relaxed);
+        }
+        let service = inputs
+            .service(&flow.mapping.client)
+            .filter(|_| !flow.is_affinity_entry());
+        let is_carrier = flow.carrier == own && !flow.has(flag::CLOSED);
+        if !flow.is_affinity_entry() {
+            self.account(slot, &flow, service, is_carrier, operations);
+        }
+        if flow.has(flag::UNLINKED) {
+            if is_carrier && !flow.is_affinity_entry() {
+                self.close_replaced(inputs, slot, &flow, operations);
+            }
+            return self.free_soon(slot, now);
+        }
+        let terms = inputs.terms(&flow, service);
+        let situation = Situation {
+            now,
+            is_carrier,
+            is_table_crowded: self.crowded.0,
+            are_half_open_crowded: self.crowded.1,
+        };
+        match lifetime::judge(&flow, &terms, &situation) {
+            Verdict::Forget => operations.push(Operation::on(Code::Unlink, slot)),
+            Verdict::Close(reason) => self.close(inputs, slot, &flow, reason, operations),
+            Verdict::Keep(mut due) => {
+                let tracked = Tracked::of(&mut self.tracked, slot);
+                let is_active = before & ACTIVE != 0;
+                tracked.set(state::QUIET, !is_active);
+                tracked.state |= if is_active && is_live { state::UNREPORTED } else { 0 };
+                let relays = is_live
+                    && now < flow.created + YOUNG
+                    && inputs.is_lost(flow.carrier)
+                    && tracked.set(state::RELAYED, true);
+                let is_urgent = takes_over || relays || (is_active && is_live && before & flag::CHANGED != 0);
+                due = due.min(self.replicate(slot, &flow, &terms, &situation, is_urgent));
+                if is_carrier && flow.has(flag::STICKY) {
+                    operations.push(Operation::on(Code::RefreshAffinity, slot));
+                    due = due
+                        .min(now + i64::from(service.map_or(u32::MAX, Service::affinity_seconds).max(1)) * SECOND / 4);
+                }
+                Tracked::of(&mut self.tracked, slot).due =
+                    tenths(due.min(now + if is_active { ACTIVE_INTERVAL } else { IDLE_INTERVAL })) + 1;
+            }
+        }
+    }
+
+    /// Logs a flow for the peers if they need to hear of it. Returns when that is due next.
+    fn replicate(&mut self, slot: u32, flow: &Flow, terms: &Terms, situation: &Situation, is_urgent: bool) -> i64 {
+        let tracked = Tracked::of(&mut self.tracked, slot);
+        // The carrier decides on the idle timeout, so it must hear of other nodes' packets soon.
+        let interval = terms
+            .report_interval()
+            .min(if situation.is_carrier { i64::MAX } else { SECOND / 2 });
+        let due = i64::from(tracked.reported) * (SECOND / 10) + interval;
+        if is_urgent || (tracked.has(state::UNREPORTED) && (tracked.reported == 0 || situation.now >= due)) {
+            tracked.reported = tenths(situation.now);
+            tracked.set(state::UNREPORTED, false);
+            self.log.push(situation.now, *flow);
+        }
+        if tracked.has(state::UNREPORTED) { due } else { i64::MAX }
+    }
+
+    /// Tells the node of a session's start, its bytes, and of takeovers.
+    fn account(
+        &mut self,
+        slot: u32,
+        flow: &Flow,
+        service: Option<&Service>,
+        is_carrier: bool,
+        operations: &mut Vec<Operation>,
+    ) {
+        let (tracked, endpoint) = (Tracked::of(&mut self.tracked, slot), flow.mapping.reply.source());
+        // A replica may arrive before the plan that has its listener.
+        if tracked.names.is_none() || (service.is_some() && !tracked.has(state::OPEN)) {
+            tracked.names = Some(service.map_or_else(
+                || Arc::new(Names::unknown(&flow.mapping.client)),
+                |service| Arc::clone(&service.names),
+            ));
+            let in_pool = service.and_then(|service| service.pool.as_ref()?.address(service.entry(endpoint)?));
+            tracked.endpoint_port = in_pool.unwrap_or(endpoint).port();
+        }
+        let is_new = flow.term == 0 && !tracked.has(state::IMPORTED);
+        let bytes = [FROM_CLIENT, FROM_ENDPOINT]
+            .map(|direction| flow.bytes[direction].saturating_sub(tracked.accounted[direction]));
+        tracked.accounted =
+            [FROM_CLIENT, FROM_ENDPOINT].map(|direction| tracked.accounted[direction] + bytes[direction]);
+        let is_open = is_carrier && !flow.has(flag::HALF_OPEN);
+        if is_open && self.set_open(slot, true) {
+            self.report(slot, flow, service, if is_new { Event::Opened } else { Event::Resumed });
+            if !is_new {
+                operations.push(Operation::on(Code::Adopt, slot));
+            } else if flow.is_tcp() {
+                let took = (flow.connect_us > 0).then(|| Duration::from_micros(flow.connect_us.into()));
+                self.report(slot, flow, service, Event::Connected(took));
+            }
+        }
+        if bytes != [0; 2] {
+            self.report(slot, flow, service, Event::Transferred(bytes));
+        }
+        if !is_carrier && self.set_open(slot, false) {
+            self.report(slot, flow, service, Event::Released);
+        }
+        // The endpoint of a replica may have left the plan before this node started.
+        if self.kernel.hops.get(&flow.mapping.reply.source).is_none() {
+            let hop = self.routes.path(endpoint.ip()).map(|path| path.hop);
+            self.programmed.has_failed |= self.kernel.hops.set(abi::address(endpoint.ip()), hop).is_err();
+        }
+    }
+
+    /// Returns whether that changes it.
+    pub(super) fn set_open(&mut self, slot: u32, is_open: bool) -> bool {
+        let has_changed = Tracked::of(&mut self.tracked, slot).set(state::OPEN, is_open);
+        self.carried = self
+            .carried
+            .saturating_add_signed(i64::from(has_changed) * if is_open { 1 } else { -1 });
+        has_changed
+    }
+
+    /// The program has given the flow's tuple to a new flow.
+    fn close_replaced(&mut self, inputs: &Inputs, slot: u32, flow: &Flow, operations: &mut Vec<Operation>) {
+        let reason = match (flow.has(flag::REDISPATCHED), flow.is_tcp()) {
+            (true, true) => Reason::ConnectFailed,
+            (_, false) => Reason::EndpointGone,
+            (false, true) if flow.has(flag::FIN[FROM_CLIENT]) => lifetime::ending(flow).unwrap_or(Reason::ClientFin),
+            (false, true) => lifetime::ending(flow).unwrap_or(Reason::ClientRst),
+        };
+        self.close(inputs, slot, flow, reason, operations);
+    }
+
+    fn free_soon(&mut self, slot: u32, now: i64) {
+        let tracked = Tracked::of(&mut self.tracked, slot);
+        tracked.state |= state::FREEING;
+        tracked.due = tenths(now + GRACE) + 1;
+    }
+
+    /// Ends a session that this node carries, here and on the peers.
+    pub(super) fn close(
+        &mut self,
+        inputs: &Inputs,
+        slot: u32,
+        flow: &Flow,
+        reason: Reason,
+        operations: &mut Vec<Operation>,
+    ) {
+        let Some(cell) = self.kernel.slots.get(slot) else {
+            return;
+        };
+        let lingers = flow.is_tcp() && !flow.has(flag::HALF_OPEN | flag::UNLINKED);
+        let has_ended = lifetime::ending(flow).is_some();
+        let aborts = lingers && !has_ended && reason != Reason::ClientFin;
+        let has_expired =
+            !has_ended && matches!(reason, Reason::IdleTimeout | Reason::ClientFin | Reason::ConnectFailed);
+        let flags = flag::CLOSED | if aborts { flag::ABORTED } else { 0 } | if has_expired { flag::EXPIRED } else { 0 };
+        cell.seen.store(now(), Relaxed);
+        cell.flags.fetch_or(flags | flag::CHANGED, Relaxed);
+        self.log.push(
+            now(),
+            Flow {
+                flags: flow.flags | flags,
+                ..*flow
+            },
+        );
+        if flow.has(flag::STICKY) {
+            operations.push(Operation::on(Code::RefreshAffinity, slot));
+        }
+        operations.push(Operation::on(if lingers { Code::Release } else { Code::Unlink }, slot));
+        if aborts && inputs.cluster.holds(flow.mapping.client.destination().ip()) {
+            self.reset_both_sides(flow);
+        }
+        let service = inputs.service(&flow.mapping.client);
+        let failure = failure(flow, reason);
+        if let Some(failure) = failure {
+            let event = if flow.has(flag::REDISPATCHED) {
+                Event::Redispatched
+            } else {
+                Event::AttemptFailed
+            };
+            self.report(slot, flow, service, event(failure));
+        }
+        // A handshake that the client did not finish was no session, as with the proxy.
+        let has_failed = failure.is_some() && flow.is_tcp() && !flow.has(flag::REDISPATCHED);
+        if has_failed {
+            self.report(slot, flow, service, Event::Opened);
+        }
+        if self.set_open(slot, false) || has_failed {
+            self.report(slot, flow, service, Event::Closed(reason));
+        }
+    }
+
+    /// Drops the cached routes that neither the plan, a peer nor a flow needs.
+    fn forget_routes(&mut self, inputs: &Inputs, mut wanted: BTreeSet<IpAddr>, was_full: bool) {
+        for (service, pool) in inputs.forwarded() {
+            wanted.insert(service.address);
+            wanted.extend(super::program::endpoints(service, pool).map(|(_, endpoint)| endpoint.ip()));
+        }
+        wanted.extend(inputs.cluster.addresses.keys());
+        wanted.extend(inputs.cluster.peers.values().filter_map(|member| member.address));
+        wanted.extend(inputs.peers.values().flat_map(|peer| &peer.status.addresses));
+        // The plan may have changed during the sweep, after flows to an endpoint that it no longer has.
+        if !was_full && !self.needs_full_sweep {
+            self.routes.retain(|address| wanted.contains(&address));
+            self.programmed.has_failed |= self.program_hops().is_err();
+        }
+    }
+}
+
+/// How the endpoint failed, if it did. With DirectReturn only a retransmitted SYN shows that.
+fn failure(flow: &Flow, reason: Reason) -> Option<Failure> {
+    let is_unanswered =
+        reason == Reason::ConnectFailed && flow.mapping.mode == mode::NAT && !flow.has(flag::KNOWN[FROM_ENDPOINT]);
+    let kind = if flow.has(flag::REFUSED) {
+        Failure::Refused
+    } else {
+        Failure::TimedOut
+    };
+    (flow.has(flag::REDISPATCHED) || is_unanswered).then_some(kind)
+}

@@ -1,0 +1,372 @@
+//! The forwarder of a node.
+//!
+//! Two threads live here, and end when the [`Forwarder`] is dropped. One renews the program's lease, answers its events and sweeps the
+//! flow table. The other rereads interfaces and routes, which can block on the kernel's rtnl lock. They and all callers share one lock,
+//! which is held for a slice of the table at most. Packets never wait for it.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+use std::net::{IpAddr, SocketAddr};
+use std::os::fd::{AsFd, OwnedFd};
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
+use std::thread::{self, JoinHandle};
+use std::time::{Duration, Instant};
+
+use guideway_model::diagnosis::{Finding, Subject};
+use guideway_model::node::SocketKey;
+use guideway_model::pin::Pins;
+use guideway_model::plan::{ListenerName, PoolId};
+use guideway_model::session::{LocalSessionId, SessionDetail, SessionRow};
+use guideway_model::{NodeId, Plan};
+use rustix::event::{PollFd, PollFlags, Timespec, poll};
+
+use crate::engine::{Engine, Services, Sweep, now};
+use crate::kernel::{LoadError, Slots, TestRun};
+use crate::session::{Observer, Reason};
+use crate::settings::{Cluster, Config};
+use crate::stream;
+
+const SWEEP_INTERVAL: Duration = Duration::from_millis(200);
+/// Every so many sweeps read every flow.
+const CENSUS_SWEEPS: u32 = 25;
+/// The shortest time between two rounds of events.
+const EVENT_INTERVAL: Duration = Duration::from_millis(10);
+const SURVEY_INTERVAL: Duration = Duration::from_secs(2);
+
+/// Forwards the plan's NAT and DirectReturn listeners, and gives proxied connections their second chance. It needs no privileges
+/// until there is a floating address or a forwarded listener. Dropping it removes the program from the interfaces.
+pub struct Forwarder {
+    shared: Arc<Shared>,
+    threads: Vec<JoinHandle<()>>,
+}
+
+struct Shared {
+    engine: Mutex<Engine>,
+    sessions: AtomicU64,
+    is_stopping: Mutex<bool>,
+    stopped: Condvar,
+}
+
+/// A request of the replication stream, for [`Forwarder::answer`] on a peer.
+#[derive(Debug)]
+pub struct Pull {
+    /// What to send.
+    pub request: Vec<u8>,
+    peer: NodeId,
+    asked: (u64, i64),
+}
+
+impl Forwarder {
+    /// Starts the threads. Nothing is loaded before the first plan.
+    ///
+    /// # Errors
+    /// The process is out of threads.
+    pub fn start(config: Config, observer: Arc<dyn Observer>) -> io::Result<Forwarder> {
+        let shared = Arc::new(Shared {
+            engine: Mutex::new(Engine::new(config)),
+            sessions: AtomicU64::new(0),
+            is_stopping: Mutex::new(false),
+            stopped: Condvar::new(),
+        });
+        let (sweeper, surveyor) = (Arc::clone(&shared), Arc::clone(&shared));
+        let mut forwarder = Forwarder {
+            shared,
+            threads: Vec::new(),
+        };
+        let thread = |name: &str| thread::Builder::new().name(name.to_owned());
+        forwarder
+            .threads
+            .push(thread("forwarding").spawn(move || sweeper.run(&*observer))?);
+        forwarder
+            .threads
+            .push(thread("forward-routes").spawn(move || surveyor.follow_routes())?);
+        Ok(forwarder)
+    }
+
+    /// Whether a thread has ended, which only a panic causes.
+    pub fn has_failed(&self) -> bool {
+        self.threads.iter().any(JoinHandle::is_finished)
+    }
+
+    /// Makes `plan` the plan, and blocks until the kernel has it. Returns the routes that ask for forwarding and do not get it, by socket
+    /// and `namespace/name`. The proxy must refuse their sessions.
+    pub fn apply(&self, plan: &Plan) -> BTreeSet<(SocketKey, String)> {
+        let services = Services::of(plan);
+        let mut refused: BTreeSet<_> = (services.refused.keys())
+            .map(|(socket, subject)| (*socket, subject.route.clone()))
+            .collect();
+        let mut engine = self.shared.engine();
+        (engine.inputs.services, engine.is_stale) = (Some(services), true);
+        engine.reconcile(true);
+        if !engine.running.as_ref().is_some_and(|running| running.has_table()) {
+            refused.extend(
+                engine
+                    .inputs
+                    .forwarded()
+                    .map(|(service, _)| (service.names.socket, service.names.route.to_string())),
+            );
+        }
+        refused
+    }
+
+    /// Replaces the members and addresses. Blocks while the program is loaded, if they make it needed.
+    pub fn set_cluster(&self, cluster: Cluster) {
+        let mut engine = self.shared.engine();
+        engine.set_cluster(cluster);
+        engine.reconcile(false);
+    }
+
+    /// Replaces the pins that new flows follow, from the next sweep on.
+    pub fn set_pins(&self, pins: Arc<Pins>) {
+        self.shared.engine().inputs.pins = pins;
+    }
+
+    /// Replaces the endpoints that get no new flow from this node while their pool has others.
+    pub fn avoid(&self, endpoints: BTreeSet<(PoolId, SocketAddr)>) {
+        let mut engine = self.shared.engine();
+        engine.is_stale |= engine.inputs.avoided != endpoints;
+        engine.inputs.avoided = endpoints;
+    }
+
+    /// Replaces the UDP flows, by listener and client, that stay with the proxy although their listener is forwarded.
+    pub fn set_proxied_flows(&self, flows: BTreeSet<(Arc<ListenerName>, SocketAddr)>) {
+        let mut engine = self.shared.engine();
+        engine.is_stale |= engine.inputs.proxied != flows;
+        engine.inputs.proxied = flows;
+    }
+
+    /// The addresses that this node no longer holds, but for which it still gets second chances.
+    pub fn retained_addresses(&self) -> BTreeSet<IpAddr> {
+        let engine = self.shared.engine();
+        &engine.inputs.local - &engine.inputs.cluster.held
+    }
+
+    /// Ends the second chances of one of them, once it has no proxied connection left.
+    pub fn release_address(&self, address: IpAddr) {
+        let mut engine = self.shared.engine();
+        if !engine.inputs.cluster.held.contains(&address) {
+            engine.is_stale |= engine.inputs.local.remove(&address);
+        }
+    }
+
+    /// Whether proxied connections keep working when their address moves to another node.
+    pub fn has_second_chance(&self) -> bool {
+        self.shared.engine().has_second_chance()
+    }
+
+    /// Whether the node may take addresses: it has a plan, and the flows of the live peers that it can reach.
+    pub fn is_ready(&self) -> bool {
+        self.shared.engine().is_ready()
+    }
+
+    /// Whether the node has a flow table, without which it cannot serve a NAT source address.
+    pub fn has_table(&self) -> bool {
+        self.shared
+            .engine()
+            .running
+            .as_ref()
+            .is_some_and(|running| running.has_table())
+    }
+
+    /// The forwarded listeners that this node cannot serve, with the reason and remedy.
+    pub fn failures(&self) -> BTreeMap<SocketKey, String> {
+        self.shared.engine().failures()
+    }
+
+    /// What else keeps forwarded routes from working.
+    pub fn findings(&self) -> BTreeMap<Subject, Vec<Finding>> {
+        self.shared.engine().findings()
+    }
+
+    /// Whether a peer's message is a request of the replication stream.
+    pub fn is_request(message: &[u8]) -> bool {
+        message.first() == Some(&stream::VERSION)
+    }
+
+    /// The next request to a peer; `None` while the program is not loaded. One request to a peer may be under way at a time.
+    pub fn pull(&self, peer: NodeId) -> Option<Pull> {
+        let (session, request) = self.shared.engine().request(peer)?;
+        let asked = (session, now());
+        Some(Pull { request, peer, asked })
+    }
+
+    /// The response to a peer's request; `None` if that is malformed.
+    pub fn answer(&self, request: &[u8]) -> Option<Vec<u8>> {
+        self.shared.engine().answer(request)
+    }
+
+    /// Applies the response to a pull, or notes that there was none. Returns whether to pull again at once.
+    pub fn receive(&self, pull: &Pull, response: Option<&[u8]>) -> bool {
+        self.shared.engine().receive(pull.peer, pull.asked, response)
+    }
+
+    /// The sessions that this node carries, as of the last sweep. Does not block.
+    pub fn session_count(&self) -> u64 {
+        self.shared.sessions.load(Ordering::Relaxed)
+    }
+
+    /// Shows every session that this node carries to `visit`, in no order.
+    pub fn visit_sessions(&self, mut visit: impl FnMut(SessionRow)) {
+        let mut next = Some(0);
+        while let Some(first) = next {
+            let rows;
+            (rows, next) = self.shared.engine().rows(first);
+            rows.into_iter().for_each(&mut visit);
+        }
+    }
+
+    /// One session; `None` if it has ended, or another node carries it now.
+    pub fn session(&self, id: LocalSessionId) -> Option<SessionDetail> {
+        self.shared.engine().detail(id)
+    }
+
+    /// Closes a session on all nodes, and resets both sides of a connection. Returns whether it was alive.
+    pub fn close_session(&self, id: LocalSessionId, reason: Reason) -> bool {
+        self.shared.engine().close(id, reason)
+    }
+
+    /// For an in-place upgrade: what [`Forwarder::take_over`] needs in the next process, with a descriptor of the flow table.
+    ///
+    /// # Errors
+    /// The process is out of file descriptors.
+    pub fn export(&self) -> io::Result<(Vec<u8>, Option<OwnedFd>)> {
+        let engine = self.shared.engine();
+        let running = engine.running.as_ref().filter(|running| running.has_table());
+        let table = running.map(|running| running.kernel.slots.as_fd().try_clone_to_owned());
+        Ok((engine.inputs.export(), table.transpose()?))
+    }
+
+    /// Prepares to continue the work of another process, and stands by. Call it before the first plan.
+    ///
+    /// # Errors
+    /// That process has another version of the flow table.
+    pub fn take_over(&self, state: &[u8], table: Option<OwnedFd>) -> io::Result<()> {
+        let mut engine = self.shared.engine();
+        (engine.is_standing_by, engine.inherited) = (true, table.map(Slots::map).transpose()?);
+        (engine.inputs.import(state))
+            .ok_or_else(|| io::Error::other("the old process has another version of kernel forwarding"))
+    }
+
+    /// Leaves the interfaces to another process: this one attaches nothing and ends no flow until [`Forwarder::activate`], and removes
+    /// nothing when it stops.
+    pub fn stand_by(&self) {
+        self.shared.engine().is_standing_by = true;
+    }
+
+    /// Unloads the program for good, and removes it from the interfaces unless the forwarder stands by.
+    pub fn stop(&self) {
+        self.shared.engine().stop();
+    }
+
+    /// Ends [`Forwarder::stand_by`], and replaces the other process's program without losing a flow.
+    pub fn activate(&self) {
+        let mut engine = self.shared.engine();
+        engine.reconcile(false);
+        engine.activate();
+    }
+
+    /// Runs the ingress program on one Ethernet frame with `BPF_PROG_TEST_RUN`, for tests and benchmarks. It changes the flow table and
+    /// sends replication records as a real packet would, but the frame itself is returned instead of being sent.
+    ///
+    /// # Errors
+    /// The program is not loaded, or the kernel refuses the frame.
+    pub fn test_run(&self, frame: &[u8]) -> Result<TestRun, LoadError> {
+        let mut engine = self.shared.engine();
+        let running = engine.running.as_mut().ok_or(LoadError::Missing("loaded program"))?;
+        running.kernel.run("forward", frame)
+    }
+}
+
+impl Drop for Forwarder {
+    fn drop(&mut self) {
+        *self.shared.is_stopping.lock().unwrap_or_else(PoisonError::into_inner) = true;
+        self.shared.stopped.notify_all();
+        for thread in self.threads.drain(..) {
+            // The panic hook has already reported it.
+            let _panicked = thread.join().is_err();
+        }
+        self.stop();
+    }
+}
+
+impl Shared {
+    /// After a panic the node ends, and until then flows are better forwarded than not.
+    fn engine(&self) -> MutexGuard<'_, Engine> {
+        self.engine.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Waits for so long, and returns whether to go on.
+    fn pause(&self, time: Duration) -> bool {
+        let is_stopping = self.is_stopping.lock().unwrap_or_else(PoisonError::into_inner);
+        let waited = self
+            .stopped
+            .wait_timeout_while(is_stopping, time, |is_stopping| !*is_stopping);
+        !*waited.unwrap_or_else(PoisonError::into_inner).0
+    }
+
+    fn run(&self, observer: &dyn Observer) {
+        let (mut next_sweep, mut sweeps) = (Instant::now(), 0_u32);
+        while self.pause(EVENT_INTERVAL) {
+            self.with_reports(observer, Engine::handle_events);
+            if Instant::now() >= next_sweep {
+                (next_sweep, sweeps) = (Instant::now() + SWEEP_INTERVAL, sweeps.wrapping_add(1));
+                self.engine().tick();
+                let mut sweep = Sweep::new(sweeps.is_multiple_of(CENSUS_SWEEPS));
+                while self.with_reports(observer, |engine| engine.sweep(&mut sweep)) {
+                    // The lock is not fair, and callers wait for it.
+                    thread::yield_now();
+                }
+            }
+            let events = (self.engine().running.as_ref())
+                .and_then(|running| running.kernel.events.as_fd().try_clone_to_owned().ok());
+            let time = next_sweep.saturating_duration_since(Instant::now());
+            match events {
+                // An interrupted wait only makes the next round early.
+                Some(events) => drop(poll(
+                    &mut [PollFd::new(&events, PollFlags::IN)],
+                    Timespec::try_from(time).ok().as_ref(),
+                )),
+                None if !self.pause(time) => return,
+                None => {}
+            }
+        }
+    }
+
+    /// Does some work under the lock, then hands its reports to the observer.
+    fn with_reports<T>(&self, observer: &dyn Observer, work: impl FnOnce(&mut Engine) -> T) -> T {
+        let mut engine = self.engine();
+        let result = work(&mut engine);
+        let reports = engine
+            .running
+            .as_mut()
+            .map(|running| std::mem::take(&mut running.reports));
+        self.sessions.store(
+            engine.running.as_ref().map_or(0, |running| running.carried),
+            Ordering::Relaxed,
+        );
+        drop(engine);
+        if let Some(reports) = reports.filter(|reports| !reports.is_empty()) {
+            observer.report(&reports);
+        }
+        result
+    }
+
+    /// Also retries what failed to be written.
+    fn follow_routes(&self) {
+        let mut pause = SURVEY_INTERVAL;
+        while self.pause(pause) {
+            let Some(survey) = self.engine().running.as_ref().map(|running| running.routes.survey()) else {
+                continue;
+            };
+            let started = Instant::now();
+            let found = survey().inspect_err(|error| tracing::debug!(%error, "failed to read the routes"));
+            // With thousands of endpoints this takes at most a twentieth of a core.
+            pause = SURVEY_INTERVAL.max(20 * started.elapsed()).min(15 * SURVEY_INTERVAL);
+            let engine = &mut *self.engine();
+            if let Some(running) = &mut engine.running {
+                engine.is_stale |= found.is_ok_and(|found| running.routes.update(found)) | running.take_failure();
+            }
+        }
+    }
+}

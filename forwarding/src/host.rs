@@ -1,0 +1,153 @@
+//! The machine's interfaces and routes, and the routing rule that second chances need.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+
+pub(crate) use guideway_netlink::LOOPBACK;
+use guideway_netlink::{Netlink, Route};
+use netlink_packet_core::{NLM_F_ACK, NLM_F_CREATE, NLM_F_DUMP, NLM_F_EXCL};
+use netlink_packet_route::link::{LinkAttribute, LinkLayerType, LinkMessage};
+use netlink_packet_route::route::{RouteAttribute, RouteMessage, RouteProtocol, RouteScope, RouteType};
+use netlink_packet_route::rule::{RuleAction, RuleAttribute, RuleMessage};
+use netlink_packet_route::{AddressFamily, RouteNetlinkMessage};
+
+use crate::abi::{Hop, MARK_LOCAL};
+
+/// The routing table and rule priority for packets with [`MARK_LOCAL`].
+const LOCAL_TABLE: u32 = 26_487;
+const RULE_PRIORITY: u32 = 25;
+
+/// An Ethernet interface with an IP address. The ports of a bond or bridge have none.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Interface {
+    pub(crate) name: String,
+    pub(crate) mtu: u32,
+    /// Without floating and link-local addresses.
+    pub(crate) addresses: Vec<IpAddr>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Host {
+    pub(crate) interfaces: BTreeMap<u32, Interface>,
+}
+
+/// How packets reach an address.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Path {
+    pub(crate) hop: Hop,
+    /// Whether the address is on the interface's segment.
+    pub(crate) is_on_link: bool,
+    /// The node's own address toward it.
+    pub(crate) own: Option<IpAddr>,
+}
+
+impl Host {
+    pub(crate) fn scan(netlink: &Netlink) -> io::Result<Host> {
+        let addresses = netlink.addresses()?;
+        let mut interfaces = BTreeMap::new();
+        let request = RouteNetlinkMessage::GetLink(LinkMessage::default());
+        netlink.request(request, NLM_F_DUMP, |message| {
+            let RouteNetlinkMessage::NewLink(link) = message else {
+                return;
+            };
+            let own = || addresses.iter().filter(|own| own.interface == link.header.index);
+            let is_port = (link.attributes.iter()).any(|attribute| matches!(attribute, LinkAttribute::Controller(_)));
+            let lasting = own().filter(|own| !own.is_lease && !is_link_local(own.address));
+            let mut interface = Interface {
+                name: String::new(),
+                mtu: 0,
+                addresses: lasting.map(|own| own.address).collect(),
+            };
+            for attribute in &link.attributes {
+                match attribute {
+                    LinkAttribute::IfName(name) => interface.name.clone_from(name),
+                    LinkAttribute::Mtu(mtu) => interface.mtu = *mtu,
+                    _ => {}
+                }
+            }
+            let is_addressed = !interface.addresses.is_empty() || (!is_port && own().next().is_some());
+            if link.header.link_layer_type == LinkLayerType::Ether && is_addressed {
+                interfaces.insert(link.header.index, interface);
+            }
+        })?;
+        Ok(Host { interfaces })
+    }
+
+    /// The path to another machine, if it leads through an Ethernet interface.
+    pub(crate) fn path(&self, netlink: &Netlink, address: IpAddr) -> Option<Path> {
+        let route: Route = netlink.route(address)?;
+        self.interfaces.contains_key(&route.interface).then(|| Path {
+            hop: Hop::new(route.interface, Some(route.gateway.unwrap_or(address))),
+            is_on_link: route.gateway.is_none(),
+            own: route.source,
+        })
+    }
+
+    /// The interface toward the clients of a floating address: the pool's, the one on its subnet, or that of the default route.
+    pub(crate) fn client_interface(&self, netlink: &Netlink, address: IpAddr, named: Option<&str>) -> Option<u32> {
+        let mut interfaces = self.interfaces.iter();
+        if let Some((index, _)) = interfaces.find(|(_, interface)| Some(interface.name.as_str()) == named) {
+            return Some(*index);
+        }
+        // The address itself may be local, so its neighbour stands in for it.
+        let (neighbour, nowhere): (IpAddr, IpAddr) = match address {
+            IpAddr::V4(address) => (
+                Ipv4Addr::from_bits(address.to_bits() ^ 1).into(),
+                Ipv4Addr::new(240, 0, 0, 1).into(),
+            ),
+            IpAddr::V6(address) => (
+                Ipv6Addr::from_bits(address.to_bits() ^ 1).into(),
+                Ipv6Addr::new(0x3fff, 0xfff, 0, 0, 0, 0, 0, 1).into(),
+            ),
+        };
+        let paths = [address, neighbour, nowhere].into_iter();
+        paths
+            .filter_map(|target| self.path(netlink, target))
+            .map(|path| path.hop.ifindex)
+            .next()
+    }
+}
+
+fn is_link_local(address: IpAddr) -> bool {
+    matches!(address, IpAddr::V6(address) if address.is_unicast_link_local())
+}
+
+/// Adds or removes `from all fwmark MARK lookup TABLE`, and `local default` in that table. Unlike an address on an interface, this
+/// never makes the node answer ARP or NDP, and no routing daemon exports it.
+pub(crate) fn set_local_delivery(netlink: &Netlink, is_wanted: bool) -> io::Result<()> {
+    for family in [AddressFamily::Inet, AddressFamily::Inet6] {
+        let mut route = RouteMessage::default();
+        route.header.address_family = family;
+        (route.header.kind, route.header.scope) = (RouteType::Local, RouteScope::Host);
+        route.header.protocol = RouteProtocol::Static;
+        route.attributes = vec![RouteAttribute::Table(LOCAL_TABLE), RouteAttribute::Oif(LOOPBACK)];
+        let mut rule = RuleMessage::default();
+        (rule.header.family, rule.header.action) = (family, RuleAction::ToTable);
+        rule.attributes = vec![
+            RuleAttribute::Priority(RULE_PRIORITY),
+            RuleAttribute::FwMark(MARK_LOCAL),
+            RuleAttribute::Table(LOCAL_TABLE),
+        ];
+        let (requests, flags) = match is_wanted {
+            true => (
+                [RouteNetlinkMessage::NewRoute(route), RouteNetlinkMessage::NewRule(rule)],
+                NLM_F_CREATE | NLM_F_EXCL,
+            ),
+            false => (
+                [RouteNetlinkMessage::DelRule(rule), RouteNetlinkMessage::DelRoute(route)],
+                0,
+            ),
+        };
+        for request in requests {
+            match netlink.request(request, NLM_F_ACK | flags, drop) {
+                // A machine without IPv6 has no such connections.
+                Err(error) if error.kind() != io::ErrorKind::AlreadyExists && family == AddressFamily::Inet => {
+                    return Err(error);
+                }
+                Ok(()) | Err(_) => {}
+            }
+        }
+    }
+    Ok(())
+}

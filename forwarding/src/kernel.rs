@@ -1,0 +1,232 @@
+//! The loaded program and its maps.
+
+mod attach;
+mod mirror;
+mod slots;
+
+use std::error::Error;
+use std::io;
+use std::os::fd::AsFd;
+use std::time::Duration;
+
+use aya::maps::{Array, ArrayOfMaps, Map, MapData, MapError, PerCpuArray, RingBuf};
+use aya::programs::{ProgramError, SchedClassifier, TestRun as _, TestRunOptions};
+use aya::util::KernelVersion;
+use aya::{Ebpf, EbpfError, EbpfLoader, VerifierLogLevel};
+use rustix::thread::{CapabilitySet, capabilities};
+
+pub(crate) use self::attach::Attachments;
+pub(crate) use self::mirror::Mirror;
+pub(crate) use self::slots::{Slot, Slots};
+use crate::abi::{self, CHUNK_BYTES, Code, Counter, Hop, Mapping, OPERATIONS, Operation};
+
+static OBJECT: &[u8] = aya::include_bytes_aligned!(concat!(env!("CARGO_MANIFEST_DIR"), "/bpf/forward.o"));
+
+const ETHERNET_HEADER: usize = 14;
+/// `BPF_F_INNER_MAP`: the tables may differ in length.
+const INNER_MAP: u32 = 1 << 12;
+/// Ports of all forwarded listeners together; a listener beyond that is refused.
+pub(crate) const MAX_PORTS: u32 = 131_072;
+/// Clients whose rate is tracked, and fragmented packets in flight. The least recently used is forgotten.
+const RECENT: u32 = 65_536;
+
+pub(crate) type Chunk = [u8; CHUNK_BYTES];
+
+/// Why the program cannot run on this node.
+#[derive(Debug, thiserror::Error)]
+pub enum LoadError {
+    /// The kernel or the process's capabilities do not suffice; see [`missing_prerequisite`].
+    #[error("{0}")]
+    Prerequisite(String),
+    /// The maps could not be created.
+    #[error("failed to create the BPF maps: {}; allow the bpf system call, or lower forwarding.max_flows", causes(.0))]
+    Maps(#[from] Box<EbpfError>),
+    /// A map is not what this binary expects, or cannot be written.
+    #[error("failed to use a BPF map: {}", causes(.0))]
+    Map(#[from] MapError),
+    /// The kernel refused the program, or did not attach it.
+    #[error("failed to load or attach the BPF program: {}", causes(.0))]
+    Program(#[from] ProgramError),
+    /// The object lacks a map or program.
+    #[error("the BPF object has no {0}")]
+    Missing(&'static str),
+    /// Another system call failed.
+    #[error("failed to set up kernel forwarding: {0}")]
+    System(#[from] io::Error),
+}
+
+/// The result of running the program on one frame.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct TestRun {
+    /// The tc action: -1 to pass the frame on, 2 to drop it, 7 to redirect it.
+    pub action: i32,
+    /// The frame afterwards.
+    pub frame: Vec<u8>,
+    /// The time that the program took.
+    pub duration: Duration,
+}
+
+/// What this process or kernel lacks for kernel forwarding, with the remedy.
+pub fn missing_prerequisite() -> Option<String> {
+    if KernelVersion::current().is_ok_and(|version| version < KernelVersion::new(6, 1, 0)) {
+        return Some("kernel forwarding needs Linux 6.1 or later; upgrade the kernel".to_owned());
+    }
+    let held = capabilities(None).map_or(CapabilitySet::empty(), |sets| sets.effective);
+    let needs = [
+        (CapabilitySet::BPF | CapabilitySet::SYS_ADMIN, "CAP_BPF"),
+        (CapabilitySet::NET_ADMIN, "CAP_NET_ADMIN"),
+    ];
+    let missing = needs.into_iter().filter(|(any, _)| !held.intersects(*any));
+    let missing: Vec<&str> = missing.map(|(_, name)| name).collect();
+    (!missing.is_empty()).then(|| {
+        format!(
+            "kernel forwarding needs {}; install the systemd unit of this version, or add to AmbientCapabilities and CapabilityBoundingSet",
+            missing.join(" and ")
+        )
+    })
+}
+
+/// The first line of an error and of each of its sources.
+fn causes(error: &dyn Error) -> String {
+    let chain = std::iter::successors(Some(error), |error| (*error).source());
+    let lines = chain.map(|error| error.to_string().lines().next().unwrap_or_default().to_owned());
+    lines.collect::<Vec<String>>().join(": ")
+}
+
+pub(crate) struct Kernel {
+    object: Ebpf,
+    pub(crate) slots: Slots,
+    pub(crate) config: Array<MapData, abi::Config>,
+    pub(crate) sources: Array<MapData, abi::Sources>,
+    pub(crate) peers: Array<MapData, abi::Peer>,
+    pub(crate) addresses: Mirror<abi::Address, abi::Floating>,
+    pub(crate) hops: Mirror<abi::Address, Hop>,
+    pub(crate) mtus: Mirror<u32, u32>,
+    pub(crate) senders: Mirror<u32, abi::Sender>,
+    pub(crate) windows: aya::maps::HashMap<MapData, u32, [u64; abi::WINDOW]>,
+    pub(crate) listeners: Mirror<abi::Key, abi::Listener>,
+    pub(crate) pins: Mirror<abi::Tuple, abi::Key>,
+    pub(crate) events: RingBuf<MapData>,
+    tables: ArrayOfMaps<MapData, Array<MapData, Chunk>>,
+    state: Array<MapData, abi::State>,
+    counters: PerCpuArray<MapData, u64>,
+}
+
+impl Kernel {
+    /// Loads the program without attaching it. With one slot it serves only for second chances, and takes little memory.
+    pub(crate) fn load(slots: u32) -> Result<Kernel, LoadError> {
+        if let Some(missing) = missing_prerequisite() {
+            return Err(LoadError::Prerequisite(missing));
+        }
+        let scaled = |entries: u32| if slots > 1 { entries } else { 1 };
+        let mut object = EbpfLoader::new()
+            .btf(None)
+            .verifier_log_level(VerifierLogLevel::STATS)
+            .map_max_entries("flows", slots)
+            .map_max_entries("free_slots", slots)
+            .map_max_entries("flow_index", 2 * slots)
+            .map_max_entries("pins", slots)
+            .map_max_entries("counts", slots)
+            .map_max_entries("listeners", scaled(MAX_PORTS))
+            .map_max_entries("rates", scaled(RECENT))
+            .map_max_entries("fragments", scaled(RECENT / 8))
+            .load(OBJECT)
+            .map_err(Box::new)?;
+        for name in ["forward", "transmit", "inject", "control"] {
+            program(&mut object, name)?.load()?;
+        }
+        let mut take = |name| object.take_map(name).ok_or(LoadError::Missing(name));
+        let Map::Array(flows) = take("flows")? else {
+            return Err(LoadError::Missing("flows"));
+        };
+        Ok(Kernel {
+            slots: Slots::map(flows.fd().as_fd().try_clone_to_owned()?)?,
+            config: take("config")?.try_into()?,
+            sources: take("sources")?.try_into()?,
+            peers: take("peers")?.try_into()?,
+            addresses: Mirror::new(take("addresses")?)?,
+            hops: Mirror::new(take("hops")?)?,
+            mtus: Mirror::new(take("mtus")?)?,
+            senders: Mirror::new(take("senders")?)?,
+            windows: take("windows")?.try_into()?,
+            listeners: Mirror::new(take("listeners")?)?,
+            pins: Mirror::new(take("pins")?)?,
+            events: take("events")?.try_into()?,
+            tables: take("tables")?.try_into()?,
+            state: take("state")?.try_into()?,
+            counters: take("counters")?.try_into()?,
+            object,
+        })
+    }
+
+    pub(crate) fn state(&self) -> abi::State {
+        self.state.get(&0, 0).unwrap_or_default()
+    }
+
+    /// Slots from here on have never been used.
+    pub(crate) fn used_slots(&self) -> u32 {
+        u32::try_from(self.state().slots).map_or(self.slots.len(), |used| used.min(self.slots.len()))
+    }
+
+    pub(crate) fn counter(&self, counter: Counter) -> u64 {
+        let values = self.counters.get(&(counter as u32), 0);
+        values.map_or(0, |values| values.iter().sum())
+    }
+
+    /// Replaces a table in one step.
+    pub(crate) fn set_table(&mut self, index: u32, chunks: &[Chunk]) -> Result<(), MapError> {
+        let mut table = Array::<MapData, Chunk>::create(u32::try_from(chunks.len()).unwrap_or(u32::MAX), INNER_MAP)?;
+        for (chunk, place) in chunks.iter().zip(0..) {
+            table.set(place, chunk, 0)?;
+        }
+        self.tables.set(index, &table, 0)
+    }
+
+    /// Runs operations on the flow table, and leaves each one's result in its `slot`.
+    pub(crate) fn operate(&mut self, operations: &mut [Operation]) -> Result<(), LoadError> {
+        for batch in operations.chunks_mut(OPERATIONS) {
+            let frame = [&[0; ETHERNET_HEADER][..], bytemuck::cast_slice(batch)].concat();
+            let result = self.run("control", &frame)?.frame;
+            bytemuck::cast_slice_mut(batch).copy_from_slice(&result[ETHERNET_HEADER..]);
+        }
+        Ok(())
+    }
+
+    /// Sends an Ethernet frame; the kernel fills in the MAC addresses.
+    pub(crate) fn inject(&mut self, frame: &[u8], hop: Hop) {
+        if let Err(error) = self.run("inject", &[frame, bytemuck::bytes_of(&hop)].concat()) {
+            tracing::debug!(%error, "failed to send a packet");
+        }
+    }
+
+    /// `BPF_PROG_TEST_RUN`
+    pub(crate) fn run(&mut self, name: &'static str, frame: &[u8]) -> Result<TestRun, LoadError> {
+        let mut output = vec![0; frame.len()];
+        let result = program(&mut self.object, name)?.test_run(TestRunOptions {
+            data_in: Some(frame),
+            data_out: Some(&mut output),
+            ..TestRunOptions::default()
+        })?;
+        output.truncate(result.data_size_out as usize);
+        Ok(TestRun {
+            action: result.return_value.cast_signed(),
+            frame: output,
+            duration: result.duration,
+        })
+    }
+}
+
+fn program<'a>(object: &'a mut Ebpf, name: &'static str) -> Result<&'a mut SchedClassifier, LoadError> {
+    Ok(object.program_mut(name).ok_or(LoadError::Missing(name))?.try_into()?)
+}
+
+impl Operation {
+    pub(crate) fn on(code: Code, slot: u32) -> Operation {
+        Operation::with(code, slot, Mapping::default())
+    }
+
+    pub(crate) fn with(code: Code, slot: u32, mapping: Mapping) -> Operation {
+        let code = code as u32;
+        Operation { code, slot, mapping }
+    }
+}

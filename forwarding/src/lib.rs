@@ -1,0 +1,24 @@
+//! Kernel forwarding on one node: NAT and direct server return (DSR) in a BPF program, and flows that survive the node.
+//!
+//! The program in `bpf/` forwards packets, creates flows and sends each new mapping to the other nodes. This crate loads it, fills its
+//! maps from the plan, ends flows, and keeps the flow tables of all nodes alike through a stream that the caller transports.
+//! `lifetime` and `tables` are pure. [`Forwarder`] is the entry point.
+
+mod abi;
+mod engine;
+mod forwarder;
+mod host;
+mod kernel;
+mod lifetime;
+pub mod metrics;
+mod packets;
+mod session;
+mod settings;
+mod stream;
+pub mod support;
+mod tables;
+
+pub use self::forwarder::{Forwarder, Pull};
+pub use self::kernel::{LoadError, TestRun, missing_prerequisite};
+pub use self::session::{Event, Failure, Observer, Reason, Report};
+pub use self::settings::{Cluster, Config, FloatingAddress, Member};

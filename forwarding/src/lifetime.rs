@@ -1,0 +1,217 @@
+//! When a flow ends. Pure: times are nanoseconds of a monotonic clock, and are passed in.
+//!
+//! ```text
+//!  SYN ─▶ half-open ── handshake ──▶ open ── FINs, RST, timeout, closed by Guideway ──▶ closed ── linger ──▶ unlinked ─▶ free
+//!             └────────────── timeout, RST ───────────────────────────────────────────────▲
+//! ```
+//!
+//! Every node has every flow. Its carrier ends it and tells the others, which wait longer before they forget it by themselves.
+
+use std::time::Duration;
+
+use crate::abi::{FROM_CLIENT, FROM_ENDPOINT, Flow, flag, mode};
+use crate::session::Reason;
+
+pub(crate) const SECOND: i64 = 1_000_000_000;
+
+/// Longer than the gaps between a client's first SYN retransmissions.
+const HALF_OPEN: i64 = 10 * SECOND;
+/// How long the mapping of a closed connection stays, for a retransmitted FIN.
+const LINGER: i64 = 5 * SECOND;
+/// With DirectReturn only the client's FIN is seen. The session ends after [`LINGER`] of silence, but the endpoint may yet reply.
+const HALF_CLOSED_LINGER: i64 = 60 * SECOND;
+/// The half-open timeout and the linger while the table or the half-open budget is nearly full.
+const UNDER_PRESSURE: i64 = 2 * SECOND;
+/// Affinity entries that have been idle this long make room while the table is nearly full.
+const AFFINITY_UNDER_PRESSURE: i64 = 60 * SECOND;
+/// Time for another node's report of a packet to arrive.
+const REPORT_DELAY: i64 = SECOND;
+const LONGEST_REPORT_INTERVAL: i64 = 30 * SECOND;
+
+/// What the plan says about a flow.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Terms {
+    pub(crate) idle: i64,
+    pub(crate) max_duration: Option<i64>,
+    /// Replies for each datagram after which a UDP flow ends.
+    pub(crate) replies: Option<u32>,
+    /// Why the flow can go on no longer.
+    pub(crate) gone: Option<Reason>,
+}
+
+/// The node's situation.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Situation {
+    pub(crate) now: i64,
+    pub(crate) is_carrier: bool,
+    pub(crate) is_table_crowded: bool,
+    pub(crate) are_half_open_crowded: bool,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Verdict {
+    /// Nothing changes before this time, unless a packet arrives.
+    Keep(i64),
+    Close(Reason),
+    /// Remove the mapping without telling anybody.
+    Forget,
+}
+
+pub(crate) fn nanoseconds(duration: Duration) -> i64 {
+    i64::try_from(duration.as_nanos()).unwrap_or(i64::MAX / 4)
+}
+
+impl Terms {
+    /// How often the carrier tells the other nodes that a flow is active.
+    pub(crate) fn report_interval(&self) -> i64 {
+        (self.idle / 4).min(LONGEST_REPORT_INTERVAL)
+    }
+}
+
+pub(crate) fn judge(flow: &Flow, terms: &Terms, situation: &Situation) -> Verdict {
+    let until = |deadline: i64, verdict| {
+        if situation.now < deadline {
+            Verdict::Keep(deadline)
+        } else {
+            verdict
+        }
+    };
+    let is_half_closed = flow.mapping.mode == mode::DIRECT_RETURN && flow.has(flag::FIN[FROM_CLIENT]);
+    if flow.has(flag::CLOSED) {
+        let linger = match (situation.is_table_crowded, is_half_closed) {
+            (true, _) => UNDER_PRESSURE,
+            (false, true) => HALF_CLOSED_LINGER,
+            (false, false) => LINGER,
+        };
+        return until(flow.seen + linger, Verdict::Forget);
+    }
+    let silence = match flow.has(flag::HALF_OPEN) {
+        true if situation.are_half_open_crowded => UNDER_PRESSURE,
+        // After a takeover, the handshake may have finished on the lost node.
+        true if flow.term == 0 => HALF_OPEN,
+        _ if flow.is_affinity_entry() && situation.is_table_crowded => terms.idle.min(AFFINITY_UNDER_PRESSURE),
+        _ if is_half_closed => LINGER.min(terms.idle),
+        _ => terms.idle + REPORT_DELAY,
+    };
+    if !situation.is_carrier || flow.is_affinity_entry() {
+        let patience = match (flow.has(flag::HALF_OPEN), flow.is_affinity_entry()) {
+            (_, true) if terms.gone.is_some() => return Verdict::Forget,
+            (true, _) if situation.are_half_open_crowded => REPORT_DELAY,
+            (_, true) if situation.is_carrier => 0,
+            (_, true) => terms.report_interval(),
+            (_, false) => LONGEST_REPORT_INTERVAL + HALF_OPEN,
+        };
+        return until(flow.seen + silence + patience, Verdict::Forget);
+    }
+    if let Some(reason) = ending(flow).or(terms.gone) {
+        return Verdict::Close(reason);
+    }
+    let is_answered =
+        |replies: u32| flow.packets[FROM_ENDPOINT] >= flow.packets[FROM_CLIENT].max(1) * u64::from(replies);
+    if terms.replies.is_some_and(is_answered) {
+        return Verdict::Close(Reason::RepliesDone);
+    }
+    let timeout = match (flow.has(flag::HALF_OPEN), is_half_closed) {
+        (true, _) => Reason::ConnectFailed,
+        (false, true) => Reason::ClientFin,
+        (false, false) => Reason::IdleTimeout,
+    };
+    match terms.max_duration.map(|duration| flow.created + duration) {
+        Some(end) if end < flow.seen + silence => until(end, Verdict::Close(Reason::MaxDuration)),
+        Some(_) | None => until(flow.seen + silence, Verdict::Close(timeout)),
+    }
+}
+
+/// The reason, if packets have ended a TCP connection.
+pub(crate) fn ending(flow: &Flow) -> Option<Reason> {
+    let is_endpoint_first = flow.has(flag::ENDPOINT_FIRST);
+    if flow.has(flag::FIN[FROM_CLIENT]) && flow.has(flag::FIN[FROM_ENDPOINT]) {
+        Some(if is_endpoint_first {
+            Reason::BackendFin
+        } else {
+            Reason::ClientFin
+        })
+    } else if flow.has(flag::RST[FROM_ENDPOINT]) && flow.has(flag::HALF_OPEN) {
+        Some(Reason::ConnectFailed)
+    } else if flow.has(flag::RST[FROM_ENDPOINT]) && (is_endpoint_first || !flow.has(flag::RST[FROM_CLIENT])) {
+        Some(Reason::BackendRst)
+    } else {
+        flow.has(flag::RST[FROM_CLIENT]).then_some(Reason::ClientRst)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::abi::TCP;
+
+    const TERMS: Terms = Terms {
+        idle: 100 * SECOND,
+        max_duration: None,
+        replies: None,
+        gone: None,
+    };
+
+    fn verdict(mode: u8, flags: u32, is_carrier: bool, second: i64) -> Verdict {
+        let mut flow = Flow {
+            flags,
+            ..Flow::default()
+        };
+        (flow.mapping.mode, flow.mapping.client.protocol) = (mode, TCP);
+        let now = second * SECOND;
+        judge(
+            &flow,
+            &TERMS,
+            &Situation {
+                now,
+                is_carrier,
+                ..Situation::default()
+            },
+        )
+    }
+
+    #[test]
+    fn each_state_has_its_deadline_and_reason() {
+        let (fins, keep) = (flag::FIN[0] | flag::FIN[1], |second| Verdict::Keep(second * SECOND));
+        for (mode, flags, second, expected) in [
+            (mode::NAT, flag::HALF_OPEN, 9, keep(10)),
+            (mode::NAT, flag::HALF_OPEN, 10, Verdict::Close(Reason::ConnectFailed)),
+            (
+                mode::NAT,
+                flag::HALF_OPEN | flag::RST[1],
+                0,
+                Verdict::Close(Reason::ConnectFailed),
+            ),
+            (mode::NAT, 0, 100, keep(101)),
+            (mode::NAT, 0, 101, Verdict::Close(Reason::IdleTimeout)),
+            (mode::NAT, flag::FIN[0], 50, keep(101)),
+            (mode::NAT, fins, 0, Verdict::Close(Reason::ClientFin)),
+            (
+                mode::NAT,
+                fins | flag::ENDPOINT_FIRST,
+                0,
+                Verdict::Close(Reason::BackendFin),
+            ),
+            (mode::NAT, flag::RST[0], 0, Verdict::Close(Reason::ClientRst)),
+            (mode::NAT, flag::RST[1], 0, Verdict::Close(Reason::BackendRst)),
+            (mode::NAT, flag::CLOSED, 5, Verdict::Forget),
+            (mode::DIRECT_RETURN, flag::FIN[0], 5, Verdict::Close(Reason::ClientFin)),
+            (mode::DIRECT_RETURN, flag::FIN[0] | flag::CLOSED, 5, keep(60)),
+        ] {
+            assert_eq!(
+                verdict(mode, flags, true, second),
+                expected,
+                "{mode} {flags:x} {second}"
+            );
+        }
+    }
+
+    #[test]
+    fn another_node_outwaits_the_carrier_s_reports() {
+        let Verdict::Keep(deadline) = verdict(mode::NAT, 0, false, 0) else {
+            panic!("it is forgotten");
+        };
+        assert!(deadline > TERMS.idle + TERMS.report_interval() + 2 * REPORT_DELAY);
+        assert_eq!(verdict(mode::NAT, 0, false, 141), Verdict::Forget);
+    }
+}

@@ -1,0 +1,112 @@
+//! Metrics of kernel forwarding. Its sessions also count in the data plane's listener and endpoint metrics.
+
+use metrics::{Counter, Gauge, counter, describe_counter, describe_gauge, gauge};
+
+use crate::abi;
+
+/// Describes every metric to the recorder.
+pub fn describe_metrics() {
+    describe_gauge!(
+        "guideway_forwarding_flows",
+        "Used slots of the flow table: carried by this node, replica, closed or affinity. New flows are dropped when it is full (labels: state)"
+    );
+    describe_gauge!(
+        "guideway_forwarding_flows_limit",
+        "Slots of the flow table (forwarding.max_flows); 0 until a route is forwarded"
+    );
+    describe_gauge!(
+        "guideway_forwarding_half_open_flows",
+        "TCP flows whose handshake is not complete; at most a quarter of the table, beyond which SYNs are dropped"
+    );
+    describe_gauge!(
+        "guideway_forwarding_nat_ports_used_ratio",
+        "Share of this node's NAT source ports in use toward the busiest endpoint"
+    );
+    describe_gauge!(
+        "guideway_forwarding_peers_synchronized",
+        "Other nodes whose flows this node has and follows"
+    );
+    describe_counter!(
+        "guideway_forwarding_nat_ports_exhausted_total",
+        "Packets that found no free NAT source port"
+    );
+    describe_counter!(
+        "guideway_forwarding_packets_dropped_total",
+        "Packets that the BPF program dropped (labels: reason)"
+    );
+    describe_counter!(
+        "guideway_forwarding_records_total",
+        "Replication records: sent, accepted, or dropped as unauthenticated or replayed (labels: result)"
+    );
+    describe_counter!(
+        "guideway_forwarding_repairs_total",
+        "Flows that this node got from the replication stream instead of a record"
+    );
+    describe_counter!(
+        "guideway_forwarding_snapshots_total",
+        "Snapshots of the flow table that this node began to send"
+    );
+    describe_counter!(
+        "guideway_forwarding_second_chances_total",
+        "TCP packets passed to another node that may have their connection"
+    );
+    describe_counter!(
+        "guideway_forwarding_events_lost_total",
+        "Dropped packets that were neither answered nor counted for their listener, because the event buffer was full"
+    );
+}
+
+pub(crate) struct Metrics {
+    /// Carried, replica, closed, affinity.
+    pub(crate) flows: [Gauge; 4],
+    pub(crate) limit: Gauge,
+    pub(crate) half_open: Gauge,
+    pub(crate) ports_used: Gauge,
+    pub(crate) synchronized: Gauge,
+    pub(crate) repairs: Counter,
+    pub(crate) snapshots: Counter,
+    /// Each with the program's counter that it follows, and that counter's last value.
+    kernel: Vec<(abi::Counter, Counter, u64)>,
+}
+
+impl Metrics {
+    pub(crate) fn register() -> Metrics {
+        describe_metrics();
+        let kernel = abi::Counter::ALL.into_iter().map(|(source, label)| {
+            let metric = match source {
+                abi::Counter::SecondChances => counter!("guideway_forwarding_second_chances_total"),
+                abi::Counter::EventsLost => counter!("guideway_forwarding_events_lost_total"),
+                _ if source >= abi::Counter::RecordsSent => {
+                    counter!("guideway_forwarding_records_total", "result" => label)
+                }
+                _ => counter!("guideway_forwarding_packets_dropped_total", "reason" => label),
+            };
+            (source, metric, 0)
+        });
+        let exhausted = (
+            abi::Counter::PortsExhausted,
+            counter!("guideway_forwarding_nat_ports_exhausted_total"),
+            0,
+        );
+        Metrics {
+            flows: ["carried", "replica", "closed", "affinity"]
+                .map(|state| gauge!("guideway_forwarding_flows", "state" => state)),
+            limit: gauge!("guideway_forwarding_flows_limit"),
+            half_open: gauge!("guideway_forwarding_half_open_flows"),
+            ports_used: gauge!("guideway_forwarding_nat_ports_used_ratio"),
+            synchronized: gauge!("guideway_forwarding_peers_synchronized"),
+            repairs: counter!("guideway_forwarding_repairs_total"),
+            snapshots: counter!("guideway_forwarding_snapshots_total"),
+            kernel: kernel.chain([exhausted]).collect(),
+        }
+    }
+
+    /// Follows the program's counters, which start at zero when it is loaded again.
+    pub(crate) fn follow(&mut self, read: impl Fn(abi::Counter) -> u64) {
+        for (source, metric, last) in &mut self.kernel {
+            let value = read(*source);
+            metric.increment(value.checked_sub(*last).unwrap_or(value));
+            *last = value;
+        }
+    }
+}

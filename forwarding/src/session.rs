@@ -1,0 +1,92 @@
+//! What the forwarder tells the node about sessions.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use guideway_model::node::SocketKey;
+use guideway_model::plan::Pool;
+use guideway_model::session::SessionRow;
+
+/// Receives reports in batches, on the forwarder's thread. It must not block for long: flows do not end meanwhile.
+pub trait Observer: Send + Sync {
+    /// Reports about one session are in order.
+    fn report(&self, reports: &[Report]);
+}
+
+/// Something that happened to a session.
+#[derive(Clone, Debug)]
+pub struct Report {
+    /// The session at that time.
+    pub row: SessionRow,
+    /// Its listener's socket.
+    pub socket: SocketKey,
+    /// The address that the client connected to.
+    pub local: SocketAddr,
+    /// With NAT, the source address toward the endpoint.
+    pub source: Option<SocketAddr>,
+    /// The pool of its route, if the plan still has one.
+    pub pool: Option<Arc<Pool>>,
+    /// What happened.
+    pub event: Event,
+}
+
+/// One node carries a session at a time, and lists it: between `Opened` or `Resumed`, and `Closed` or `Released`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Event {
+    /// A new session.
+    Opened,
+    /// The TCP handshake is complete. The endpoint took this long, if its reply passed this node.
+    Connected(Option<Duration>),
+    /// An endpoint did not accept the session, which goes to another.
+    Redispatched(Failure),
+    /// The last endpoint that was tried did not accept it.
+    AttemptFailed(Failure),
+    /// Bytes since the last such event: from the client, from the endpoint.
+    Transferred([u64; 2]),
+    /// The session has ended.
+    Closed(Reason),
+    /// The session was refused; no other event is reported for it.
+    Refused(Reason),
+    /// This node has taken the session over.
+    Resumed,
+    /// Another node has taken it over.
+    Released,
+}
+
+/// How an endpoint failed to accept a session.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Failure {
+    /// It sent a reset or an ICMP error.
+    Refused,
+    /// The client retransmitted its SYN, or gave up.
+    TimedOut,
+}
+
+/// Why a session ended or was refused. Each is the proxy's close reason of the same name.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[expect(missing_docs, reason = "docs/access-log.md describes the close reasons")]
+pub enum Reason {
+    ClientFin,
+    BackendFin,
+    ClientRst,
+    BackendRst,
+    IdleTimeout,
+    MaxDuration,
+    ConnectFailed,
+    RepliesDone,
+    EndpointGone,
+    ListenerClosed,
+    Drained,
+    EndpointDown,
+    Killed,
+    NoEndpoint,
+    RejectedShare,
+    AclDenied,
+    RateLimited,
+    ConnectionLimit,
+    EndpointLimit,
+    FlowLimit,
+    PortsExhausted,
+    Overload,
+}

@@ -1,0 +1,158 @@
+//! The replication stream: its messages, and the log that it is read from. Pure.
+//!
+//! Each node pulls from each other node: first a snapshot of the whole table, then the log of changes. A change is the flow's whole
+//! state, so applying one twice does no harm. The stream repairs lost records, carries counters and deletions, and distributes the keys
+//! of the records. Its transport must be authenticated and confidential.
+
+use std::collections::{BTreeSet, VecDeque};
+use std::net::IpAddr;
+
+use serde::{Deserialize, Serialize};
+
+use crate::abi::Flow;
+use crate::lifetime::SECOND;
+
+/// The first byte of a request, and the version of the messages and of [`Flow`]. No JSON document begins with it.
+pub(crate) const VERSION: u8 = 1;
+
+/// Flows in one response.
+pub(crate) const BATCH: usize = 4096;
+
+/// Changes that the log keeps, and for how long. A reader that falls further behind starts again with a snapshot.
+const LOG_CHANGES: usize = 131_072;
+const LOG_AGE: i64 = 10 * SECOND;
+
+/// Where a reader goes on.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Cursor {
+    /// Identifies the sender's table.
+    pub(crate) session: u64,
+    /// The next slot, until the snapshot is complete.
+    pub(crate) snapshot: Option<u32>,
+    pub(crate) position: u64,
+}
+
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub(crate) struct Request {
+    pub(crate) wants_flows: bool,
+    pub(crate) cursor: Option<Cursor>,
+}
+
+/// What a node says about itself in every response.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Status {
+    /// Whether its program is attached.
+    pub(crate) is_running: bool,
+    /// Whether it has a flow table, and so takes records.
+    pub(crate) has_table: bool,
+    pub(crate) has_flows: bool,
+    pub(crate) record_key: [u64; 2],
+    /// The floating addresses that it has.
+    pub(crate) held: BTreeSet<IpAddr>,
+    /// Those on which it may have proxied connections.
+    pub(crate) local: BTreeSet<IpAddr>,
+    /// The addresses of its interfaces.
+    pub(crate) addresses: Vec<IpAddr>,
+}
+
+/// A response, which flows follow.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct Header {
+    pub(crate) status: Status,
+    /// The sender's clock, to which the flows' times refer.
+    pub(crate) now: i64,
+    /// The number of its last record.
+    pub(crate) floor: u64,
+    pub(crate) next: Option<Cursor>,
+    pub(crate) has_more: bool,
+}
+
+pub(crate) fn encode(message: &impl Serialize, flows: &[Flow]) -> Vec<u8> {
+    let mut bytes = postcard::to_extend(message, vec![VERSION]).unwrap_or_default();
+    bytes.extend_from_slice(bytemuck::cast_slice(flows));
+    bytes
+}
+
+pub(crate) fn decode<'a, T: Deserialize<'a>>(bytes: &'a [u8]) -> Option<(T, Vec<Flow>)> {
+    let (message, rest) = postcard::take_from_bytes(bytes.strip_prefix(&[VERSION])?).ok()?;
+    let flows = rest.chunks_exact(size_of::<Flow>());
+    (flows.remainder().is_empty()).then(|| (message, flows.map(bytemuck::pod_read_unaligned).collect()))
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct Log {
+    /// Each with the time at which it was added.
+    changes: VecDeque<(i64, Flow)>,
+    first: u64,
+}
+
+impl Log {
+    pub(crate) fn push(&mut self, now: i64, flow: Flow) {
+        if self.changes.len() == LOG_CHANGES {
+            self.changes.pop_front();
+            self.first += 1;
+        }
+        self.changes.push_back((now, flow));
+    }
+
+    pub(crate) fn trim(&mut self, now: i64) {
+        let old = self.changes.partition_point(|(added, _)| *added < now - LOG_AGE);
+        self.changes.drain(..old);
+        self.first += old as u64;
+        if self.changes.is_empty() {
+            self.changes.shrink_to(BATCH);
+        }
+    }
+
+    pub(crate) fn end(&self) -> u64 {
+        self.first + self.changes.len() as u64
+    }
+
+    /// At most `most` changes from a position on; `None` if the log no longer has it.
+    pub(crate) fn since(&self, position: u64, most: usize) -> Option<Vec<Flow>> {
+        let skipped = usize::try_from(position.checked_sub(self.first)?).ok()?;
+        let changes = (skipped <= self.changes.len()).then(|| self.changes.range(skipped..))?;
+        Some(changes.take(most).map(|(_, flow)| *flow).collect())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_reader_that_falls_behind_is_told_so() {
+        let mut log = Log::default();
+        for term in 0..3 {
+            log.push(
+                i64::from(term) * LOG_AGE,
+                Flow {
+                    term,
+                    ..Flow::default()
+                },
+            );
+        }
+        log.trim(2 * LOG_AGE);
+        let terms = |position| {
+            Some(
+                log.since(position, 9)?
+                    .iter()
+                    .map(|flow| flow.term)
+                    .collect::<Vec<u32>>(),
+            )
+        };
+        assert_eq!([0, 1, 3, 4].map(terms), [None, Some(vec![1, 2]), Some(vec![]), None]);
+    }
+
+    #[test]
+    fn a_damaged_message_is_refused() {
+        let request = Request {
+            wants_flows: true,
+            cursor: None,
+        };
+        let bytes = encode(&request, &[Flow::default()]);
+        assert_eq!(decode::<Request>(&bytes).map(|(_, flows)| flows.len()), Some(1));
+        assert!(decode::<Request>(&bytes[..bytes.len() - 1]).is_none());
+        assert!(decode::<Request>(b"{}").is_none());
+    }
+}

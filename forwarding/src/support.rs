@@ -1,0 +1,130 @@
+//! Which listeners ask for kernel forwarding, and which settings rule it out. Pure.
+
+use std::collections::BTreeSet;
+use std::net::SocketAddr;
+
+use guideway_model::node::{BindAddress, Protocol};
+use guideway_model::plan::{ClientSettings, Entry, Listener, ListenerService, Pool, Route, Standing, Upstream};
+use guideway_model::resource::ForwardingMode;
+
+use crate::tables::MAX_ENDPOINTS;
+
+/// The endpoints that have the settings of their backendRef; those that only older tables name may not.
+fn endpoints(pool: &Pool) -> impl Iterator<Item = (SocketAddr, &Upstream)> {
+    pool.entries.iter().filter_map(|entry| match entry {
+        Entry::Endpoint {
+            address,
+            upstream,
+            standing,
+            ..
+        } if *standing != Standing::Leaving => Some((*address, &**upstream)),
+        Entry::Endpoint { .. } | Entry::Reject { .. } => None,
+    })
+}
+
+/// The mode that a route asks for. Without endpoints it is proxied, and the proxy refuses its sessions.
+pub fn mode(route: &Route) -> ForwardingMode {
+    let mut modes = endpoints(&route.pool).map(|(_, upstream)| upstream.settings.forwarding);
+    modes.find(|mode| *mode != ForwardingMode::Proxy).unwrap_or_default()
+}
+
+/// Why a route of this listener cannot have the mode that it asks for, with the remedy.
+pub fn obstacle(listener: &Listener, route: &Route) -> Option<String> {
+    let mode = mode(route);
+    if mode == ForwardingMode::Proxy {
+        return None;
+    }
+    let ListenerService::Opaque(opaque) = &listener.service else {
+        return Some("a TLS listener needs the proxy, which reads the ClientHello; use a TCP listener".to_owned());
+    };
+    if !matches!(listener.socket.address, BindAddress::Exactly(address) if !address.is_loopback() && !address.is_unspecified())
+    {
+        return Some("the Gateway has no address of its own; give it one from an IPAddressPool".to_owned());
+    }
+    let pool = &route.pool;
+    let modes: BTreeSet<ForwardingMode> = endpoints(pool)
+        .map(|(_, upstream)| upstream.settings.forwarding)
+        .collect();
+    if modes.len() > 1 {
+        return Some("the backendRefs have different forwarding modes; target the route with the policy".to_owned());
+    }
+    if pool.entries.len() > MAX_ENDPOINTS {
+        return Some(format!("the route has more than {MAX_ENDPOINTS} endpoints; split it"));
+    }
+    let is_tcp = listener.socket.protocol == Protocol::Tcp;
+    let setting = (pool.balancing.per_datagram.then_some("per-datagram balancing"))
+        .or_else(|| client_setting(&opaque.settings, is_tcp))
+        .or_else(|| endpoints(pool).find_map(|(_, upstream)| backend_setting(upstream, mode, is_tcp)));
+    if let Some(setting) = setting {
+        return Some(format!("{setting} needs the proxy; remove it"));
+    }
+    let keeps_port = mode == ForwardingMode::DirectReturn && listener.port_range().is_none();
+    let (endpoint, _) = endpoints(pool).find(|(endpoint, _)| keeps_port && endpoint.port() != listener.socket.port)?;
+    let port = listener.socket.port;
+    Some(format!(
+        "DirectReturn cannot change the port, and endpoint {endpoint} is not on the listener's port {port}; use that port, or NAT"
+    ))
+}
+
+fn client_setting(settings: &ClientSettings, is_tcp: bool) -> Option<&'static str> {
+    let datagrams = &settings.guard.datagrams;
+    first_set([
+        (
+            is_tcp && settings.proxy.is_some(),
+            "proxyProtocol of the ClientTrafficPolicy",
+        ),
+        (
+            is_tcp && settings.keepalive.is_some(),
+            "tcpKeepalive of the ClientTrafficPolicy",
+        ),
+        (
+            is_tcp && settings.user_timeout.is_some(),
+            "userTimeout of the ClientTrafficPolicy",
+        ),
+        (
+            !is_tcp && (datagrams.packets.is_some() || datagrams.bytes.is_some()),
+            "the datagram rate limit of the ClientTrafficPolicy",
+        ),
+        (
+            !is_tcp && datagrams.amplification.is_some(),
+            "udp.amplification of the ClientTrafficPolicy",
+        ),
+    ])
+}
+
+fn backend_setting(upstream: &Upstream, mode: ForwardingMode, is_tcp: bool) -> Option<&'static str> {
+    let settings = &upstream.settings;
+    let sees_no_replies = mode == ForwardingMode::DirectReturn;
+    first_set([
+        (upstream.tls.is_some(), "the BackendTLSPolicy"),
+        (settings.proxy.is_some(), "proxyProtocol of the BackendTrafficPolicy"),
+        (
+            is_tcp && settings.keepalive.is_some(),
+            "tcpKeepalive of the BackendTrafficPolicy",
+        ),
+        (
+            is_tcp && settings.user_timeout.is_some(),
+            "userTimeout of the BackendTrafficPolicy",
+        ),
+        (
+            is_tcp && settings.first_byte_timeout.is_some(),
+            "firstByteTimeout of the BackendTrafficPolicy",
+        ),
+        (
+            is_tcp && settings.write_stall_timeout.is_some(),
+            "writeStallTimeout of the BackendTrafficPolicy",
+        ),
+        (
+            !is_tcp && sees_no_replies && settings.udp.expected_replies.is_some(),
+            "with DirectReturn, udp.expectedReplies",
+        ),
+        (
+            !is_tcp && sees_no_replies && upstream.passive.is_some(),
+            "with DirectReturn, a passive health check of UDP",
+        ),
+    ])
+}
+
+fn first_set<const N: usize>(settings: [(bool, &'static str); N]) -> Option<&'static str> {
+    settings.into_iter().find(|(is_set, _)| *is_set).map(|(_, name)| name)
+}

@@ -1,0 +1,192 @@
+//! Encodes pools and ACLs as the tables that the program reads. Pure.
+//!
+//! Each row holds what the proxy would select for it, after drains, health and this node's routes, so the program needs one lookup.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::{IpAddr, SocketAddr};
+
+use guideway_model::plan::{Choice, Entry, KeyKind, NoChoice, Pool, SourceFilter, Standing, Why};
+
+use crate::abi::{self, CHUNK_BYTES, TableHeader, endpoint_flag};
+use crate::kernel::Chunk;
+
+/// A row has 14 bits for its endpoint, and two for the reason.
+const NO_ENDPOINT: u16 = 0x3fff;
+const REJECTED: u16 = 0x3ffe;
+pub(crate) const MAX_ENDPOINTS: usize = REJECTED as usize;
+
+/// Each further try costs the client a retransmission timeout, so standby endpoints come after this many.
+const PRIMARY_TRIES: usize = 3;
+
+/// The reasons by their numbers in the program.
+pub(crate) const WHYS: [Why; 9] = [
+    Why::Table,
+    Why::Leaving,
+    Why::Grace,
+    Why::Redispatch,
+    Why::Pin,
+    Why::Affinity,
+    Why::RoundRobin,
+    Why::LeastConnections,
+    Why::Standby,
+];
+
+/// What a table depends on besides its pool. Sets hold places in the pool's entries.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Reach {
+    pub(crate) kind: KeyKind,
+    /// The endpoints to which the node can forward.
+    pub(crate) usable: BTreeSet<u16>,
+    /// Those that fail this node's checks. They get no new flow while there are others.
+    pub(crate) avoided: BTreeSet<u16>,
+}
+
+pub(crate) fn of_pool(pool: &Pool, reach: &Reach) -> Vec<Chunk> {
+    let sorted: BTreeMap<SocketAddr, u16> = (reach.usable.iter())
+        .filter_map(|entry| Some((pool.address(*entry)?, *entry)))
+        .collect();
+    let mut indexes = vec![NO_ENDPOINT; pool.entries.len()];
+    for (entry, index) in sorted.values().zip(0..) {
+        indexes[usize::from(*entry)] = index;
+    }
+    let ready = || sorted.values().copied().filter(|entry| pool.is_ready(*entry));
+    let is_healthy = |entry: &u16| reach.usable.contains(entry) && !reach.avoided.contains(entry);
+    let mut chain: Vec<u16> = ready().filter(is_healthy).collect();
+    let standby: Vec<u16> = pool.standby_candidates(0).filter(is_healthy).collect();
+    if chain.is_empty() && standby.is_empty() {
+        chain.extend(ready());
+    }
+    let primaries = chain.len();
+    chain.extend(standby);
+    let index = |entry: &u16| indexes[usize::from(*entry)];
+    let weights: BTreeMap<u16, u64> = pool.balancing.weights.iter().copied().collect();
+    let scale = weights.values().max().map_or(1, |most| most.div_ceil(u32::MAX.into()));
+    let mut entries: Vec<abi::Entry> = (sorted.iter())
+        .map(|(address, entry)| encode_endpoint(pool, reach, *address, *entry))
+        .collect();
+    for (place, entry) in chain.iter().enumerate() {
+        let encoded = &mut entries[usize::from(index(entry))];
+        if chain.len() > 1 {
+            encoded.fallback = index(&chain[(place + 1) % chain.len()]);
+        }
+        let weight = weights.get(entry).map_or(0, |weight| weight.div_ceil(scale));
+        encoded.weight = u32::try_from(weight).unwrap_or(u32::MAX);
+    }
+    let has_standby = (1..chain.len()).contains(&primaries);
+    let header = TableHeader {
+        primary_tries: if has_standby {
+            length(primaries.min(PRIMARY_TRIES))
+        } else {
+            u32::MAX
+        },
+        last_primary: chain[..primaries].last().map_or(NO_ENDPOINT, index).into(),
+        ..TableHeader::default()
+    };
+    let takers = if primaries > 0 {
+        &chain[..primaries]
+    } else {
+        &chain[..chain.len().min(1)]
+    };
+    encode(header, &entries, &rows(pool, reach.kind, takers, &indexes))
+}
+
+fn encode_endpoint(pool: &Pool, reach: &Reach, address: SocketAddr, entry: u16) -> abi::Entry {
+    let (limit, may_wait) = match &pool.entries[usize::from(entry)] {
+        Entry::Endpoint { upstream, .. } => (upstream.settings.max_connections, upstream.settings.max_waiting > 0),
+        Entry::Reject { .. } => (None, false),
+    };
+    let flags = [
+        (pool.keeps_clients(entry), endpoint_flag::READY),
+        (
+            pool.standing(entry) == Some(Standing::Draining),
+            endpoint_flag::DRAINING,
+        ),
+        (may_wait, endpoint_flag::WAITS),
+        (pool.failback(entry).is_some(), endpoint_flag::STANDBY),
+        (reach.avoided.contains(&entry), endpoint_flag::AVOIDED),
+    ];
+    abi::Entry {
+        address: abi::address(address.ip()),
+        port: address.port().to_be_bytes(),
+        fallback: NO_ENDPOINT,
+        flags: flags
+            .into_iter()
+            .filter(|(is_set, _)| *is_set)
+            .map(|(_, flag)| flag)
+            .sum(),
+        weight: 0,
+        limit: limit.unwrap_or(0),
+    }
+}
+
+/// A row whose endpoint is not among `takers` gets the next one along the table that is, as in the proxy's redispatch.
+fn rows(pool: &Pool, kind: KeyKind, takers: &[u16], indexes: &[u16]) -> Vec<u16> {
+    let mut takes = vec![false; indexes.len()];
+    takers.iter().for_each(|entry| takes[usize::from(*entry)] = true);
+    let size = pool.table.size().rows();
+    let owner = |row| pool.table.owner(row).filter(|entry| takes[usize::from(*entry)]);
+    let mut along = (0..size).find_map(owner);
+    let mut rows = vec![NO_ENDPOINT; size];
+    for row in (0..size).rev() {
+        along = owner(row).or(along);
+        // The lowest hash that falls on the row.
+        let hash = ((row as u64) << 32).div_ceil(size as u64) << 32;
+        let (entry, why) = match pool.choose(kind, hash, None) {
+            Ok(Choice { entry, why }) if takes[usize::from(entry)] => (Some(entry), why),
+            Err(NoChoice::Rejected) => {
+                rows[row] = REJECTED;
+                continue;
+            }
+            Ok(_) | Err(NoChoice::NoEndpoint) => (
+                along.or_else(|| takers.get(row.checked_rem(takers.len())?).copied()),
+                Why::Redispatch,
+            ),
+        };
+        let why = (0..4)
+            .zip(WHYS)
+            .find(|(_, known)| *known == why)
+            .map_or(0, |(number, _)| number);
+        rows[row] = entry.map_or(NO_ENDPOINT, |entry| indexes[usize::from(entry)] | why << 14);
+    }
+    rows
+}
+
+pub(crate) fn of_acl(filter: &SourceFilter, is_ipv4: bool) -> Vec<Chunk> {
+    let (admits, boundaries): (bool, Vec<IpAddr>) = filter.boundaries(is_ipv4);
+    let entries = boundaries.into_iter().map(|boundary| abi::Entry {
+        address: abi::address(boundary),
+        ..abi::Entry::default()
+    });
+    let header = TableHeader {
+        admits: admits.into(),
+        ..TableHeader::default()
+    };
+    encode(header, &entries.collect::<Vec<abi::Entry>>(), &[])
+}
+
+/// A table that selects and admits nothing.
+pub(crate) fn empty() -> Vec<Chunk> {
+    encode(TableHeader::default(), &[], &[])
+}
+
+fn encode(header: TableHeader, entries: &[abi::Entry], rows: &[u16]) -> Vec<Chunk> {
+    let entry_bytes: &[u8] = bytemuck::cast_slice(entries);
+    let header = TableHeader {
+        entries: length(entries.len()),
+        rows: length(rows.len()),
+        first_row_chunk: 1 + length(entry_bytes.len().div_ceil(CHUNK_BYTES)),
+        ..header
+    };
+    let sections = [bytemuck::bytes_of(&header), entry_bytes, bytemuck::cast_slice(rows)];
+    let parts = sections.into_iter().flat_map(|section| section.chunks(CHUNK_BYTES));
+    let padded = parts.map(|part| {
+        let mut chunk = [0; CHUNK_BYTES];
+        chunk[..part.len()].copy_from_slice(part);
+        chunk
+    });
+    padded.collect()
+}
+
+fn length(count: usize) -> u32 {
+    u32::try_from(count).unwrap_or(u32::MAX)
+}

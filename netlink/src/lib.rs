@@ -1,0 +1,187 @@
+//! Blocking rtnetlink requests, for the crates that work with addresses and routes. Most take the kernel's rtnl lock, which a driver
+//! may hold for seconds.
+#![forbid(unsafe_code)]
+
+use std::io;
+use std::net::IpAddr;
+use std::os::fd::OwnedFd;
+
+use netlink_packet_core::{NLM_F_ACK, NLM_F_DUMP, NLM_F_REQUEST, NetlinkMessage, NetlinkPayload};
+use netlink_packet_route::address::{AddressAttribute, AddressMessage};
+use netlink_packet_route::route::{RouteAddress, RouteAttribute, RouteMessage, RouteType, RouteVia};
+use netlink_packet_route::{AddressFamily, RouteNetlinkMessage};
+use rustix::net::netlink::SocketAddrNetlink;
+use rustix::net::{RecvFlags, SendFlags, SocketFlags, SocketType};
+
+/// The index of the loopback interface in every network namespace.
+pub const LOOPBACK: u32 = 1;
+
+/// The lifetime of a floating address on an interface.
+pub const LEASE_SECONDS: u32 = 2;
+
+/// The largest datagram that the kernel sends in a dump.
+const RESPONSE_BYTES: usize = 32 * 1024;
+
+/// An address on an interface.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct InterfaceAddress {
+    /// The interface's index.
+    pub interface: u32,
+    /// The address.
+    pub address: IpAddr,
+    /// The length of its subnet's prefix.
+    pub prefix: u8,
+    /// Whether it is a host address with at most a lease's lifetime: one of this process, or of the one before it.
+    pub is_lease: bool,
+}
+
+impl InterfaceAddress {
+    /// Whether its subnet contains another address.
+    pub fn subnet_contains(&self, other: IpAddr) -> bool {
+        let common = match (self.address, other) {
+            (IpAddr::V4(own), IpAddr::V4(other)) => (own.to_bits() ^ other.to_bits()).leading_zeros(),
+            (IpAddr::V6(own), IpAddr::V6(other)) => (own.to_bits() ^ other.to_bits()).leading_zeros(),
+            _ => return false,
+        };
+        common >= self.prefix.into()
+    }
+}
+
+/// The kernel's route to one address.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Route {
+    /// Whether packets for the address are delivered to this machine.
+    pub is_local: bool,
+    /// The index of the outgoing interface.
+    pub interface: u32,
+    /// The next hop, if the address is not on the interface's segment.
+    pub gateway: Option<IpAddr>,
+    /// The source address that the kernel would choose.
+    pub source: Option<IpAddr>,
+}
+
+/// A netlink socket. Reading needs no privileges.
+#[derive(Debug)]
+pub struct Netlink(OwnedFd);
+
+impl Netlink {
+    /// Fails where `AF_NETLINK` is forbidden.
+    pub fn open() -> io::Result<Netlink> {
+        let family = rustix::net::AddressFamily::NETLINK;
+        Ok(Netlink(rustix::net::socket_with(
+            family,
+            SocketType::RAW,
+            SocketFlags::CLOEXEC,
+            None,
+        )?))
+    }
+
+    /// The addresses of all interfaces.
+    pub fn addresses(&self) -> io::Result<Vec<InterfaceAddress>> {
+        let mut found = Vec::new();
+        self.request(
+            RouteNetlinkMessage::GetAddress(AddressMessage::default()),
+            NLM_F_DUMP,
+            |message| {
+                let RouteNetlinkMessage::NewAddress(message) = message else {
+                    return;
+                };
+                let (mut local, mut peer, mut is_short) = (None, None, false);
+                for attribute in message.attributes {
+                    match attribute {
+                        AddressAttribute::Local(address) => local = Some(address),
+                        AddressAttribute::Address(address) => peer = Some(address),
+                        AddressAttribute::CacheInfo(lifetimes) => is_short = lifetimes.ifa_valid <= LEASE_SECONDS,
+                        _ => {}
+                    }
+                }
+                found.extend(local.or(peer).map(|address| InterfaceAddress {
+                    interface: message.header.index,
+                    address,
+                    prefix: message.header.prefix_len,
+                    is_lease: is_short && message.header.prefix_len == host_prefix(address),
+                }));
+            },
+        )?;
+        Ok(found)
+    }
+
+    /// Looks an address up, as `ip route get` does. `None` if there is no route, or an unreachable, prohibit or blackhole route.
+    pub fn route(&self, address: IpAddr) -> Option<Route> {
+        let mut request = RouteMessage::default();
+        request.header.address_family = family(address);
+        request.header.destination_prefix_length = host_prefix(address);
+        request.attributes.push(RouteAttribute::Destination(address.into()));
+        let mut found = None;
+        let asked = self.request(RouteNetlinkMessage::GetRoute(request), NLM_F_ACK, |message| {
+            let RouteNetlinkMessage::NewRoute(message) = message else {
+                return;
+            };
+            let route = found.insert(Route::default());
+            route.is_local = message.header.kind == RouteType::Local;
+            for attribute in message.attributes {
+                match attribute {
+                    RouteAttribute::Oif(interface) => route.interface = interface,
+                    RouteAttribute::Gateway(address) => route.gateway = ip(&address),
+                    RouteAttribute::Via(RouteVia::Inet6(address)) => route.gateway = Some(address.into()),
+                    RouteAttribute::PrefSource(address) => route.source = ip(&address),
+                    _ => {}
+                }
+            }
+        });
+        asked.ok().and(found)
+    }
+
+    /// Sends a request and reads responses up to its acknowledgement or the end of its dump.
+    pub fn request(
+        &self,
+        request: RouteNetlinkMessage,
+        flags: u16,
+        mut take: impl FnMut(RouteNetlinkMessage),
+    ) -> io::Result<()> {
+        let mut message = NetlinkMessage::from(request);
+        message.header.flags = NLM_F_REQUEST | flags;
+        message.finalize();
+        let mut buffer = vec![0; message.buffer_len()];
+        message.serialize(&mut buffer);
+        rustix::net::sendto(&self.0, &buffer, SendFlags::empty(), &SocketAddrNetlink::new(0, 0))?;
+        let mut buffer = vec![0; RESPONSE_BYTES];
+        loop {
+            // The kernel queues each response before the call that causes it returns.
+            let (length, _) = rustix::net::recv(&self.0, &mut buffer[..], RecvFlags::DONTWAIT)?;
+            let mut rest = &buffer[..length];
+            while let Some(length) = rest.first_chunk().map(|length| u32::from_ne_bytes(*length) as usize) {
+                // A message with attributes that the library does not know is skipped.
+                match NetlinkMessage::<RouteNetlinkMessage>::deserialize(rest).map(|message| message.payload) {
+                    Ok(NetlinkPayload::InnerMessage(message)) => take(message),
+                    Ok(NetlinkPayload::Error(error)) if error.code.is_some() => return Err(error.to_io()),
+                    Ok(NetlinkPayload::Error(_) | NetlinkPayload::Done(_)) => return Ok(()),
+                    Ok(_) | Err(_) => {}
+                }
+                rest = rest.get(length.max(1).next_multiple_of(4)..).unwrap_or_default();
+            }
+        }
+    }
+}
+
+fn ip(address: &RouteAddress) -> Option<IpAddr> {
+    match address {
+        RouteAddress::Inet(address) => Some((*address).into()),
+        RouteAddress::Inet6(address) => Some((*address).into()),
+        _ => None,
+    }
+}
+
+/// The family of an address.
+pub fn family(address: IpAddr) -> AddressFamily {
+    if address.is_ipv4() {
+        AddressFamily::Inet
+    } else {
+        AddressFamily::Inet6
+    }
+}
+
+/// The prefix length of a single address.
+pub fn host_prefix(address: IpAddr) -> u8 {
+    if address.is_ipv4() { 32 } else { 128 }
+}

@@ -1,0 +1,164 @@
+//! Wires kernel forwarding into the node.
+//!
+//! Two tasks live here. One tells the forwarder of members, addresses, pins and this node's health checks. The other pulls the
+//! replication stream from every peer (`replication.rs`). Both run until the servers stop, because a node that is shutting down still
+//! takes part in second chances.
+
+pub(crate) mod replication;
+
+use std::collections::BTreeMap;
+use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use guideway_consensus::Consensus;
+use guideway_forwarding::{Cluster, FloatingAddress, Member};
+use guideway_model::{NodeId, State};
+use guideway_vip::View;
+use tokio::sync::watch;
+use tokio::time::MissedTickBehavior;
+
+use crate::config::Config;
+use crate::shared::data_plane::DataPlaneSlot;
+use crate::shared::forwarding::Forwarding;
+
+/// How often health checks are read, which send no notification.
+const REFRESH: Duration = Duration::from_millis(100);
+const PROXIED_FLOWS_INTERVAL: Duration = Duration::from_secs(1);
+/// How long the address of a member's host name is kept, and how long a lookup may take.
+const NAME_LIFETIME: Duration = Duration::from_secs(30);
+const LOOKUP_TIMEOUT: Duration = Duration::from_secs(1);
+
+pub(crate) fn forwarder_config(config: &Config, node: NodeId, replicates: bool) -> guideway_forwarding::Config {
+    guideway_forwarding::Config {
+        node,
+        port: config.failover.port,
+        max_flows: config.forwarding_max_flows,
+        max_tries: config.data.max_tries,
+        idle_timeout: config.data.idle_timeout,
+        udp_idle_timeout: config.data.udp_idle_timeout,
+        udp_max_flows: config.data.udp_max_flows,
+        udp_max_flows_per_client: config.data.udp_max_flows_per_client,
+        replicates,
+    }
+}
+
+/// `resolved` has the peer addresses that are host names.
+pub(crate) fn cluster(state: &State, node: NodeId, view: &View, resolved: &BTreeMap<String, IpAddr>) -> Cluster {
+    let homes = state.source_addresses();
+    let announced = state.address_assignments().into_iter();
+    let mut addresses: BTreeMap<IpAddr, FloatingAddress> = (announced)
+        .map(|assignment| {
+            (
+                assignment.address,
+                FloatingAddress {
+                    interface: assignment.interface,
+                    home: None,
+                },
+            )
+        })
+        .collect();
+    for (address, home) in &homes {
+        addresses.entry(*address).or_default().home = Some(*home);
+    }
+    let owned = view
+        .reports
+        .iter()
+        .filter(|(_, report)| report.owner.is_some_and(|owner| owner.node == node));
+    // Something else routes an unannounced source address to its home.
+    let routed = homes.keys().filter(|address| !state.is_announced(**address));
+    let ip = |peer: &String| {
+        (peer.parse::<SocketAddr>().ok())
+            .map(|socket| socket.ip())
+            .or(resolved.get(peer).copied())
+    };
+    let peers = state.nodes().filter(|(other, _)| *other != node);
+    let peers = peers.map(|(other, record)| {
+        (
+            other,
+            Member {
+                address: ip(&record.facts.peer_address),
+                is_live: record.live,
+            },
+        )
+    });
+    Cluster {
+        own_address: state.node(node).and_then(|record| ip(&record.facts.peer_address)),
+        peers: peers.collect(),
+        addresses,
+        held: owned.map(|(address, _)| address).chain(routed).copied().collect(),
+    }
+}
+
+/// Runs until consensus or the forwarder has ended.
+pub(crate) async fn follow(
+    consensus: Consensus,
+    forwarding: Arc<Forwarding>,
+    slot: DataPlaneSlot,
+    mut views: watch::Receiver<View>,
+) {
+    let (node, mut states) = (consensus.node_id(), consensus.watch());
+    let mut ticks = tokio::time::interval(REFRESH);
+    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let (mut resolved, mut next_lookup, mut next_listing) = (BTreeMap::new(), Instant::now(), Instant::now());
+    let (mut known, mut is_used) = (None, false);
+    forwarding.expect_proxied_flows();
+    while !forwarding.forwarder.has_failed() {
+        let (state, view) = (
+            states.borrow_and_update().state.clone(),
+            views.borrow_and_update().clone(),
+        );
+        if is_used && Instant::now() >= next_lookup {
+            (resolved, next_lookup, known) = (resolve(&state).await, Instant::now() + NAME_LIFETIME, None);
+        }
+        // Most log entries are pins, which change neither objects nor members.
+        let members: Vec<(NodeId, bool)> = state.nodes().map(|(member, record)| (member, record.live)).collect();
+        let inputs = Some((state.revision(), members, view.clone()));
+        let cluster = (known != inputs).then(|| cluster(&state, node, &view, &resolved));
+        known = inputs;
+        is_used = !view.reports.is_empty() || forwarding.has_routes();
+        let own = Arc::clone(&forwarding);
+        let update = move || {
+            if let Some(cluster) = cluster {
+                own.forwarder.set_cluster(cluster);
+                own.update_failures();
+            }
+            own.forwarder.set_pins(Arc::new(state.pins().clone()));
+            own.update_avoided();
+        };
+        if tokio::task::spawn_blocking(update).await.is_err() {
+            return;
+        }
+        if forwarding.has_routes() && Instant::now() >= next_listing {
+            let own = Arc::clone(&forwarding);
+            slot.block_on_sessions(move |data_plane| own.update_proxied_flows(data_plane))
+                .await;
+            next_listing = Instant::now() + PROXIED_FLOWS_INTERVAL;
+        }
+        // Without forwarded routes only a change matters, and the next tick bounds how often the state is looked at.
+        tokio::select! {
+            Ok(()) = views.changed() => {}
+            _ = async { tokio::join!(ticks.tick(), async { if !is_used { wait_for_use(&mut states, &forwarding).await } }) } => {}
+        }
+    }
+}
+
+async fn wait_for_use<T>(states: &mut watch::Receiver<T>, forwarding: &Forwarding) {
+    // The plan follows the state by a moment.
+    while !forwarding.has_routes() && tokio::time::timeout(10 * REFRESH, states.changed()).await.is_err() {}
+}
+
+async fn resolve(state: &State) -> BTreeMap<String, IpAddr> {
+    let peers = state.nodes().map(|(_, record)| record.facts.peer_address.clone());
+    let lookups = peers
+        .filter(|peer| peer.parse::<SocketAddr>().is_err())
+        .map(|peer| async move {
+            let found = tokio::time::timeout(LOOKUP_TIMEOUT, tokio::net::lookup_host(peer.clone())).await;
+            Some((peer, found.ok()?.ok()?.next()?.ip()))
+        });
+    futures_util::future::join_all(lookups)
+        .await
+        .into_iter()
+        .flatten()
+        .collect()
+}

@@ -1,0 +1,57 @@
+//! Pulls the replication stream of kernel forwarding from every peer, over the peer transport.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
+use guideway_consensus::Consensus;
+use guideway_model::NodeId;
+use tokio::task::spawn_blocking;
+use tokio::time::{MissedTickBehavior, interval};
+
+use crate::shared::forwarding::Forwarding;
+
+/// With the forwarder's sweep, this bounds how long a lost replication record stays unrepaired.
+const PULL_INTERVAL: Duration = Duration::from_millis(200);
+const PULL_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Runs until it is dropped. A slow peer does not hold up the others.
+pub(crate) async fn run(consensus: Consensus, forwarding: Arc<Forwarding>) {
+    let states = consensus.watch();
+    let mut ticks = interval(PULL_INTERVAL);
+    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let (mut pulls, mut busy) = (FuturesUnordered::new(), BTreeSet::from([consensus.node_id()]));
+    loop {
+        tokio::select! {
+            Some(peer) = pulls.next() => drop(busy.remove(&peer)),
+            _ = ticks.tick() => {
+                let state = states.borrow().state.clone();
+                if state.address_pools().next().is_some() || forwarding.has_routes() {
+                    let idle = state.nodes().map(|(peer, _)| peer).filter(|peer| busy.insert(*peer));
+                    pulls.extend(idle.map(|peer| catch_up(&consensus, &forwarding, peer)));
+                }
+            }
+        }
+    }
+}
+
+/// Pulls until the peer has nothing more, and returns it.
+async fn catch_up(consensus: &Consensus, forwarding: &Arc<Forwarding>, peer: NodeId) -> NodeId {
+    loop {
+        let own = Arc::clone(forwarding);
+        let Ok(Some(pull)) = spawn_blocking(move || own.forwarder.pull(peer)).await else {
+            return peer;
+        };
+        let response = consensus
+            .ask(peer, pull.request.clone().into(), PULL_TIMEOUT)
+            .await
+            .ok();
+        let own = Arc::clone(forwarding);
+        let has_more = spawn_blocking(move || own.forwarder.receive(&pull, response.as_deref())).await;
+        if !has_more.unwrap_or(false) {
+            return peer;
+        }
+    }
+}

@@ -1,0 +1,214 @@
+//! Kernel forwarding as the rest of the node uses it: beside the data plane, whose listings and counters include its sessions.
+
+mod reports;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+use std::net::{IpAddr, SocketAddr};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use guideway_dataplane::{CloseReason, DataPlane, ExternalReporter, ExternalSessions};
+use guideway_forwarding::{Forwarder, Reason, support};
+use guideway_model::Plan;
+use guideway_model::diagnosis::{Counts, Subject};
+use guideway_model::node::{BindAddress, BindFailure, Protocol, SocketKey};
+use guideway_model::plan::{Entry, Listener, ListenerName, ListenerService, Pool, Standing};
+use guideway_model::resource::{ForwardingMode, PortRange};
+use guideway_model::session::{LocalSessionId, SessionDetail, SessionRow};
+use tokio::sync::watch;
+
+use self::reports::Reports;
+
+pub(crate) struct Forwarding {
+    pub(crate) forwarder: Forwarder,
+    /// The listeners that this node cannot forward, as failed binds.
+    pub(crate) failures: watch::Sender<BTreeMap<SocketKey, BindFailure>>,
+    reporter: ExternalReporter,
+    reports: Arc<Reports>,
+    forwarded: Mutex<Forwarded>,
+}
+
+/// The forwarded routes of the current plan.
+#[derive(Default)]
+struct Forwarded {
+    pools: Vec<Arc<Pool>>,
+    udp_listeners: BTreeSet<(IpAddr, ListenerName)>,
+    /// Whether the proxy may have flows on those listeners.
+    has_proxied_flows: bool,
+}
+
+/// The ports of a listener for which the proxy opens sockets. Of a range that only the kernel can serve, that is the first.
+pub(crate) fn proxied_ports(listener: &Listener) -> usize {
+    Some(listener.ports().len())
+        .filter(|ports| *ports <= PortRange::MAX_PROXIED)
+        .unwrap_or(1)
+}
+
+impl Forwarding {
+    pub(crate) fn start(config: guideway_forwarding::Config, data_plane: &DataPlane) -> io::Result<Arc<Forwarding>> {
+        let reporter = data_plane.external_reporter();
+        let reports = Arc::new(Reports::new(reporter.clone()));
+        let forwarding = Arc::new(Forwarding {
+            forwarder: Forwarder::start(config, reports.clone())?,
+            failures: watch::Sender::default(),
+            reporter,
+            reports,
+            forwarded: Mutex::default(),
+        });
+        data_plane.include_sessions(Arc::<Forwarding>::downgrade(&forwarding));
+        Ok(forwarding)
+    }
+
+    /// Gives a plan to the kernel, and returns the plan for the proxy. That keeps the forwarded listeners, for the sessions that it has
+    /// and for clients on the node itself. It refuses the sessions of routes that cannot be forwarded as they ask. Blocks.
+    pub(crate) fn apply(&self, mut plan: Arc<Plan>, data_plane: &DataPlane) -> Arc<Plan> {
+        let (mut pools, mut udp_listeners, mut subjects) = (Vec::new(), BTreeSet::new(), BTreeSet::new());
+        for listener in &plan.listeners {
+            if let (ListenerService::Opaque(opaque), BindAddress::Exactly(address)) =
+                (&listener.service, listener.socket.address)
+                && let Some(route) = opaque
+                    .route
+                    .as_ref()
+                    .filter(|route| support::mode(route) != ForwardingMode::Proxy)
+            {
+                pools.push(Arc::clone(&route.pool));
+                udp_listeners
+                    .extend((listener.socket.protocol == Protocol::Udp).then(|| (address, opaque.name.clone())));
+                subjects.insert((opaque.name.clone(), format!("{}/{}", route.namespace, route.name)));
+            }
+        }
+        self.reports.retain(&subjects);
+        let mut forwarded = self.forwarded();
+        forwarded.has_proxied_flows |= !udp_listeners.is_subset(&forwarded.udp_listeners);
+        (forwarded.pools, forwarded.udp_listeners) = (pools, udp_listeners);
+        drop(forwarded);
+        self.update_proxied_flows(data_plane);
+        let refused = self.forwarder.apply(&plan);
+        self.update_failures();
+        if !refused.is_empty()
+            || plan
+                .listeners
+                .iter()
+                .any(|listener| proxied_ports(listener) < listener.ports().len())
+        {
+            Arc::make_mut(&mut plan)
+                .listeners
+                .iter_mut()
+                .for_each(|listener| restrict(listener, &refused));
+        }
+        plan
+    }
+
+    pub(crate) fn has_routes(&self) -> bool {
+        !self.forwarded().pools.is_empty()
+    }
+
+    /// After an in-place upgrade, whose sessions arrive later than the first plan.
+    pub(crate) fn expect_proxied_flows(&self) {
+        self.forwarded().has_proxied_flows = true;
+    }
+
+    /// Keeps the UDP flows with the proxy that it had when their route changed its mode. Blocks.
+    pub(crate) fn update_proxied_flows(&self, data_plane: &DataPlane) {
+        // Held throughout, so that an older listing cannot replace a newer one.
+        let mut forwarded = self.forwarded();
+        if !forwarded.has_proxied_flows {
+            return;
+        }
+        let names: BTreeSet<&ListenerName> = forwarded.udp_listeners.iter().map(|(_, name)| name).collect();
+        let answer = data_plane.sessions_at(forwarded.udp_listeners.iter().map(|(address, _)| *address).collect());
+        let flows = answer.found.into_iter().filter(|row| names.contains(&*row.listener));
+        let flows: BTreeSet<_> = flows.map(|row| (row.listener, row.client)).collect();
+        if answer.silent == 0 {
+            forwarded.has_proxied_flows = !flows.is_empty();
+            self.forwarder.set_proxied_flows(flows);
+        }
+    }
+
+    /// Passes on which endpoints fail this node's own checks.
+    pub(crate) fn update_avoided(&self) {
+        let pools = self.forwarded().pools.clone();
+        let avoided = (pools.iter()).flat_map(|pool| {
+            self.reporter
+                .avoided(pool)
+                .into_iter()
+                .map(|endpoint| (pool.id.clone(), endpoint))
+        });
+        self.forwarder.avoid(avoided.collect());
+    }
+
+    pub(crate) fn update_failures(&self) {
+        self.failures.send_if_modified(|known| {
+            let failures = self.forwarder.failures().into_iter().filter_map(|(socket, message)| {
+                let address = SocketAddr::new(socket.address.resolve(None)?, socket.port).to_string();
+                let errno = BindFailure::NOT_FORWARDED;
+                Some((
+                    socket,
+                    BindFailure {
+                        address,
+                        errno,
+                        message,
+                    },
+                ))
+            });
+            let failures = failures.collect();
+            std::mem::replace(known, failures) != *known
+        });
+    }
+
+    /// Adds what forwarded sessions have met to the data plane's counts.
+    pub(crate) fn add_symptoms(&self, symptoms: &mut BTreeMap<Subject, Counts>) {
+        self.reports.add_to(symptoms);
+    }
+
+    fn forwarded(&self) -> MutexGuard<'_, Forwarded> {
+        self.forwarded.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+fn restrict(listener: &mut Arc<Listener>, refused: &BTreeSet<(SocketKey, String)>) {
+    let socket = listener.socket;
+    if proxied_ports(listener) < listener.ports().len()
+        && let ListenerService::Opaque(opaque) = &mut Arc::make_mut(listener).service
+        && let Some(range) = &mut Arc::make_mut(&mut opaque.settings).port_range
+    {
+        range.end = range.start;
+    }
+    for (_, name) in refused
+        .range((socket, String::new())..)
+        .take_while(|(other, _)| *other == socket)
+    {
+        let routes = Arc::make_mut(listener).service.routes_mut().into_iter();
+        for route in routes.filter(|route| name.split_once('/') == Some((&route.namespace, &route.name))) {
+            for entry in &mut Arc::make_mut(&mut route.pool).entries {
+                if let Entry::Endpoint { standing, .. } = entry {
+                    // The UDP flows that the proxy already has stay with a draining endpoint.
+                    *standing = if *standing == Standing::Ready {
+                        Standing::Draining
+                    } else {
+                        Standing::Down
+                    };
+                }
+            }
+        }
+    }
+}
+
+impl ExternalSessions for Forwarding {
+    fn visit(&self, visit: &mut dyn FnMut(SessionRow)) {
+        self.forwarder.visit_sessions(visit);
+    }
+
+    fn detail(&self, id: LocalSessionId) -> Option<SessionDetail> {
+        self.forwarder.session(id)
+    }
+
+    fn close(&self, id: LocalSessionId, reason: CloseReason) -> bool {
+        let reason = match reason {
+            CloseReason::Drained => Reason::Drained,
+            CloseReason::EndpointDown => Reason::EndpointDown,
+            _ => Reason::Killed,
+        };
+        self.forwarder.close_session(id, reason)
+    }
+}

@@ -1,0 +1,18 @@
+#!/usr/bin/env bash
+# Compiles forwarding/bpf/forward.c into the committed object forwarding/bpf/forward.o. With --check it only compares.
+# The object depends on the compiler, so its major version is pinned: apt-get install clang-19 llvm-19.
+set -euo pipefail
+cd "$(dirname "$0")/../forwarding/bpf"
+
+built=$(mktemp)
+trap 'rm -f "$built"' EXIT
+clang-19 --target=bpfel -mcpu=v3 -std=gnu11 -O2 -g -fno-strict-aliasing -nostdinc -Wall -Wextra -Werror \
+  -fdebug-compilation-dir=. -c forward.c -o "$built"
+# BTF stays: it describes the maps and the global functions.
+llvm-strip-19 --strip-debug --remove-section=.comment --remove-section=.llvm_addrsig "$built"
+if [[ ${1:-} != --check ]]; then
+  cat "$built" >forward.o
+elif ! cmp --quiet "$built" forward.o; then
+  echo "forwarding/bpf/forward.o is not what its source compiles to; run scripts/bpf.sh" >&2
+  exit 1
+fi
