@@ -1,0 +1,37 @@
+//! An HAProxy configuration file, as `guideway import haproxy` reads it.
+
+use std::collections::BTreeSet;
+use std::io;
+
+use guideway_haproxy::{Host, import};
+
+/// Every file is the same list of networks.
+struct Fixed;
+
+impl Host for Fixed {
+    fn read(&self, _path: &str) -> io::Result<Vec<u8>> {
+        Ok(b"# office\n10.0.0.0/8\n2001:db8::/32\n".to_vec())
+    }
+
+    fn list(&self, _path: &str) -> Option<Vec<String>> {
+        None
+    }
+
+    fn variable(&self, _name: &str) -> Option<String> {
+        None
+    }
+}
+
+/// Diagnostics name lines of the file, errors go with services that are left out, and no two objects have one name.
+pub(crate) fn enter(bytes: &[u8]) {
+    let Ok(import) = import(bytes, &Fixed) else { return };
+    let lines = bytes.split(|byte| matches!(byte, b'\n' | b'\r')).count();
+    assert!(import.diagnostics.iter().all(|found| (1..=lines).contains(&found.line)));
+    let has_error = import.diagnostics.iter().any(|found| found.is_error);
+    assert_eq!(has_error, !import.left_out.is_empty());
+    let objects = import.objects.iter();
+    let names: BTreeSet<_> = objects
+        .map(|object| (object["kind"].as_str(), object["metadata"]["name"].as_str()))
+        .collect();
+    assert_eq!(names.len(), import.objects.len());
+}
