@@ -25,7 +25,7 @@ ROOT = Path(__file__).resolve().parent.parent
 CORES = len(os.sched_getaffinity(0))
 
 # Crates whose tests open no socket and have no deadline, so that a busy machine cannot fail them.
-COMPUTE_CRATES = {"duties", "fuzz", "identity", "maglev", "model", "simulation"}
+COMPUTE_CRATES = {"duties", "fuzz", "haproxy", "identity", "maglev", "model", "simulation"}
 
 # Far above every deadline inside a test; reached only by one that hangs.
 TIMEOUT_SECONDS = 1200

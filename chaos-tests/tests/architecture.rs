@@ -8,7 +8,7 @@ use std::path::PathBuf;
 use guideway_chaos_tests::repository::{self, Graph};
 
 /// Our crates that each of our crates may need directly.
-const MAY_SEE: [(&str, &[&str]); 20] = [
+const MAY_SEE: [(&str, &[&str]); 21] = [
     ("maglev", &[]),
     ("model", &["maglev"]),
     ("identity", &[]),
@@ -20,6 +20,7 @@ const MAY_SEE: [(&str, &[&str]); 20] = [
     ("vip", &["model", "netlink"]),
     ("forwarding", &["model", "netlink"]),
     ("kubernetes", &["model"]),
+    ("haproxy", &["model"]),
     ("duties", &["model"]),
     ("api", &["identity", "model"]),
     (
@@ -29,6 +30,7 @@ const MAY_SEE: [(&str, &[&str]); 20] = [
             "consensus",
             "dataplane",
             "duties",
+            "haproxy",
             "forwarding",
             "health",
             "identity",
@@ -54,7 +56,7 @@ const MAY_SEE: [(&str, &[&str]); 20] = [
             "node",
         ],
     ),
-    ("fuzz", &["api", "consensus", "dataplane", "model", "vip"]),
+    ("fuzz", &["api", "consensus", "dataplane", "haproxy", "model", "vip"]),
     (
         "simulation",
         &["dataplane", "duties", "health", "maglev", "model", "vip"],

@@ -31,6 +31,7 @@ mod health_lost_servers;
 mod health_servers;
 mod history;
 mod house;
+mod import_haproxy;
 mod in_place_upgrade;
 mod in_place_upgrade_floating;
 mod in_place_upgrade_tls;

@@ -8,6 +8,7 @@
 
 mod api_body;
 mod client_hello;
+mod haproxy_config;
 mod neighbour;
 mod proxy_header;
 mod raft;
@@ -24,7 +25,7 @@ pub struct Target {
 }
 
 /// Every reader.
-pub const TARGETS: [Target; 8] = [
+pub const TARGETS: [Target; 9] = [
     Target {
         name: "client_hello",
         enter: client_hello::enter,
@@ -52,6 +53,10 @@ pub const TARGETS: [Target; 8] = [
     Target {
         name: "neighbour",
         enter: neighbour::enter,
+    },
+    Target {
+        name: "haproxy_config",
+        enter: haproxy_config::enter,
     },
     Target {
         name: "ssl_request",

@@ -13,6 +13,7 @@ mod exit;
 mod expose;
 mod get;
 mod history;
+mod import;
 mod kubernetes;
 mod maintenance;
 mod manifest;
@@ -112,6 +113,11 @@ enum Command {
     Apply(ApplyCommand),
     #[command(flatten)]
     History(history::Task),
+    /// Translate the configuration of another load balancer into manifests
+    Import {
+        #[command(subcommand)]
+        task: import::Task,
+    },
     /// List and close active sessions across the cluster
     Sessions(Box<SessionsArgs>),
     /// Show traffic statistics and failures of routes and endpoints
@@ -348,6 +354,7 @@ async fn execute(command: Command, parts: Arc<dyn Parts>) -> Result<(), Failure>
         Command::Objects(task) => objects::execute(task).await,
         Command::Upkeep(task) => maintenance::execute(task).await,
         Command::History(task) => history::execute(task).await,
+        Command::Import { task } => import::execute(task),
         Command::Cluster { task } => cluster::execute(task).await,
         Command::Status(args) => {
             let report = status::fetch(access(&args.server)?).await?;

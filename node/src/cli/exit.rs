@@ -17,6 +17,7 @@ use crate::cli::egress_policy::PolicyError;
 use crate::cli::expose::ExposeError;
 use crate::cli::get::GetError;
 use crate::cli::history::HistoryError;
+use crate::cli::import::ImportError;
 use crate::cli::kubernetes::ConnectError;
 use crate::cli::recover::RecoverCommandError;
 use crate::cli::selection::SelectionError;
@@ -42,9 +43,10 @@ const CONFIGURATION: u8 = 3;
 const DATA_FOLDER: u8 = 4;
 const ADDRESS: u8 = 5;
 const CLUSTER: u8 = 6;
+const INCOMPLETE: u8 = 7;
 
 /// Every exit code of a failure, with its meaning.
-pub(super) const CODES: [(u8, &str); 6] = [
+pub(super) const CODES: [(u8, &str); 7] = [
     (FAILED, "general failure; see the error message"),
     (USAGE, "invalid command line"),
     (CONFIGURATION, "invalid configuration or kubeconfig"),
@@ -54,6 +56,7 @@ pub(super) const CODES: [(u8, &str); 6] = [
     ),
     (ADDRESS, "cannot bind an address or port"),
     (CLUSTER, "the cluster is unreachable or rejected the request"),
+    (INCOMPLETE, "import left a service out"),
 ];
 
 /// Why a command failed.
@@ -108,6 +111,8 @@ pub(super) enum Failure {
     Apply(#[from] ApplyError),
     #[error(transparent)]
     History(#[from] HistoryError),
+    #[error(transparent)]
+    Import(#[from] ImportError),
     #[error(transparent)]
     Expose(#[from] ExposeError),
     #[error(transparent)]
@@ -181,6 +186,8 @@ impl Failure {
             Failure::Apply(_) => FAILED,
             Failure::History(HistoryError::Request(_) | HistoryError::NotFound(_)) => CLUSTER,
             Failure::History(_) => FAILED,
+            Failure::Import(ImportError::LeftOut(_)) => INCOMPLETE,
+            Failure::Import(_) => FAILED,
             Failure::Expose(ExposeError::Yaml(_)) | Failure::Get(GetError::Yaml(_)) => FAILED,
             Failure::Delete(DeleteError::File { .. }) => FAILED,
             Failure::Selection(_) | Failure::Delete(DeleteError::NothingSelected) => USAGE,
