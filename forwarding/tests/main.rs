@@ -1,1 +1,1 @@
-
+//! The BPF program, run on packet fixtures.

@@ -61,7 +61,7 @@ impl Reports {
             Event::Opened | Event::Resumed => return self.reporter.tell_watchers(row, None),
             Event::Closed(reason) => return self.reporter.tell_watchers(row, Some(close_reason(reason))),
             Event::Connected(_) => true,
-            Event::Transferred([_, 1..]) if row.id.protocol == Protocol::Udp => true,
+            Event::Transferred([_, replies]) if replies > 0 && row.id.protocol == Protocol::Udp => true,
             Event::AttemptFailed(_) | Event::Redispatched(_) => false,
             Event::Transferred(_) | Event::Refused(_) | Event::Released => return,
         };
