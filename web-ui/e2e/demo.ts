@@ -23,6 +23,8 @@ export interface Demo {
   tokenOf(user: string): string;
   /** What kubectl prints. */
   kubectl(args: string[], input?: string): string;
+  /** The standard output of a `guideway` command. */
+  guideway(args: string[]): string;
   /** A session from an address of one's own, which nobody ends but who is told to; those of the demo end by themselves. */
   connect(from: string): Promise<Visit>;
   stop(): Promise<void>;
@@ -60,7 +62,8 @@ export async function startDemo(): Promise<Demo> {
         return /gwt_\S+/.exec(printed)?.[0] ?? "";
       };
       const kubectl = (args: string[], input = "") => execFileSync("kubectl", args, { env: { ...process.env, KUBECONFIG: kubeconfig }, encoding: "utf8", input, stdio: "pipe" });
-      return { dashboard, token, nodes, kubeconfig, tokenOf, kubectl, connect: (from) => connect(base, from), stop: () => stop(child, folder) };
+      const guideway = (args: string[]) => execFileSync(binary, args, { env: { ...process.env, KUBECONFIG: kubeconfig }, encoding: "utf8", stdio: "pipe" });
+      return { dashboard, token, nodes, kubeconfig, tokenOf, kubectl, guideway, connect: (from) => connect(base, from), stop: () => stop(child, folder) };
     }
     said = output();
     await stop(child, folder);

@@ -21,6 +21,11 @@ import { SessionsPage } from "./pages/sessions";
 import { SignInPage } from "./pages/sign-in";
 
 const ApplyPage = lazy(() => import("./pages/apply").then((page) => ({ default: page.ApplyPage })));
+const CertificatesPage = lazy(() => import("./pages/certificates").then((page) => ({ default: page.CertificatesPage })));
+const ClosedPage = lazy(() => import("./pages/closed").then((page) => ({ default: page.ClosedPage })));
+const ExposePage = lazy(() => import("./pages/expose").then((page) => ({ default: page.ExposePage })));
+const PoliciesPage = lazy(() => import("./pages/policies").then((page) => ({ default: page.PoliciesPage })));
+const StatisticsPage = lazy(() => import("./pages/statistics").then((page) => ({ default: page.StatisticsPage })));
 const DrainsPage = lazy(() => import("./pages/drains").then((page) => ({ default: page.DrainsPage })));
 const EventsPage = lazy(() => import("./pages/events").then((page) => ({ default: page.EventsPage })));
 const AuditPage = lazy(() => import("./pages/audit").then((page) => ({ default: page.AuditPage })));
@@ -33,15 +38,20 @@ const TablesPage = lazy(() => import("./pages/tables").then((page) => ({ default
 
 const PAGES: { path: string; title: string; icon: IconName }[] = [
   { path: "", title: "Cluster", icon: "cluster" },
+  { path: "statistics", title: "Statistics", icon: "statistics" },
   { path: "routes", title: "Gateways & routes", icon: "routes" },
   { path: "sessions", title: "Sessions", icon: "sessions" },
+  { path: "closed", title: "Closed sessions", icon: "closed" },
   { path: "flow", title: "Flow", icon: "flow" },
   { path: "tables", title: "Tables", icon: "tables" },
   { path: "health", title: "Health", icon: "health" },
   { path: "drains", title: "Drains", icon: "drains" },
+  { path: "policies", title: "Policies", icon: "policies" },
+  { path: "certificates", title: "Certificates", icon: "certificates" },
   { path: "events", title: "Events", icon: "events" },
   { path: "history", title: "History", icon: "history" },
   { path: "audit", title: "Audit log", icon: "audit" },
+  { path: "expose", title: "Expose a service", icon: "expose" },
   { path: "apply", title: "Apply YAML", icon: "apply" },
 ];
 
@@ -65,7 +75,7 @@ function Shell({ user }: { user: string }) {
   const mayNotList = error instanceof ApiError && error.code === 403;
   const mayAudit = useMay("list", resources.auditRecord);
   const mayWrite = useMayWrite(useNamespace());
-  const offered: Record<string, boolean | undefined> = { audit: mayAudit, apply: mayWrite };
+  const offered: Record<string, boolean | undefined> = { audit: mayAudit, apply: mayWrite, expose: mayWrite };
   const at = place.parts[0] ?? "";
   const serving = servedBy(useStore(peers), location.host)?.name ?? location.host;
   const version = nodes?.find((node) => node.metadata?.name === serving)?.status?.version;
@@ -141,6 +151,16 @@ function Page({ place }: { place: Place }) {
       return <RoutesPage />;
     case "sessions":
       return first && second ? <SessionPage namespace={first} name={second} /> : <SessionsPage />;
+    case "statistics":
+      return <StatisticsPage />;
+    case "closed":
+      return <ClosedPage />;
+    case "policies":
+      return <PoliciesPage />;
+    case "certificates":
+      return <CertificatesPage />;
+    case "expose":
+      return <ExposePage />;
     case "flow":
       return <FlowPage />;
     case "tables":

@@ -36,6 +36,9 @@ export const resources = {
   node: own("Node", "nodes", false),
   session: own("Session", "sessions"),
   sessionGroup: own("SessionGroup", "sessiongroups"),
+  closedSession: own("ClosedSession", "closedsessions"),
+  trafficStats: own("TrafficStats", "trafficstats"),
+  certificate: own("Certificate", "certificates"),
   pool: own("Pool", "pools"),
   poolReview: own("PoolReview", "poolreviews"),
   routeReview: own("RouteReview", "routereviews"),
@@ -51,6 +54,7 @@ export const resources = {
   backend: own("Backend", "backends"),
   backendTrafficPolicy: own("BackendTrafficPolicy", "backendtrafficpolicies"),
   clientTrafficPolicy: own("ClientTrafficPolicy", "clienttrafficpolicies"),
+  exposurePolicy: own("ExposurePolicy", "exposurepolicies"),
   gatewayClass: standard("GatewayClass", "gatewayclasses", false),
   gateway: standard("Gateway", "gateways"),
   listenerSet: standard("ListenerSet", "listenersets"),
@@ -72,7 +76,7 @@ export const resources = {
 } as const satisfies Record<string, Resource>;
 
 /** Kinds that can be applied and deleted. */
-const computed = new Set(["Node", "Session", "SessionGroup", "Pool", "PoolReview", "RouteReview", "ChangeSet", "Revision", "Rollback", "Pin", "Event", "EndpointHealth", "AuditRecord"]);
+const computed = new Set(["Node", "Session", "SessionGroup", "Pool", "PoolReview", "RouteReview", "ChangeSet", "Revision", "Rollback", "Pin", "Event", "EndpointHealth", "AuditRecord", "ClosedSession", "TrafficStats", "Certificate"]);
 
 export const apiVersion = (resource: Resource): string =>
   resource.group === "" ? resource.version : `${resource.group}/${resource.version}`;

@@ -2,18 +2,14 @@
 import { useQuery } from "@tanstack/react-query";
 import { useEffect, useMemo, useState } from "react";
 import { type Resource, resources } from "../api/resources";
-import { Badge, Card, Fault, PageHead } from "../parts/basics";
-import { BeforeAfter } from "../parts/before-after";
-import { Delete } from "../parts/delete";
-import { Blast } from "../parts/dialog";
-import { Difference } from "../parts/difference";
+import { Card, Fault, PageHead } from "../parts/basics";
+import { Preview } from "../parts/preview";
 import { say } from "../parts/toast";
 import { changeDraft, draft, openDraft, sentDraft } from "../state/draft";
 import { PartlyApplied, apply, attempt, openToEdit, parse } from "../state/manifests";
 import { useNamespace } from "../state/objects";
 import { replaceQuery, usePlace } from "../state/route";
 import { useStore } from "../state/store";
-import { tableChanges } from "../state/table-changes";
 import { word } from "../state/shell";
 
 const SETTLE = 500;
@@ -59,13 +55,6 @@ export function ApplyPage() {
     queryFn: ({ signal }) => attempt(parts, namespace, opened, signal),
   });
   const changes = (tried.data?.all ?? []).filter((one) => one.is !== "same");
-  const tables = useQuery({
-    queryKey: ["try-tables", settled, namespace, round],
-    enabled: changes.length > 0,
-    gcTime: 0,
-    retry: false,
-    queryFn: ({ signal }) => tableChanges(changes, signal),
-  });
   const isStored = settled === text && tried.isSuccess && changes.length === 0;
   useEffect(() => {
     if (isStored) changeDraft({ saved: text });
@@ -123,27 +112,7 @@ export function ApplyPage() {
             {parts.length === 0 && faults.length === 0 && <p className="quiet">Nothing to apply yet.</p>}
             <Fault error={tried.error} what="Dry run failed." />
             <Fault error={fault} what={fault instanceof PartlyApplied ? "Apply failed for some objects." : "Apply failed; nothing was changed."} />
-            {(tried.data?.all ?? []).map((one) => (
-              <div key={one.part.key} className="stack tight">
-                <div className="row">
-                  <strong className="grow">{one.part.key}</strong>
-                  <Badge tone={one.is === "same" ? "plain" : one.is === "new" ? "good" : "info"}>{one.is}</Badge>
-                  {one.is !== "new" && <Delete resource={one.part.resource} name={one.part.name} namespace={one.part.namespace} onDeleted={forget} />}
-                </div>
-                {one.is !== "same" && <Difference lines={one.lines} />}
-                {tables.data?.get(one.part.key)?.map((pool) => (
-                  <section key={pool.pool} className="stack tight" aria-label={`Table of ${pool.route}`}>
-                    <h3>
-                      Table of {pool.route}
-                      {changes.length > 1 && ", if only this object is applied"}
-                    </h3>
-                    <BeforeAfter pool={pool} />
-                  </section>
-                ))}
-              </div>
-            ))}
-            {changes.length > 0 && <Blast warnings={tried.data?.warnings ?? []} pending={false} quiet="No impact on active sessions." />}
-            <Fault error={tables.error} what="Failed to preview the table changes." />
+            {tried.data && <Preview attempt={tried.data} id={[settled, namespace, round]} onDeleted={forget} />}
             {tried.isFetching && <span className="quiet pulse">Validating…</span>}
           </div>
         </Card>

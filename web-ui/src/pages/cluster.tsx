@@ -1,21 +1,21 @@
-// The nodes: who leads, who is behind, who carries how much; and what has happened.
-import { useMemo, useState } from "react";
+// The front page: whether anything is wrong with traffic, routes, addresses or nodes, and recent events.
+import { useState } from "react";
 import { ask } from "../api/http";
 import { collection, path, resources } from "../api/resources";
 import type { Drain, Node } from "../api/types";
 import { FloatingAddresses } from "../parts/addresses";
-import { Badge, Card, Empty, Fault, Loading, PageHead, Stat, Warnings } from "../parts/basics";
-import { Chart, Spark } from "../parts/chart";
+import { Badge, Card, Empty, Fault, Loading, PageHead, Stat } from "../parts/basics";
+import { Spark } from "../parts/chart";
 import { ActionDialog } from "../parts/dialog";
 import { Timeline, type Told } from "../parts/timeline";
-import { bytes, count, counted, duration, moment, rate } from "../state/format";
-import { groupsCommand } from "../state/groups";
+import { RouteProblems, TrafficCharts, TrafficTiles } from "../parts/traffic";
+import { count, counted, moment, perSecond, rate } from "../state/format";
 import { highlights } from "../state/highlights";
-import { type Point, columns, useHistory } from "../state/history";
-import { useEvents, useGroups, useNodes, useWidest } from "../state/live";
-import { useObjects } from "../state/objects";
+import { useEvents, useNodes, useWidest } from "../state/live";
+import { useNamespace, useObjects } from "../state/objects";
 import { useMay } from "../state/rights";
-import { onObject, yamlString } from "../state/shell";
+import { onObject, scope, yamlString } from "../state/shell";
+import { totalsSelector, useTotals } from "../state/stats";
 
 /** Events that are told here. */
 const TOLD = 40;
@@ -23,47 +23,12 @@ const TOLD = 40;
 export const drainOfNode = (drains: Drain[], name: string | undefined): Drain | undefined =>
   drains.find((drain) => drain.spec?.target?.node?.name === name);
 
-interface Carried {
-  sessions: number;
-  received: number;
-  sent: number;
-}
-
-const NOTHING: Carried = { sessions: 0, received: 0, sent: 0 };
-
 export function ClusterPage() {
   const nodes = useNodes();
   const namespace = useWidest();
-  const groups = useGroups({ by: ["node"], namespace });
+  const chosen = useNamespace();
   const events = useEvents(namespace);
   const drains = useObjects<Drain>(resources.drain);
-  const carried = useMemo(() => {
-    const all = new Map<string, Carried>();
-    for (const group of groups.data?.items ?? []) {
-      const name = group.spec?.node ?? "";
-      const before = all.get(name) ?? { sessions: 0, received: 0, sent: 0 };
-      const rates = group.status?.rates;
-      all.set(name, {
-        sessions: before.sessions + (group.status?.sessions ?? 0),
-        received: before.received + (rates?.bytesFromClient ?? 0),
-        sent: before.sent + (rates?.bytesFromEndpoint ?? 0),
-      });
-    }
-    return all;
-  }, [groups.data]);
-  const values = useMemo(() => {
-    const sums: Record<string, number> = { received: 0, sent: 0, sessions: 0 };
-    for (const [name, one] of carried) {
-      sums["received"] = (sums["received"] ?? 0) + one.received;
-      sums["sent"] = (sums["sent"] ?? 0) + one.sent;
-      sums["sessions"] = (sums["sessions"] ?? 0) + one.sessions;
-      sums[`node ${name}`] = one.received + one.sent;
-    }
-    return sums;
-  }, [carried]);
-  const history = useHistory(`cluster ${namespace ?? ""}`, groups.data?.at, values);
-  const throughput = useMemo(() => columns(history, ["received", "sent"]), [history]);
-  const sessions = useMemo(() => columns(history, ["sessions"]), [history]);
   if (nodes.isPending) return <Loading what="the nodes" />;
   const all = nodes.data?.items ?? [];
   // The role of a node that does not answer is the one that it had.
@@ -71,14 +36,10 @@ export function ClusterPage() {
   const lost = all.filter((node) => !node.status?.live);
   const silent = all.filter((node) => !answers(node));
   const ready = all.filter((node) => node.status?.conditions?.[0]?.status === "True");
-  const now = history[history.length - 1]?.values;
-  const through = namespace ? `active sessions in ${namespace}` : "active sessions";
-  // Of a node without a session there is no group.
-  const carriedBy = (node: Node) => carried.get(node.metadata?.name ?? "") ?? (groups.data && answers(node) ? NOTHING : undefined);
   const telling = highlights(events.data?.items ?? [], TOLD).map(toTold);
   return (
     <>
-      <PageHead title="Cluster" command={`kubectl get nodes.guideway.dev -o wide\n${groupsCommand(["node"], namespace)}`} />
+      <PageHead title="Cluster" command={`kubectl get nodes.guideway.dev -o wide\nkubectl get trafficstats ${scope(chosen)} --field-selector ${totalsSelector(chosen)}`} />
       <Fault error={nodes.error} what="Failed to list nodes." />
       {all.length > 0 && silent.length * 2 >= all.length && (
         <div className="said bad" role="alert">
@@ -92,77 +53,55 @@ export function ClusterPage() {
           are lost; clients that reconnect reach the same endpoints through the other nodes.
         </div>
       )}
+      <TrafficTiles>
+        {nodes.data && (
+          <Stat label="Nodes" bad={ready.length < all.length || !leader} note={lost.length > 0 ? `${lost.length} down` : silent.length > 0 ? `${silent.length} unreachable` : leader ? "all reachable" : "no leader: writes are unavailable"}>
+            {ready.length} of {all.length}
+          </Stat>
+        )}
+      </TrafficTiles>
+      <RouteProblems />
+      <FloatingAddresses />
+      <TrafficCharts />
       {nodes.data && (
-        <>
-          <div className="stats">
-            <Stat label="Nodes" note={lost.length > 0 ? `${lost.length} down` : silent.length > 0 ? `${silent.length} unreachable` : "all reachable"}>
-              {ready.length} of {all.length}
-            </Stat>
-            <Stat label="Leader" note={leader ? `term ${count(leader.status?.term)}, log index ${count(leader.status?.appliedIndex)}` : "no leader: writes are unavailable"}>
-              {leader?.metadata?.name ?? "none"}
-            </Stat>
-            <Stat label="Sessions" note={silent.length > 0 ? "active, on reachable nodes" : "active, on all nodes"}>
-              {count(all.filter(answers).reduce((sum, node) => sum + (node.status?.sessions ?? 0), 0))}
-            </Stat>
-            <Stat label="From clients" note={through}>
-              {rate(now?.["received"])}
-            </Stat>
-            <Stat label="From endpoints" note={through}>
-              {rate(now?.["sent"])}
-            </Stat>
-            <Stat label="Tables" note={preparing(all)}>
-              gen. {count(Math.max(0, ...all.map((node) => node.status?.activeGeneration ?? 0)))}
-            </Stat>
+        <Card title="Nodes" flush>
+          <div className="table-box">
+            <table className="table cards">
+              <thead>
+                <tr>
+                  <th>Node</th>
+                  <th>State</th>
+                  <th>Role</th>
+                  <th className="num">Lag</th>
+                  <th className="num">Sessions</th>
+                  <th className="num">Errors</th>
+                  <th className="num">Throughput</th>
+                  <th className="hide-phone">Trend</th>
+                  <th>Addresses</th>
+                  <th>Version</th>
+                  <th>
+                    <span className="hidden-text">Actions</span>
+                  </th>
+                </tr>
+              </thead>
+              <tbody>
+                {all.map((node) => (
+                  <NodeRow key={node.metadata?.name} node={node} all={all} namespace={namespace} drain={drainOfNode(drains.items, node.metadata?.name)} />
+                ))}
+              </tbody>
+            </table>
           </div>
-          <FloatingAddresses />
-          <Card title="Nodes" flush>
-            <div className="table-box">
-              <table className="table">
-                <thead>
-                  <tr>
-                    <th>Node</th>
-                    <th>State</th>
-                    <th>Role</th>
-                    <th className="num">Lag</th>
-                    <th className="num">Sessions</th>
-                    <th className="num">Throughput</th>
-                    <th className="hide-phone">Trend</th>
-                    <th>Addresses</th>
-                    <th>Version</th>
-                    <th>
-                      <span className="hidden-text">Actions</span>
-                    </th>
-                  </tr>
-                </thead>
-                <tbody>
-                  {all.map((node) => (
-                    <NodeRow key={node.metadata?.name} node={node} all={all} carried={carriedBy(node)} history={history} drain={drainOfNode(drains.items, node.metadata?.name)} />
-                  ))}
-                </tbody>
-              </table>
-            </div>
-          </Card>
-        </>
-      )}
-      <div className="grid-main">
-        <div className="stack">
-          <Card title="Throughput of active sessions">
-            <Chart label="Recent throughput" data={throughput} binary format={rate} series={[{ label: "from clients", colour: 1 }, { label: "from endpoints", colour: 2 }]} />
-          </Card>
-          <Card title="Active sessions">
-            <Chart label="Recent session count" data={sessions} format={(value) => count(Math.round(value))} height={140} series={[{ label: "sessions", colour: 3 }]} />
-          </Card>
-          <Warnings texts={groups.data?.warnings ?? []} />
-          <Fault error={groups.error} what="Failed to load session totals." />
-        </div>
-        <Card title="Recent events" flush actions={<a href="#/events">all events</a>}>
-          <Fault error={events.error} what="Failed to load events." />
-          {events.data && telling.length === 0 && (
-            <Empty title="No events">Node changes, elections, table updates, drains and closed sessions appear here.</Empty>
-          )}
-          <Timeline told={telling} most={TOLD} />
         </Card>
-      </div>
+      )}
+      <Card title="Recent events" flush actions={<a href="#/events">all events</a>}>
+        <Fault error={events.error} what="Failed to load events." />
+        {events.data && telling.length === 0 && (
+          <Empty title="No events">Node changes, elections, table updates, drains and closed sessions appear here.</Empty>
+        )}
+        <div className="recent">
+          <Timeline told={telling} most={TOLD} />
+        </div>
+      </Card>
     </>
   );
 }
@@ -171,11 +110,6 @@ export function ClusterPage() {
 const answers = (node: Node): boolean => node.status?.live === true && node.status.conditions?.[0]?.status !== "Unknown";
 
 const names = (nodes: Node[]): string => nodes.map((node) => node.metadata?.name).join(", ");
-
-function preparing(nodes: Node[]): string {
-  const prepared = nodes.find((node) => node.status?.preparedGeneration !== undefined)?.status?.preparedGeneration;
-  return prepared === undefined ? "active on all nodes" : `generation ${prepared} is being prepared`;
-}
 
 export function toTold(event: import("../api/types").Event): Told {
   const about = event.involvedObject;
@@ -191,20 +125,20 @@ export function toTold(event: import("../api/types").Event): Told {
 interface NodeRowProps {
   node: Node;
   all: Node[];
-  carried: Carried | undefined;
-  history: Point[];
+  namespace: string | undefined;
   drain: Drain | undefined;
 }
 
-function NodeRow({ node, all, carried, history, drain }: NodeRowProps) {
+function NodeRow({ node, all, namespace, drain }: NodeRowProps) {
   const name = node.metadata?.name ?? "";
   const status = node.status;
   const ready = status?.conditions?.[0];
   const most = Math.max(0, ...all.map((one) => one.status?.appliedIndex ?? 0));
   const behind = status?.appliedIndex === undefined ? undefined : most - status.appliedIndex;
-  const points = history.slice(-40);
-  const lately = points.map((point) => point.values[`node ${name}`] ?? 0);
-  const span = ((points[points.length - 1]?.at ?? 0) - (points[0]?.at ?? 0)) / 1000;
+  const totals = useTotals(namespace, "5m", name, answers(node));
+  const traffic = answers(node) ? totals.data?.items[0]?.status : undefined;
+  const rates = traffic?.total?.rates;
+  const lately = (traffic?.history?.bytesFromClient ?? []).map((received, step) => received + (traffic?.history?.bytesFromEndpoint?.[step] ?? 0));
   return (
     <tr>
       <td className="nowrap">
@@ -223,20 +157,23 @@ function NodeRow({ node, all, carried, history, drain }: NodeRowProps) {
         </div>
       </td>
       <td>{!answers(node) ? "–" : status?.role === "leader" ? <Badge tone="accent">leader</Badge> : status?.role}</td>
-      <td className="num" title="Raft log entries by which this node trails the most up-to-date node">
+      <td className="num" data-label="Lag" title="Raft log entries by which this node trails the most up-to-date node">
         {count(behind)}
       </td>
-      <td className="num">
+      <td className="num" data-label="Sessions">
         <a href={`#/sessions?filter=${encodeURIComponent(`node=${name}`)}`}>{count(status?.sessions)}</a>
       </td>
-      <td className="num" title={carried ? `${bytes(carried.received)}/s from clients, ${bytes(carried.sent)}/s from endpoints` : undefined}>
-        {rate(carried && carried.received + carried.sent)}
+      <td className="num" data-label="Errors">
+        {perSecond(rates?.errors)}
+      </td>
+      <td className="num" data-label="Throughput" title={rates && `${rate(rates.bytesFromClient)} from clients, ${rate(rates.bytesFromEndpoint)} from endpoints`}>
+        {rate(rates && (rates.bytesFromClient ?? 0) + (rates.bytesFromEndpoint ?? 0))}
       </td>
       <td className="hide-phone">
-        <Spark values={lately} label={`Throughput of ${name} over the last ${duration(span)}`} />
+        <Spark values={lately} label={`Throughput of ${name} over the last 5 minutes`} />
       </td>
-      <td className="mono nowrap">{status?.addresses?.map(({ address }) => address).join(", ") || "all"}</td>
-      <td>{status?.version}</td>
+      <td className="mono nowrap" data-label="Addresses">{status?.addresses?.map(({ address }) => address).join(", ") || "all"}</td>
+      <td data-label="Version">{status?.version}</td>
       <td className="num">
         <NodeActions name={name} drain={drain} sessions={status?.sessions ?? 0} />
       </td>

@@ -8,7 +8,7 @@ import { type Common, groupsCommand, passing } from "../state/groups";
 import { useGroups } from "../state/live";
 import { useNamespace } from "../state/objects";
 import { formatPlace, replaceQuery, usePlace } from "../state/route";
-import { type Band, type Block, type Link, completed, folded, layout } from "../state/sankey";
+import { type Band, type Block, type Link, completed, folded, heightFor, layout, truncated } from "../state/sankey";
 
 const MOST = 14;
 /** Groups that the server gives; there may be far more clients. */
@@ -19,6 +19,10 @@ const ENDPOINTS: Common[] = ["listener", "endpoint"];
 const CLIENTS: Common[] = ["client", "listener"];
 const HEIGHT = 540;
 const BLOCK = 10;
+/** Room for the labels of the first and last block of a column. */
+const MARGIN = 20;
+/** Between a label and a block. */
+const PADDING = 7;
 
 const MEASURES = [
   { value: "bytes", text: "by throughput" },
@@ -49,11 +53,10 @@ export function FlowPage() {
     for (const group of endpoints.data?.items ?? []) add(right, { from: group.spec?.listener ?? "", to: group.spec?.endpoint ?? "no endpoint yet", value: value(group) });
     const isCut = (clients.data?.items.length ?? 0) >= GROUPS;
     const few = folded(left, "from", MOST, (rest) => (isCut ? FURTHER : `${rest} other clients`));
-    return layout(
-      isCut ? completed(few, right, FURTHER) : few,
-      folded(right, "to", MOST, (rest) => `${rest} other endpoints`),
-      HEIGHT,
-    );
+    const inbound = isCut ? completed(few, right, FURTHER) : few;
+    const outbound = folded(right, "to", MOST, (rest) => `${rest} other endpoints`);
+    const height = Math.max(HEIGHT, heightFor(inbound, outbound));
+    return { ...layout(inbound, outbound, height), height };
   }, [clients.data, endpoints.data, measure]);
   const format = measure === "sessions" ? (value: number) => count(value) : rate;
   return (
@@ -78,7 +81,7 @@ export function FlowPage() {
             {picture.blocks.length === 0 ? (
               <Empty title="No traffic">Traffic appears here when a client connects.</Empty>
             ) : (
-              <Picture layout={picture} width={Math.max(320, width)} format={format} />
+              <Picture layout={picture} width={Math.max(280, width)} format={format} />
             )}
           </div>
         </section>
@@ -93,15 +96,17 @@ function add(links: Link[], link: Link): void {
   else links.push(link);
 }
 
-function Picture({ layout: { blocks, bands }, width, format }: { layout: { blocks: Block[]; bands: Band[] }; width: number; format: (value: number) => string }) {
-  const narrow = width < 620;
+function Picture({ layout: { blocks, bands, height }, width, format }: { layout: { blocks: Block[]; bands: Band[]; height: number }; width: number; format: (value: number) => string }) {
+  const narrow = width < 760;
   // Addresses with their ports stand on the right, and are longer.
-  const [left, right] = narrow ? [102, 100] : [170, 216];
+  const [left, right] = narrow ? [width * 0.28, width * 0.3] : [190, 230];
   const x = (column: number): number => [left, (left + width - right) / 2 - BLOCK / 2, width - right - BLOCK][column] ?? 0;
+  // In a narrow diagram a listener's label stands above its block, where it has the width of both bands.
+  const room = [left - PADDING, x(2) - x(narrow ? 0 : 1) - BLOCK - 2 * PADDING, right - PADDING];
   const listeners = blocks.filter((block) => block.column === 1).map((block) => block.name);
   const colour = (name: string) => colourOf(Math.max(0, listeners.indexOf(name)));
   return (
-    <svg className="flow" width={width} height={HEIGHT + 8} viewBox={`0 -4 ${width} ${HEIGHT + 8}`} role="img" aria-label="Flow of traffic from clients through listeners to endpoints">
+    <svg className="flow" width={width} height={height + 2 * MARGIN} viewBox={`0 ${-MARGIN} ${width} ${height + 2 * MARGIN}`} role="img" aria-label="Flow of traffic from clients through listeners to endpoints">
       {bands.map((band) => {
         const from = x(band.from.column) + BLOCK;
         const to = x(band.to.column);
@@ -122,24 +127,34 @@ function Picture({ layout: { blocks, bands }, width, format }: { layout: { block
         );
       })}
       {blocks.map((block) => (
-        <Label key={`${block.column} ${block.name}`} block={block} x={x(block.column)} colour={block.column === 1 ? colour(block.name) : "var(--text-quiet)"} format={format} narrow={narrow} />
+        <Label key={`${block.column} ${block.name}`} block={block} x={x(block.column)} room={room[block.column] ?? 0} colour={block.column === 1 ? colour(block.name) : "var(--text-quiet)"} format={format} narrow={narrow} />
       ))}
     </svg>
   );
 }
 
-function Label({ block, x, colour, format, narrow }: { block: Block; x: number; colour: string; format: (value: number) => string; narrow: boolean }) {
+const canvas = document.createElement("canvas").getContext("2d");
+
+/** The width of a text in the font of `.flow text`. */
+function textWidth(text: string): number {
+  if (!canvas) return text.length * 8;
+  canvas.font = `12px ${getComputedStyle(document.body).fontFamily}`;
+  return canvas.measureText(text).width;
+}
+
+function Label({ block, x, room, colour, format, narrow }: { block: Block; x: number; room: number; colour: string; format: (value: number) => string; narrow: boolean }) {
   const left = block.column === 0;
-  const at = left ? x - 7 : x + BLOCK + 7;
-  const full = block.column === 1 ? block.name.split("/").slice(narrow ? 2 : 1).join("/") : block.name;
-  // Endpoints often differ in their port alone.
-  const cut = block.column === 2 ? `…${full.slice(-12)}` : `${full.slice(0, 13)}…`;
-  const name = narrow && full.length > 14 ? cut : full;
+  const above = narrow && block.column === 1;
+  const at = above ? x + BLOCK / 2 : left ? x - PADDING : x + BLOCK + PADDING;
+  const full = block.column === 1 ? block.name.split("/").slice(1).join("/") : block.name;
+  const value = narrow ? 0 : textWidth(format(block.value)) + PADDING;
+  // Addresses often differ only at their end.
+  const name = truncated(full, room - value - 2, block.column === 1 || / /.test(full) ? "start" : "end", textWidth);
   const field = ["client", "listener", "endpoint"][block.column] ?? "";
   const filter = block.column === 1 ? `gateway=${block.name.split("/").slice(0, 2).join("/")} listener=${block.name.split("/")[2] ?? ""}` : `${field}=${block.name}`;
   const plain = / /.test(block.name);
   const text = (
-    <text x={at} y={block.y + block.height / 2} dominantBaseline="middle" textAnchor={left ? "end" : "start"}>
+    <text x={at} y={above ? block.y - 8 : block.y + block.height / 2} dominantBaseline="middle" textAnchor={above ? "middle" : left ? "end" : "start"}>
       {name}
       {!narrow && (
         <tspan className="quiet" dx={6}>
@@ -150,9 +165,8 @@ function Label({ block, x, colour, format, narrow }: { block: Block; x: number; 
   );
   return (
     <g>
-      <rect x={x} y={block.y} width={BLOCK} height={block.height} rx={2} fill={colour}>
-        <title>{`${block.name}: ${format(block.value)}`}</title>
-      </rect>
+      <title>{`${block.name}: ${format(block.value)}`}</title>
+      <rect x={x} y={block.y} width={BLOCK} height={block.height} rx={2} fill={colour} />
       {plain ? text : <a href={formatPlace(["sessions"], { filter })}>{text}</a>}
     </g>
   );

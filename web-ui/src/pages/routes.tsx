@@ -5,6 +5,7 @@ import type { Backend, Drain, EndpointHealth, Gateway, ListenerSet, SessionGroup
 import { Badge, Empty, Fault, Loading, Meter, PageHead, Warnings } from "../parts/basics";
 import { Conditions, Troubles } from "../parts/conditions";
 import { Delete } from "../parts/delete";
+import { EditLink } from "../parts/edit-link";
 import { EndpointDrain, drainOfEndpoint } from "../parts/endpoint-drain";
 import { HealthBadge } from "../parts/health-badge";
 import { WeightsDialog } from "../parts/weights";
@@ -245,7 +246,7 @@ function Endpoints({ node, around, own }: { node: RouteNode; around: Surrounding
   const rejected = (pool.status?.rejected ?? []).filter((one) => (one.rows ?? 0) > 0);
   return (
     <div className="table-box">
-      <table className="table">
+      <table className="table cards">
         <thead>
           <tr>
             <th>Endpoint</th>
@@ -283,7 +284,7 @@ function Endpoints({ node, around, own }: { node: RouteNode; around: Surrounding
                     </a>
                   )}
                 </td>
-                <td>
+                <td className="wide">
                   <div className="row">
                     <div className="grow">
                       <Meter value={one.actual} mark={one.meant} label={`${share(one.actual, 1)} of the table; target share ${one.meant === undefined ? "unknown" : share(one.meant, 1)}`} />
@@ -291,10 +292,10 @@ function Endpoints({ node, around, own }: { node: RouteNode; around: Surrounding
                     <span className="num small">{share(one.actual, 1)}</span>
                   </div>
                 </td>
-                <td className="num">
+                <td className="num" data-label="Sessions">
                   <a href={formatPlace(["sessions"], { filter: `endpoint=${one.endpoint}` })}>{told(sessionsIn(groups), around.groups, count)}</a>
                 </td>
-                <td className="num">{told(groups.reduce((sum, group) => sum + passing(group), 0), around.groups, rate)}</td>
+                <td className="num" data-label="Throughput">{told(groups.reduce((sum, group) => sum + passing(group), 0), around.groups, rate)}</td>
                 <td className="num">
                   <EndpointDrain endpoint={one.endpoint} drain={drain} />
                 </td>
@@ -335,17 +336,6 @@ function Origin({ origin }: { origin: string }) {
   return (
     <a href={formatPlace(["apply"], { kind, namespace, name })} title={`Edit ${kind} ${namespace}/${name}`}>
       {name}
-    </a>
-  );
-}
-
-function EditLink({ thing, resource }: { thing: Thing; resource: Resource }) {
-  const { name, namespace } = thing.metadata ?? {};
-  const may = useMay("update", resource, namespace);
-  if (!may) return null;
-  return (
-    <a className="button quiet tiny" href={formatPlace(["apply"], { kind: resource.kind, namespace, name })}>
-      Edit
     </a>
   );
 }

@@ -27,7 +27,8 @@ export function SessionPage({ namespace, name }: { namespace: string; name: stri
   const mayClose = useMay("delete", resources.session, namespace);
   const session = found.data?.session;
   const rates = session?.status?.rates;
-  const values = useMemo(() => ({ received: rates?.bytesFromClient ?? 0, sent: rates?.bytesFromEndpoint ?? 0 }), [rates]);
+  const seesReplies = session?.status?.bytesFromEndpoint !== undefined;
+  const values = useMemo(() => ({ received: rates?.bytesFromClient ?? 0, ...(seesReplies && { sent: rates?.bytesFromEndpoint ?? 0 }) }), [rates, seesReplies]);
   const history = useHistory(`session ${name}`, found.data?.at, values);
   const drawn = useMemo(() => columns(history, ["received", "sent"]), [history]);
   const ended = found.error instanceof ApiError && found.error.code === 404;
@@ -69,8 +70,8 @@ export function SessionPage({ namespace, name }: { namespace: string; name: stri
         <Stat label="From the client" note={`${bytes(status?.bytesFromClient)} total`}>
           {rate(rates?.bytesFromClient)}
         </Stat>
-        <Stat label="From the endpoint" note={`${bytes(status?.bytesFromEndpoint)} total`}>
-          {rate(rates?.bytesFromEndpoint)}
+        <Stat label="From the endpoint" note={seesReplies ? `${bytes(status?.bytesFromEndpoint)} total` : "replies bypass the node"}>
+          {seesReplies ? rate(rates?.bytesFromEndpoint) : "unknown"}
         </Stat>
         <Stat label="Age">{duration(status?.ageSeconds)}</Stat>
         <Stat label="Idle">{duration(status?.idleSeconds)}</Stat>
@@ -106,6 +107,8 @@ export function SessionPage({ namespace, name }: { namespace: string; name: stri
             </dd>
             <dt>Endpoint</dt>
             <dd className="mono">{spec?.endpoint ?? "not selected yet"}</dd>
+            <dt>Forwarding</dt>
+            <dd>{spec?.forwarding ?? "Proxy"}</dd>
             <dt>Route</dt>
             <dd>{spec?.route ? <a href="#/routes">{spec.route}</a> : "not matched yet"}</dd>
             {spec?.sni && (
@@ -151,6 +154,7 @@ export function SessionPage({ namespace, name }: { namespace: string; name: stri
             <dt>Transferred</dt>
             <dd>
               {duration(status?.ageSeconds)}, {bytes((status?.bytesFromClient ?? 0) + (status?.bytesFromEndpoint ?? 0))}
+              {!seesReplies && " from the client"}
             </dd>
           </dl>
         </ActionDialog>
@@ -232,9 +236,16 @@ function Kernel({ session }: { session: Session }) {
           </dd>
           <dt>From the endpoint</dt>
           <dd>
-            {count(status?.packetsFromEndpoint)} ({count(status?.rates?.packetsFromEndpoint)} per second)
+            {status?.bytesFromEndpoint === undefined ? "unknown" : `${count(status.packetsFromEndpoint)} (${count(status.rates?.packetsFromEndpoint)} per second)`}
           </dd>
         </dl>
+      </Card>
+    );
+  }
+  if (session.spec?.forwarding) {
+    return (
+      <Card title="TCP statistics (TCP_INFO)">
+        <p className="quiet">The kernel forwards this session, so the node has no socket to measure.</p>
       </Card>
     );
   }

@@ -52,13 +52,19 @@ const COLUMNS: Column[] = [
   { id: "why", title: "Reason", width: "60px", cell: (row) => row.why },
   { id: "state", title: "State", width: "104px", cell: (row) => <State row={row} /> },
   { id: "rate", title: "Rate", sorted: "Mean rate", width: "86px", sort: "rate", number: true, cell: (row) => rate(row.rate) },
-  { id: "bytes", title: "Bytes", width: "76px", sort: "bytes", number: true, cell: (row) => bytes(row.received + row.sent) },
+  { id: "bytes", title: "Bytes", width: "76px", sort: "bytes", number: true, cell: (row) => <Bytes row={row} /> },
   { id: "idle", title: "Idle", width: "50px", sort: "idle", number: true, cell: (row) => duration(row.idle) },
   { id: "age", title: "Age", width: "90px", sort: "age", number: true, cell: (row) => duration(row.age) },
 ];
 
+function Bytes({ row }: { row: Row }) {
+  if (row.sent !== undefined) return bytes(row.received + row.sent);
+  return <span title={`${bytes(row.received)} from the client; replies bypass the node`}>unknown</span>;
+}
+
 function State({ row }: { row: Row }) {
   if (row.closed !== undefined) return <Badge tone="bad">{row.closed}</Badge>;
+  if (row.forwarding && row.state === "Established") return <Badge title="Established, and forwarded by the kernel">{row.forwarding}</Badge>;
   return row.state === "Established" ? <span className="quiet">established</span> : <Badge tone="info">{row.state.toLowerCase()}</Badge>;
 }
 
@@ -216,7 +222,7 @@ function Lines({ feed, sort, onSight, onEnd }: LinesProps) {
           <Head key={column.id} column={column} sort={sort} />
         ))}
       </div>
-      <div style={{ height: virtual.getTotalSize(), position: "relative", minWidth: LEAST }}>
+      <div style={{ height: virtual.getTotalSize(), position: "relative" }}>
         {drawn.map((item) => {
           const row = rows[item.index - first];
           if (!row) return null;
@@ -289,7 +295,7 @@ function Groups({ by, fieldSelector, paused }: { by: Common; fieldSelector: stri
           <NoSessions filtered={fieldSelector !== ""} />
         ) : (
           <div className="table-box">
-            <table className="table">
+            <table className="table cards">
               <thead>
                 <tr>
                   <th>{by[0]?.toUpperCase() + by.slice(1)}</th>
@@ -308,10 +314,10 @@ function Groups({ by, fieldSelector, paused }: { by: Common; fieldSelector: stri
                       <td className={by === "client" || by === "endpoint" ? "mono" : ""}>
                         {value ? <a href={formatPlace(["sessions"], { filter: `${filter} ${meant}`.trim() })}>{value}</a> : <span className="quiet">unknown</span>}
                       </td>
-                      <td className="num">{count(group.status?.sessions)}</td>
-                      <td className="num">{rate(group.status?.rates?.bytesFromClient)}</td>
-                      <td className="num">{rate(group.status?.rates?.bytesFromEndpoint)}</td>
-                      <td className="num">{bytes((group.status?.bytesFromClient ?? 0) + (group.status?.bytesFromEndpoint ?? 0))}</td>
+                      <td className="num" data-label="Sessions">{count(group.status?.sessions)}</td>
+                      <td className="num" data-label="From clients">{rate(group.status?.rates?.bytesFromClient)}</td>
+                      <td className="num" data-label="From endpoints">{rate(group.status?.rates?.bytesFromEndpoint)}</td>
+                      <td className="num" data-label="Bytes">{bytes((group.status?.bytesFromClient ?? 0) + (group.status?.bytesFromEndpoint ?? 0))}</td>
                     </tr>
                   );
                 })}

@@ -70,7 +70,7 @@ function PoolBox({ pool, backends, route }: { pool: Pool; backends: Backend[]; r
           parts={[...endpoints.map((one) => ({ name: one.endpoint ?? "", rows: one.rows ?? 0 })), ...rejected.map((one) => ({ name: `refused: ${one.origin ?? ""}`, rows: one.rows ?? 0 }))]}
         />
         <div className="table-box">
-          <table className="table">
+          <table className="table cards">
             <thead>
               <tr>
                 <th>Endpoint</th>
@@ -92,10 +92,10 @@ function PoolBox({ pool, backends, route }: { pool: Pool; backends: Backend[]; r
                     </td>
                     <td className="small">{one.origin}</td>
                     <td>{one.standing}</td>
-                    <td className="num">{count(one.rows)}</td>
-                    <td className="num">{share(one.rows ?? 0, rows)}</td>
-                    <td className="num">{meant === undefined ? "–" : share(meant, 1)}</td>
-                    {next !== undefined && <td className="num">{share(one.nextRows ?? 0, rows)}</td>}
+                    <td className="num" data-label="Rows">{count(one.rows)}</td>
+                    <td className="num" data-label="Share">{share(one.rows ?? 0, rows)}</td>
+                    <td className="num" data-label="Target share">{meant === undefined ? "–" : share(meant, 1)}</td>
+                    {next !== undefined && <td className="num" data-label="Next">{share(one.nextRows ?? 0, rows)}</td>}
                   </tr>
                 );
               })}

@@ -12,7 +12,7 @@ export function FloatingAddresses() {
   return (
     <Card title="Floating addresses" flush>
       <div className="table-box">
-        <table className="table" aria-label="Floating addresses">
+        <table className="table cards" aria-label="Floating addresses">
           <thead>
             <tr>
               <th>Address</th>
@@ -35,16 +35,19 @@ export function FloatingAddresses() {
 }
 
 function Row({ address: { metadata, status } }: { address: FloatingAddress }) {
-  const users = (status?.users ?? []).map((user) => (user.namespace ? `${user.kind} ${user.namespace}/${user.name}` : user.kind));
+  const users = (status?.users ?? []).map((user) => (user.namespace ? `${user.kind} ${user.namespace}/${user.name}` : user.kind === "NAT" ? "NAT (source address)" : user.kind));
   const failed = status?.conditions?.find((condition) => condition.status !== "True");
   const move = status?.lastMove;
   return (
     <tr>
       <td className="mono">{metadata?.name}</td>
-      <td>{status?.pool}</td>
-      <td>{users.join(", ")}</td>
-      <td>{status?.nodes?.join(", ") ?? "none"}</td>
-      <td>{move ? `${moment(move.time)}, ${move.reason}${move.from ? ` (from ${move.from})` : ""}` : "never"}</td>
+      <td data-label="Pool">{status?.pool}</td>
+      <td data-label="Used by">{users.join(", ")}</td>
+      <td data-label="Owner">
+        {status?.nodes?.join(", ") ?? "none"}
+        {status?.home && <span className="quiet" title="The node that allocates this address’s NAT ports"> (home: {status.home})</span>}
+      </td>
+      <td data-label="Last move">{move ? `${moment(move.time)}, ${move.reason}${move.from ? ` (from ${move.from})` : ""}` : "never"}</td>
       <td>
         {failed ? (
           <>

@@ -28,9 +28,9 @@ export function Card({ title, actions, flush = false, children }: { title?: Reac
   );
 }
 
-export function Stat({ label, children, note }: { label: string; children: ReactNode; note?: ReactNode }) {
+export function Stat({ label, children, note, bad = false }: { label: string; children: ReactNode; note?: ReactNode; bad?: boolean }) {
   return (
-    <div className="stat">
+    <div className={bad ? "stat bad" : "stat"}>
       <div className="label">{label}</div>
       <div className="figure">{children}</div>
       {note !== undefined && <div className="note">{note}</div>}

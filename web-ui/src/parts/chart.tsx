@@ -87,17 +87,20 @@ export function Chart({ data, series, format, height = 180, binary = false, labe
 
   useEffect(() => chart.current?.setData(drawable(data) as uPlot.AlignedData), [data]);
 
-  return <div ref={place} role="img" aria-label={label} />;
+  return <div ref={place} role="img" aria-label={label} data-points={data[0]?.length} />;
 }
 
 /** A line of a few last values, small enough for a cell. */
-export function Spark({ values, label }: { values: number[]; label: string }) {
-  const width = 88;
-  const most = Math.max(1, ...values);
-  const points = values.map((value, index) => `${((index / Math.max(1, values.length - 1)) * width).toFixed(1)},${(20 - (value / most) * 18).toFixed(1)}`);
+export function Spark({ values, errors = [], width = 88, label }: { values: number[]; errors?: number[]; width?: number; label: string }) {
+  const line = (series: number[], colour: string) => {
+    const most = Math.max(1, ...series);
+    const points = series.map((value, index) => `${((index / Math.max(1, series.length - 1)) * width).toFixed(1)},${(20 - (value / most) * 18).toFixed(1)}`);
+    return points.length > 1 && <polyline points={points.join(" ")} fill="none" stroke={`var(--${colour})`} strokeWidth="1.600" strokeLinejoin="round" />;
+  };
   return (
     <svg width={width} height="22" role="img" aria-label={label} className="spark">
-      {points.length > 1 && <polyline points={points.join(" ")} fill="none" stroke="var(--accent)" strokeWidth="1.600" strokeLinejoin="round" />}
+      {line(values, "accent")}
+      {errors.some((value) => value > 0) && line(errors, "bad")}
     </svg>
   );
 }

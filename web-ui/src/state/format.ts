@@ -20,6 +20,17 @@ export const rate = (value: number | undefined): string => (value === undefined 
 const NUMBER = new Intl.NumberFormat("en-GB");
 export const count = (value: number | undefined): string => (value === undefined ? "–" : NUMBER.format(value));
 
+const SIGNIFICANT = new Intl.NumberFormat("en-GB", { maximumSignificantDigits: 3 });
+
+/** Events per second. */
+export const perSecond = (value: number | undefined): string => (value === undefined ? "–" : `${SIGNIFICANT.format(value)}/s`);
+
+export function latency(microseconds: number | undefined): string {
+  if (microseconds === undefined) return "–";
+  if (microseconds < 1000) return `${microseconds} µs`;
+  return microseconds < 999_500 ? `${SIGNIFICANT.format(microseconds / 1000)} ms` : `${SIGNIFICANT.format(microseconds / 1e6)} s`;
+}
+
 export function counted(value: number, one: string, many = `${one}s`): string {
   return `${count(value)} ${value === 1 ? one : many}`;
 }

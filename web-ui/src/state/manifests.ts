@@ -7,7 +7,14 @@ import { type DiffLine, diff, differs } from "./diff";
 
 /** Times that an object is replaced which the server changes meanwhile. */
 const TRIES = 5;
-const WRITER = { fieldManager: "guideway-dashboard", fieldValidation: "Strict" };
+
+/** Options of server-side apply. */
+export interface Writer {
+  fieldManager: string;
+  force: boolean;
+}
+
+const EDITOR: Writer = { fieldManager: "guideway-dashboard", force: true };
 
 export interface Part {
   key: string;
@@ -81,7 +88,7 @@ export async function openToEdit(resource: Resource, name: string, namespace: st
 
 const opened = (key: string, object: Thing): Opened => ({ key, text: readable(object), version: object.metadata?.resourceVersion });
 
-async function stored(part: Part, signal?: AbortSignal): Promise<Thing | undefined> {
+export async function stored(part: Part, signal?: AbortSignal): Promise<Thing | undefined> {
   try {
     return (await ask<Thing>(path(part.resource, part.name, part.namespace), signal ? { signal } : {})).body;
   } catch (error) {
@@ -109,16 +116,16 @@ interface Written {
  * to be edited comes after them and is replaced: what is applied leaves everything that others have set, so nothing could be
  * taken out of it.
  */
-async function write(parts: Part[], namespace: string, edited: Opened | undefined, trying?: AbortSignal): Promise<Written> {
+async function write(parts: Part[], namespace: string, edited: Opened | undefined, { fieldManager, force }: Writer, trying?: AbortSignal): Promise<Written> {
   const options: { signal?: AbortSignal } = trying ? { signal: trying } : {};
-  const query = { ...WRITER, ...(trying ? { dryRun: "All" } : {}) };
+  const query = { fieldManager, fieldValidation: "Strict", ...(trying ? { dryRun: "All" } : {}) };
   const whole = parts.find((part) => part.key === edited?.key);
   const before = whole && (await stored(whole, trying));
   const others = before ? parts.filter((part) => part !== whole) : parts;
   const objects = new Map<string, Thing>();
   const warnings: string[] = [];
   if (others.length > 0) {
-    const set = await applySet(others, namespace, { ...options, query: { ...query, force: true } });
+    const set = await applySet(others, namespace, { ...options, query: { ...query, force } });
     others.forEach((part, index) => objects.set(part.key, set.objects[index] ?? part.manifest));
     warnings.push(...set.warnings);
   }
@@ -194,10 +201,10 @@ export interface Attempt {
 }
 
 /** What would become of the parts. Fails if any of them would be refused. */
-export async function attempt(parts: Part[], namespace: string, edited: Opened | undefined, signal: AbortSignal): Promise<Attempt> {
+export async function attempt(parts: Part[], namespace: string, edited: Opened | undefined, signal: AbortSignal, writer = EDITOR): Promise<Attempt> {
   const before = new Map<string, Thing | undefined>();
   for (const part of parts) before.set(part.key, await stored(part, signal));
-  const { objects, warnings } = await write(parts, namespace, edited, signal);
+  const { objects, warnings } = await write(parts, namespace, edited, writer, signal);
   const all = parts.map((part): Tried => {
     const [was, becomes] = [before.get(part.key), objects.get(part.key)];
     const lines = diff(was ? readable(was) : "", becomes ? readable(becomes) : "");
@@ -207,8 +214,8 @@ export async function attempt(parts: Part[], namespace: string, edited: Opened |
 }
 
 /** Applies the parts. Gives the opened object as it is then, to be edited further. */
-export async function apply(parts: Part[], namespace: string, edited: Opened | undefined): Promise<Opened | undefined> {
-  const { objects } = await write(parts, namespace, edited);
+export async function apply(parts: Part[], namespace: string, edited: Opened | undefined, writer = EDITOR): Promise<Opened | undefined> {
+  const { objects } = await write(parts, namespace, edited, writer);
   const object = edited && objects.get(edited.key);
   return object ? opened(edited.key, object) : edited;
 }

@@ -1,5 +1,5 @@
 import { describe, expect, it } from "vitest";
-import { type Link, completed, folded, layout } from "./sankey";
+import { type Link, completed, folded, heightFor, layout, truncated } from "./sankey";
 
 const left: Link[] = [
   { from: "a", to: "web", value: 30 },
@@ -22,6 +22,18 @@ describe("the flow picture", () => {
     }
     const width = (value: number) => bands.find((band) => band.value === value)?.width ?? 0;
     expect(width(30) / width(10)).toBeCloseTo(3);
+  });
+
+  it("leaves a line of text between the blocks of a column, however many there are", () => {
+    const many: Link[] = Array.from({ length: 80 }, (_, index) => ({ from: "a", to: `listener-${index}`, value: index === 0 ? 1e9 : 1 }));
+    const height = heightFor(many, []);
+    const column = layout(many, [], height).blocks.filter((block) => block.column === 1);
+    column.forEach((block, index) => expect((column[index + 1]?.y ?? height + 18) - block.y - block.height).toBeGreaterThan(17.9));
+  });
+
+  it("shortens only the labels that do not fit", () => {
+    const measure = (text: string) => text.length;
+    expect([truncated("shop/web", 8, "start", measure), truncated("shop/web", 5, "start", measure), truncated("10.0.0.1:80", 6, "end", measure)]).toEqual(["shop/web", "shop…", "….1:80"]);
   });
 
   it("is empty where nothing passes", () => {

@@ -29,8 +29,26 @@ export interface Layout {
   bands: Band[];
 }
 
-const GAP = 10;
+/** A line of text fits between two blocks, so the labels of a column cannot overlap. */
+const GAP = 18;
 const LEAST = 3;
+/** Height that remains for the bands of the fullest column. */
+const BANDS = 240;
+
+/** The height that the fullest column needs. */
+export function heightFor(left: Link[], right: Link[]): number {
+  const columns = [left.map((link) => link.from), [...left.map((link) => link.to), ...right.map((link) => link.from)], right.map((link) => link.to)];
+  return BANDS + (GAP + LEAST) * Math.max(...columns.map((names) => unique(names).length));
+}
+
+/** Shortens a label with an ellipsis until `measure` says that it fits. */
+export function truncated(text: string, room: number, keep: "start" | "end", measure: (text: string) => number): string {
+  let label = text;
+  for (let length = text.length - 1; length > 0 && measure(label) > room; length -= 1) {
+    label = keep === "start" ? `${text.slice(0, length)}…` : `…${text.slice(-length)}`;
+  }
+  return label;
+}
 
 /** Keeps the greatest names of one side, and makes one of the others. */
 export function folded(links: Link[], side: "from" | "to", most: number, rest: (count: number) => string): Link[] {

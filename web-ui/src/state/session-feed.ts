@@ -24,7 +24,10 @@ export interface Row {
   why: string;
   sni: string;
   received: number;
-  sent: number;
+  /** Unknown with DirectReturn. */
+  sent: number | undefined;
+  /** Absent for a proxied session. */
+  forwarding?: string | undefined;
   /** Bytes a second: between the last two looks, or on average since it was accepted. Always the latter in the order of it, since
    * the server sorts by that. */
   rate: number;
@@ -86,7 +89,8 @@ export function toRow(session: Session, at: number): Row {
     why: status?.choice?.reason ?? "",
     sni: spec?.sni ?? "",
     received: status?.bytesFromClient ?? 0,
-    sent: status?.bytesFromEndpoint ?? 0,
+    sent: status?.bytesFromEndpoint,
+    forwarding: spec?.forwarding,
     rate: status?.bytesPerSecond ?? 0,
     age: status?.ageSeconds ?? 0,
     idle: status?.idleSeconds ?? 0,
@@ -98,7 +102,7 @@ export function toRow(session: Session, at: number): Row {
 export function measured(before: Row | undefined, after: Row): Row {
   const elapsed = before ? (after.at - before.at) / 1000 : 0;
   if (!before || elapsed < 0.5) return after;
-  const passed = after.received + after.sent - before.received - before.sent;
+  const passed = after.received + (after.sent ?? 0) - before.received - (before.sent ?? 0);
   return { ...after, rate: Math.max(0, Math.round(passed / elapsed)) };
 }
 

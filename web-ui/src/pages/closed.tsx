@@ -1,0 +1,159 @@
+// Recently closed sessions, with their close reasons.
+import { useQuery } from "@tanstack/react-query";
+import { useState } from "react";
+import { ask } from "../api/http";
+import { collection, resources } from "../api/resources";
+import type { ClosedSession, List } from "../api/types";
+import { Badge, Card, Empty, Fault, Loading, PageHead, Segments, Warnings } from "../parts/basics";
+import { Icon } from "../parts/icon";
+import { CLASSES, type ClosedFilter, TEXT_FILTERS, closedSelector } from "../state/closed-filter";
+import { bytes, count, duration, latency, moment } from "../state/format";
+import { useNamespace } from "../state/objects";
+import { replaceQuery, usePlace } from "../state/route";
+import { quoted, scope } from "../state/shell";
+
+const POLL_MS = 5_000;
+const FIRST_PAGE = 100;
+/** The API's largest page. */
+const LARGEST_PAGE = 1000;
+
+/** Linux's numbers for the usual reasons why connect(2) fails. */
+const ERRNO: Record<number, string> = { 99: "address not available", 101: "network unreachable", 110: "timed out", 111: "connection refused", 113: "host unreachable" };
+
+export function ClosedPage() {
+  const namespace = useNamespace();
+  const filter: ClosedFilter = Object.fromEntries(usePlace().query);
+  const fieldSelector = closedSelector(filter) || undefined;
+  const [limit, setLimit] = useState(FIRST_PAGE);
+  const [paused, setPaused] = useState(false);
+  const { data, error, isPending } = useQuery({
+    queryKey: ["closed", namespace, fieldSelector, limit],
+    refetchInterval: paused ? false : POLL_MS,
+    refetchOnWindowFocus: !paused,
+    queryFn: ({ signal }) => ask<List<ClosedSession>>(collection(resources.closedSession, namespace), { query: { fieldSelector, limit }, signal }),
+  });
+  return (
+    <>
+      <PageHead
+        title="Closed sessions"
+        lead="Newest first. Each node keeps a limited number in memory, so a counter can be higher than its list."
+        command={`kubectl get closedsessions ${scope(namespace)} -o wide${fieldSelector ? ` --field-selector ${quoted(fieldSelector)}` : ""}`}
+      >
+        <Segments label="Show" options={CLASSES} value={filter.show ?? ""} onChange={(show) => replaceQuery({ show })} />
+        <button type="button" className="button" onClick={() => setPaused(!paused)}>
+          <Icon name={paused ? "play" : "pause"} />
+          {paused ? "Resume" : "Pause"}
+        </button>
+      </PageHead>
+      <Filters filter={filter} />
+      <Fault error={error} what="Failed to load closed sessions." />
+      <Warnings texts={data?.warnings ?? []} />
+      {isPending && <Loading what="closed sessions" />}
+      {data && (
+        <Card flush>
+          {data.body.items.length === 0 ? <Empty title={fieldSelector ? "No matching sessions" : "No closed sessions"} /> : <Table sessions={data.body.items} />}
+          {data.body.metadata?.continue && (
+            <div className="more">
+              {limit < LARGEST_PAGE ? (
+                <button type="button" className="button" onClick={() => setLimit(LARGEST_PAGE)}>
+                  Show more
+                </button>
+              ) : (
+                <span className="quiet">These are the newest {count(data.body.items.length)}. Narrow the search to see older ones.</span>
+              )}
+            </div>
+          )}
+        </Card>
+      )}
+    </>
+  );
+}
+
+/** Applied on submit, because the API rejects a partly typed address. */
+function Filters({ filter }: { filter: ClosedFilter }) {
+  const submit = (form: FormData) => replaceQuery(Object.fromEntries(TEXT_FILTERS.map(({ key }) => [key, String(form.get(key) ?? "").trim()])));
+  return (
+    <form
+      className="filters compact"
+      onSubmit={(event) => {
+        event.preventDefault();
+        submit(new FormData(event.currentTarget));
+      }}
+    >
+      {TEXT_FILTERS.map(({ key, label, example }) => (
+        <label key={`${key} ${filter[key]}`} className="field small">
+          {label}
+          <input className="input" name={key} placeholder={`e.g. ${example}`} defaultValue={filter[key]} autoCapitalize="none" />
+        </label>
+      ))}
+      <button type="submit" className="button">
+        Search
+      </button>
+    </form>
+  );
+}
+
+function Table({ sessions }: { sessions: ClosedSession[] }) {
+  return (
+    <div className="table-box">
+      <table className="table cards dense" aria-label="Closed sessions">
+        <thead>
+          <tr>
+            <th>Ended</th>
+            <th>Close reason</th>
+            <th>Client</th>
+            <th>Route</th>
+            <th>Endpoint</th>
+            <th>Node</th>
+            <th className="num">Duration</th>
+            <th className="num">In</th>
+            <th className="num">Out</th>
+          </tr>
+        </thead>
+        <tbody>
+          {sessions.map((session) => (
+            <Row key={session.metadata?.name} session={session} />
+          ))}
+        </tbody>
+      </table>
+    </div>
+  );
+}
+
+function Row({ session: { spec, status } }: { session: ClosedSession }) {
+  const errno = status?.connectErrno;
+  const failed = (status?.failedEndpoints ?? []).filter((endpoint) => endpoint !== spec?.endpoint);
+  const milliseconds = status?.durationMilliseconds ?? 0;
+  return (
+    <tr>
+      <td className="nowrap">{moment(status?.closedAt)}</td>
+      <td>
+        <Badge tone={status?.error ? "bad" : status?.outcome === "Normal" ? "plain" : "warn"}>{status?.closeReason}</Badge>
+        {errno !== undefined && <div className="small quiet">connect: {ERRNO[errno] ?? `errno ${errno}`}</div>}
+      </td>
+      <td className="mono" data-label="Client">
+        {spec?.client}
+      </td>
+      <td data-label="Route">
+        {spec?.route ?? `none, at ${spec?.listener?.gateway}/${spec?.listener?.name}`} <span className="small quiet">{spec?.protocol}</span>
+        {spec?.sni && <div className="small quiet message">{spec.sni}</div>}
+      </td>
+      <td data-label="Endpoint">
+        <span className="mono">{spec?.endpoint ?? "none"}</span>
+        {failed.length > 0 && <div className="small quiet">failed at {failed.join(", ")}</div>}
+      </td>
+      <td className="nowrap" data-label="Node">
+        {spec?.node}
+      </td>
+      <td className="num" data-label="Duration">
+        {milliseconds < 1000 ? `${milliseconds} ms` : milliseconds < 60_000 ? latency(milliseconds * 1000) : duration(milliseconds / 1000)}
+      </td>
+      <td className="num" data-label="In">
+        {bytes(status?.bytesFromClient)}
+      </td>
+      <td className="num" data-label="Out">
+        {status?.bytesFromEndpoint === undefined ? "unknown" : bytes(status.bytesFromEndpoint)}
+      </td>
+    </tr>
+  );
+}

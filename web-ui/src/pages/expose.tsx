@@ -1,0 +1,126 @@
+// A form that exposes a service without YAML, like `guideway expose`.
+import { useMutation, useQuery } from "@tanstack/react-query";
+import { type ReactNode, useEffect, useId, useState } from "react";
+import { ApiError } from "../api/http";
+import { Card, Command, Fault, PageHead } from "../parts/basics";
+import { Preview } from "../parts/preview";
+import { say } from "../parts/toast";
+import { expose, previewExpose } from "../state/expose";
+import { CHECKS, type ExposeForm, defaultCheck, emptyForm, exposeCommand, validate } from "../state/expose-form";
+import { useNamespace } from "../state/objects";
+import { go } from "../state/route";
+
+const DEBOUNCE_MS = 500;
+
+const isValid = (form: ExposeForm): boolean => Object.keys(validate(form)).length === 0;
+
+export function ExposePage() {
+  const [form, setForm] = useState(emptyForm(useNamespace() ?? "default"));
+  const [settled, setSettled] = useState(form);
+  const [force, setForce] = useState(false);
+  useEffect(() => {
+    const timer = setTimeout(() => setSettled(form), DEBOUNCE_MS);
+    return () => clearTimeout(timer);
+  }, [form]);
+  const id = ["expose", settled, force];
+  const tried = useQuery({ queryKey: id, enabled: isValid(settled), gcTime: 0, retry: false, queryFn: ({ signal }) => previewExpose(settled, force, signal) });
+  const write = useMutation({
+    mutationFn: () => expose(settled, force),
+    onSuccess: () => say(`${settled.namespace}/${settled.name} exposed`),
+  });
+  const change = (fields: Partial<ExposeForm>) => {
+    setForm({ ...form, ...fields });
+    setForce(false);
+    if (write.isError) write.reset();
+  };
+  const ready = settled === form && tried.isSuccess && tried.data.all.some((one) => one.is !== "same");
+  const hasConflict = tried.error instanceof ApiError && tried.error.code === 409;
+  return (
+    <>
+      <PageHead title="Expose a service" lead="Creates a Backend, a Gateway and a route in one change. To update a service, enter its name and all its settings again." />
+      <div className="grid-2">
+        <Card title="Service">
+          <Fields form={form} settled={settled} change={change} />
+        </Card>
+        <Card
+          title="Dry run"
+          actions={
+            <button type="button" className="button primary" disabled={!ready || write.isPending} onClick={() => write.mutate(undefined, { onSuccess: () => go(["routes"]) })}>
+              {write.isPending ? "Applying…" : "Expose"}
+            </button>
+          }
+        >
+          <div className="stack">
+            {!isValid(settled) && <p className="quiet">The preview appears once the form is complete.</p>}
+            <Fault error={tried.error} what="Dry run failed." />
+            {write.error?.message !== tried.error?.message && <Fault error={write.error} what="Failed to expose the service." />}
+            {(hasConflict || force) && (
+              <label className="row">
+                <input type="checkbox" checked={force} onChange={(event) => setForce(event.target.checked)} />
+                Overwrite fields that were changed by other means
+              </label>
+            )}
+            {tried.isSuccess && <Preview attempt={tried.data} id={id} />}
+            {tried.isFetching && <span className="quiet pulse">Validating…</span>}
+            {isValid(settled) && <Command text={exposeCommand(settled, force)} />}
+          </div>
+        </Card>
+      </div>
+    </>
+  );
+}
+
+interface Control {
+  id: string;
+  className: string;
+  value: string;
+  onChange: (event: { target: { value: string } }) => void;
+}
+
+function Fields({ form, settled, change }: { form: ExposeForm; settled: ExposeForm; change: (fields: Partial<ExposeForm>) => void }) {
+  const prefix = useId();
+  const errors = validate(settled);
+  const field = (key: keyof ExposeForm, label: string, hint: string, render: (control: Control) => ReactNode = (control) => <input {...control} autoCapitalize="none" spellCheck={false} />) => {
+    // An empty field shows its hint, which says whether it is required.
+    const error = settled[key] === "" ? undefined : errors[key];
+    const id = `${prefix}-${key}`;
+    const control = { id, className: error ? "input bad" : "input", value: form[key], "aria-invalid": Boolean(error), "aria-describedby": `${id}-hint` };
+    return (
+      <div className="form-field">
+        <label htmlFor={id}>{label}</label>
+        {render({ ...control, onChange: (event) => change({ [key]: event.target.value }) })}
+        <span id={`${id}-hint`} className={error ? "small invalid" : "small quiet"}>
+          {error ?? hint}
+        </span>
+      </div>
+    );
+  };
+  const select = (options: [value: string, text: string][]) => (control: Control) => (
+    <select {...control}>
+      {options.map(([value, text]) => (
+        <option key={value} value={value}>
+          {text}
+        </option>
+      ))}
+    </select>
+  );
+  return (
+    <div className="stack">
+      <div className="filters">
+        {field("name", "Name", "Required. Names all the objects.")}
+        {field("namespace", "Namespace", "Required. It must exist.")}
+        {field("protocol", "Protocol", "TLS services can share a port.", select([["TCP", "TCP"], ["UDP", "UDP"], ["TLS", "TLS passthrough"]]))}
+        {field("port", "Port", "Required. Where clients connect.", (control) => <input {...control} inputMode="numeric" />)}
+      </div>
+      {form.protocol === "TLS" && field("hostnames", "Server names", "Required. SNI hostnames, separated by spaces.")}
+      {field("endpoints", "Endpoints", "Required. One HOST:PORT per line, by IP address or DNS name.", (control) => <textarea {...control} rows={4} autoCapitalize="none" spellCheck={false} />)}
+      {field("addresses", "Addresses", "IP addresses or names of IPAddressPools. Default: a free address of a pool with autoAssign, or else the nodes’ own.")}
+      <div className="filters">
+        {field("check", "Health check", "How failed endpoints are detected.", select([["", `default (${defaultCheck(form)})`], ...CHECKS.map((type): [string, string] => [type, type])]))}
+        {form.check === "HTTP" && field("path", "Path", "The path to request, such as /healthz.")}
+        {form.check === "DNS" && field("zone", "Zone", "The name to query, such as example.com.")}
+        {field("forwarding", "Forwarding", "NAT and DirectReturn forward in the kernel.", select([["", "default (Proxy)"], ["NAT", "NAT"], ["DirectReturn", "DirectReturn"]]))}
+      </div>
+    </div>
+  );
+}

@@ -1,0 +1,16 @@
+// Opens an object in the YAML editor, if the user may update it.
+import type { Resource } from "../api/resources";
+import type { Thing } from "../api/types";
+import { useMay } from "../state/rights";
+import { formatPlace } from "../state/route";
+
+export function EditLink({ thing, resource }: { thing: Thing; resource: Resource }) {
+  const { name, namespace } = thing.metadata ?? {};
+  const may = useMay("update", resource, namespace);
+  if (!may) return null;
+  return (
+    <a className="button quiet tiny" href={formatPlace(["apply"], { kind: resource.kind, namespace, name })}>
+      Edit
+    </a>
+  );
+}

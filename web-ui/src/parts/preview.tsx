@@ -1,0 +1,46 @@
+// The result of a dry run: each object's diff, the changes to Maglev tables, and the impact on sessions.
+import { useQuery } from "@tanstack/react-query";
+import type { Attempt } from "../state/manifests";
+import { tableChanges } from "../state/table-changes";
+import { Badge, Fault } from "./basics";
+import { BeforeAfter } from "./before-after";
+import { Delete } from "./delete";
+import { Blast } from "./dialog";
+import { Difference } from "./difference";
+
+/** `id` identifies the dry run. With `onDeleted`, objects that exist can be deleted. */
+export function Preview({ attempt, id, onDeleted }: { attempt: Attempt; id: unknown[]; onDeleted?: () => void }) {
+  const changes = attempt.all.filter((one) => one.is !== "same");
+  const tables = useQuery({
+    queryKey: ["try-tables", ...id],
+    enabled: changes.length > 0,
+    gcTime: 0,
+    retry: false,
+    queryFn: ({ signal }) => tableChanges(changes, signal),
+  });
+  return (
+    <>
+      {attempt.all.map((one) => (
+        <div key={one.part.key} className="stack tight">
+          <div className="row">
+            <strong className="grow">{one.part.key}</strong>
+            <Badge tone={one.is === "same" ? "plain" : one.is === "new" ? "good" : "info"}>{one.is}</Badge>
+            {onDeleted && one.is !== "new" && <Delete resource={one.part.resource} name={one.part.name} namespace={one.part.namespace} onDeleted={onDeleted} />}
+          </div>
+          {one.is !== "same" && <Difference lines={one.lines} />}
+          {tables.data?.get(one.part.key)?.map((pool) => (
+            <section key={pool.pool} className="stack tight" aria-label={`Table of ${pool.route}`}>
+              <h3>
+                Table of {pool.route}
+                {changes.length > 1 && ", if only this object is applied"}
+              </h3>
+              <BeforeAfter pool={pool} />
+            </section>
+          ))}
+        </div>
+      ))}
+      {changes.length > 0 && <Blast warnings={attempt.warnings} pending={false} quiet="No impact on active sessions." />}
+      <Fault error={tables.error} what="Failed to preview the table changes." />
+    </>
+  );
+}

@@ -1,0 +1,116 @@
+// The traffic overview of the front page: current rates, routes with problems first, and history.
+import { type ReactNode, useMemo, useState } from "react";
+import { count, counted, perSecond, rate, share } from "../state/format";
+import { useNamespace } from "../state/objects";
+import { useRouteStats, useTotals } from "../state/stats";
+import { chartData, groupByRoute, problemsFirst, severity } from "../state/stats-table";
+import { Card, Empty, Fault, Segments, Stat, Warnings } from "./basics";
+import { Chart } from "./chart";
+import { COLUMNS, StatsTable } from "./stats-table";
+
+/** Routes on the front page; more of them if they have problems. */
+const MIN_ROUTES = 5;
+const MAX_ROUTES = 20;
+
+const ROUTE_COLUMNS = COLUMNS.filter(({ id }) => ["name", "state", "trend", "active", "rate", "errors", "connectFailures", "p99"].includes(id));
+
+const RANGES = [
+  { value: "10m", text: "10 min" },
+  { value: "1h", text: "1 h" },
+  { value: "24h", text: "24 h" },
+] as const;
+
+const DEFAULT_RANGE = "1h";
+
+/** The tiles, after those in `children`. */
+export function TrafficTiles({ children }: { children: ReactNode }) {
+  const namespace = useNamespace();
+  const totals = useTotals(namespace, DEFAULT_RANGE);
+  const routes = useRouteStats(namespace, false).data?.items;
+  const problems = routes?.filter((route) => severity(route) > 0).length;
+  const total = totals.data?.items[0]?.status?.total;
+  const { sessions = 0, errors = 0, bytesFromClient = 0, bytesFromEndpoint = 0 } = total?.rates ?? {};
+  const within = namespace ? `in ${namespace}` : "in all namespaces";
+  return (
+    <>
+      <Fault error={totals.error} what="Failed to load traffic statistics." />
+      <Warnings texts={totals.data?.warnings ?? []} />
+      <div className="stats">
+        {children}
+        <Stat label="Routes with problems" bad={Boolean(problems)} note={routes && `of ${counted(routes.length, "route")}`}>
+          {count(problems)}
+        </Stat>
+        <Stat label="Error rate" bad={errors > 0} note={<a href="#/closed?show=errors">{errors > 0 && sessions >= errors ? `${share(errors, sessions)} of new sessions` : "recent errors"}</a>}>
+          {perSecond(total && errors)}
+        </Stat>
+        <Stat label="Connection rate" note={within}>
+          {perSecond(total && sessions)}
+        </Stat>
+        <Stat label="Throughput" note={total && `${rate(bytesFromClient)} in, ${rate(bytesFromEndpoint)} out`}>
+          {rate(total && bytesFromClient + bytesFromEndpoint)}
+        </Stat>
+        <Stat label="Active sessions" note={within}>
+          {count(total?.activeSessions)}
+        </Stat>
+      </div>
+    </>
+  );
+}
+
+export function RouteProblems() {
+  const { data, error } = useRouteStats(useNamespace(), false);
+  const routes = useMemo(() => groupByRoute(data?.items ?? [], problemsFirst), [data]);
+  const problems = routes.filter(({ route }) => severity(route) > 0).length;
+  const shown = routes.slice(0, Math.min(MAX_ROUTES, Math.max(MIN_ROUTES, problems)));
+  return (
+    <Card title="Routes, problems first" flush actions={<a href="#/statistics">{shown.length < routes.length ? `all ${count(routes.length)} routes` : "all statistics"}</a>}>
+      <Fault error={error} what="Failed to load the routes’ statistics." />
+      {data && routes.length === 0 && <Empty title="No routes" command="guideway expose db --port 5432 --to 10.0.0.11:5432" />}
+      {shown.length > 0 && <StatsTable label="Routes" routes={shown} columns={ROUTE_COLUMNS} />}
+    </Card>
+  );
+}
+
+export function TrafficCharts() {
+  const [range, setRange] = useState<(typeof RANGES)[number]["value"]>(DEFAULT_RANGE);
+  const { data, error } = useTotals(useNamespace(), range);
+  const history = data?.items[0]?.status?.history;
+  const charts = useMemo(
+    () => ({
+      errors: chartData(history, ["errors"]),
+      sessions: chartData(history, ["sessions"]),
+      bytes: chartData(history, ["bytesFromClient", "bytesFromEndpoint"]),
+      active: chartData(history, ["activeSessions"]),
+    }),
+    [history],
+  );
+  return (
+    <Card title="Traffic" actions={<Segments label="Time range" options={RANGES} value={range} onChange={setRange} />}>
+      {/* The tiles report a failure of the default range. */}
+      {range !== DEFAULT_RANGE && <Fault error={error} what="Failed to load the history." />}
+      <div className="grid-2">
+        <Titled title="Error rate">
+          <Chart label="Error rate" data={charts.errors} format={perSecond} height={130} series={[{ label: "errors", colour: 6 }]} />
+        </Titled>
+        <Titled title="Connection rate">
+          <Chart label="Connection rate" data={charts.sessions} format={perSecond} height={130} series={[{ label: "new sessions", colour: 1 }]} />
+        </Titled>
+        <Titled title="Throughput">
+          <Chart label="Throughput" data={charts.bytes} binary format={rate} height={130} series={[{ label: "from clients", colour: 1 }, { label: "from endpoints", colour: 2 }]} />
+        </Titled>
+        <Titled title="Active sessions">
+          <Chart label="Active sessions" data={charts.active} format={count} height={130} series={[{ label: "sessions", colour: 3 }]} />
+        </Titled>
+      </div>
+    </Card>
+  );
+}
+
+function Titled({ title, children }: { title: string; children: ReactNode }) {
+  return (
+    <div>
+      <h3>{title}</h3>
+      {children}
+    </div>
+  );
+}

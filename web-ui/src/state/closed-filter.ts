@@ -1,0 +1,29 @@
+// The filter of the Closed sessions page. Its keys are parameters of the page's URL.
+
+export const TEXT_FILTERS = [
+  { key: "client", label: "Client", field: "spec.client", example: "10.0.0.0/8" },
+  { key: "route", label: "Route", field: "spec.route", example: "shop/web" },
+  { key: "endpoint", label: "Last endpoint", field: "spec.endpoint", example: "10.0.0.11:5432" },
+  { key: "failed", label: "Failed endpoint", field: "status.failedEndpoints", example: "10.0.0.11:5432" },
+  { key: "reason", label: "Close reason", field: "status.closeReason", example: "connect_failed" },
+  { key: "protocol", label: "Protocol", field: "spec.protocol", example: "TCP or UDP" },
+] as const;
+
+export const CLASSES = [
+  { value: "", text: "all", term: "" },
+  { value: "errors", text: "errors", term: "status.error=true" },
+  { value: "connectFailed", text: "failed connects", term: "status.connectFailed=true" },
+  { value: "denied", text: "denied", term: "status.outcome=Denied" },
+  { value: "timeouts", text: "timeouts", term: "status.outcome=Timeout" },
+  { value: "resets", text: "resets", term: "status.outcome=Reset" },
+] as const;
+
+export type ClosedFilter = { [Key in (typeof TEXT_FILTERS)[number]["key"] | "show"]?: string | undefined };
+
+export function closedSelector(filter: ClosedFilter): string {
+  const terms = TEXT_FILTERS.map(({ key, field }) => {
+    const value = filter[key]?.trim();
+    return value && `${field}=${value.replace(/[\\,=]/g, "\\$&")}`;
+  });
+  return [...terms, CLASSES.find(({ value }) => value === filter.show)?.term].filter(Boolean).join(",");
+}
