@@ -59,6 +59,8 @@ pub(crate) enum Computed {
     EndpointHealth,
     /// Traffic statistics of listeners, routes and endpoints.
     TrafficStats,
+    /// Names and expiry of the certificates in TLS Secrets.
+    Certificate,
     /// Sessions that ended recently.
     ClosedSession,
     /// Where one client would go.
@@ -151,7 +153,7 @@ const fn access(
 
 const AUTHORIZATION: &str = "authorization.k8s.io";
 
-const COMPUTED: [Resource; 21] = [
+const COMPUTED: [Resource; 22] = [
     Resource {
         group: "apiextensions.k8s.io",
         version: "v1",
@@ -187,6 +189,7 @@ const COMPUTED: [Resource; 21] = [
         &[],
     ),
     computed(Computed::Pool, "Pool", "pools", "pool", &[]),
+    computed(Computed::Certificate, "Certificate", "certificates", "certificate", &[]),
     computed(
         Computed::TrafficStats,
         "TrafficStats",
@@ -329,6 +332,7 @@ impl Resource {
             }
             Source::Computed(Computed::Pin | Computed::CustomResourceDefinition) => READ_VERBS,
             Source::Computed(Computed::SessionGroup) => GROUP_VERBS,
+            Source::Computed(Computed::Certificate) => READ_VERBS,
             Source::Computed(Computed::TrafficStats | Computed::ClosedSession) => READ_VERBS,
             Source::Computed(Computed::AuditRecord) => LIST_VERBS,
             Source::Computed(Computed::Revision) => READ_VERBS,

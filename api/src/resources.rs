@@ -2,6 +2,7 @@
 
 mod access_reviews;
 mod audit_records;
+mod certificates;
 mod change_sets;
 mod closed_sessions;
 pub(crate) mod computed;

@@ -5,6 +5,7 @@
 mod addresses;
 mod age;
 mod cells;
+mod certificates;
 mod health;
 mod kinds;
 mod kubernetes;

@@ -19,7 +19,7 @@ use crate::http::shutdown::ShutdownSignal;
 use crate::http::status::Status;
 use crate::request::target::Target;
 use crate::resources::{
-    access_reviews, audit_records, change_sets, closed_sessions, custom_resources, endpoint_health, events, nodes,
+    access_reviews, audit_records, certificates, change_sets, closed_sessions, custom_resources, endpoint_health, events, nodes,
     pins, pools, reviews, revisions, rollbacks, sessions, traffic_stats,
 };
 use crate::rest::delete::DeleteOptions;
@@ -61,6 +61,7 @@ async fn find(server: &Server, target: &Target, source: Computed, parameters: &P
         Computed::Event => events::find(server, target, parameters).await,
         Computed::Pool => pools::find(server, target, parameters).await,
         Computed::TrafficStats => traffic_stats::find(server, target, parameters).await,
+        Computed::Certificate => certificates::find(server, target, parameters).await,
         Computed::ClosedSession => closed_sessions::find(server, target, parameters).await,
         Computed::SessionGroup => sessions::groups::find(server, target, parameters).await,
         Computed::EndpointHealth => endpoint_health::find(server, target, parameters).await,
@@ -101,6 +102,7 @@ pub(crate) async fn handle(
         (Computed::Pool, Verb::Get) => pools::get(server, target, parameters).await,
         (Computed::EndpointHealth, Verb::Get) => endpoint_health::get(server, target, parameters).await,
         (Computed::TrafficStats, Verb::Get) => traffic_stats::get(server, target, parameters).await,
+        (Computed::Certificate, Verb::Get) => certificates::get(server, target, parameters).await,
         (Computed::ClosedSession, Verb::Get) => closed_sessions::get(server, target).await,
         (Computed::Session, Verb::Get) => sessions::get(server, target).await,
         (Computed::Session, Verb::List) => sessions::list(server, target, parameters).await,

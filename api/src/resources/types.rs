@@ -4,6 +4,7 @@
 //! `metadata`. Reviews and change sets have no body type, because their response is the request with a `status` added.
 
 pub(crate) mod access;
+pub(crate) mod certificate;
 pub(crate) mod change_set;
 pub(crate) mod closed_session;
 pub(crate) mod custom_resource;

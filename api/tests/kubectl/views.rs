@@ -148,6 +148,7 @@ async fn every_kind_is_listed_explained_and_has_a_table() {
         "pins.guideway.dev",
         "sessiongroups.guideway.dev",
         "pools.guideway.dev",
+        "certificates.guideway.dev",
         "trafficstats.guideway.dev",
         "closedsessions.guideway.dev",
         "endpointhealths.guideway.dev",

@@ -94,6 +94,7 @@ async fn resources_list_only_what_works() {
         ("sessiongroups", json!(["list", "watch"])),
         ("poolreviews", json!(["create"])),
         ("trafficstats", json!(["get", "list"])),
+        ("certificates", json!(["get", "list"])),
         ("closedsessions", json!(["get", "list"])),
         ("endpointhealths", json!(["get", "list", "watch"])),
         (

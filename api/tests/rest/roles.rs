@@ -64,6 +64,7 @@ const ROWS: &[Row] = &[
     row("sessiongroups.guideway.dev", "caevo", ""),
     row("pools.guideway.dev", "caevo", ""),
     row("trafficstats.guideway.dev", "caevo", ""),
+    row("certificates.guideway.dev", "caevo", ""),
     row("closedsessions.guideway.dev", "caevo", ""),
     row("endpointhealths.guideway.dev", "caevo", ""),
     row("routereviews.guideway.dev", "", "caevo"),

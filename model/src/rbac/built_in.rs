@@ -72,7 +72,7 @@ pub fn rules_of(name: &str, level: u32) -> Vec<PolicyRule> {
                 rules.push(rule(
                     &["get", "list"],
                     &[OWN_GROUP],
-                    &["closedsessions", "trafficstats"],
+                    &["certificates", "closedsessions", "trafficstats"],
                 ));
             }
             if level >= State::KUBERNETES_SOURCES {

@@ -12,7 +12,7 @@ use crate::rbac::built_in::{MONITORING_ROLE, rules_of};
 use crate::resource::ClusterRole;
 
 impl State {
-    /// The level that introduced TrafficStats and ClosedSession in the role `view`, and the role `system:monitoring`.
+    /// The level that introduced TrafficStats, ClosedSession and Certificate in the role `view`, and the role `system:monitoring`.
     pub const MONITORING: u32 = 7;
 
     /// Adds the role at the level that has it. A ClusterRole of that name that a user created earlier stays as it is.

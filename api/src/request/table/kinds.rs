@@ -42,6 +42,7 @@ pub(super) fn columns(resource: &Resource) -> &'static [Column] {
         ("guideway.dev", "SessionGroup") => live::SESSION_GROUP,
         ("guideway.dev", "Pool") => live::POOL,
         ("guideway.dev", "TrafficStats") => super::traffic::TRAFFIC_STATS,
+        ("guideway.dev", "Certificate") => super::certificates::CERTIFICATE,
         ("guideway.dev", "ClosedSession") => super::traffic::CLOSED_SESSION,
         ("guideway.dev", "ClientTrafficPolicy" | "BackendTrafficPolicy") => POLICY,
         _ => PLAIN,
