@@ -9,6 +9,23 @@ target=${CARGO_TARGET_DIR:-target}
 peers=${PEERS:-direct,haproxy,haproxy-splice,nginx,guideway,guideway-epoll}${BASELINE:+,guideway=$BASELINE}
 out=${OUT:-$target/bench}
 
+# The figures of bench.py, and the two that have programs of their own.
+loopback='' forwarding='' packet_cost=''
+IFS=, read -ra figures <<<"${FIGURES:-all}"
+for figure in "${figures[@]}"; do
+  case $figure in
+    forwarding) forwarding=yes ;;
+    packet_cost) packet_cost=yes ;;
+    all)
+      loopback=all forwarding=yes
+      # It measures the source tree, which a given binary may not match.
+      [[ -n ${GUIDEWAY_BIN:-} ]] || packet_cost=yes
+      ;;
+    *) loopback+=${loopback:+,}$figure ;;
+  esac
+done
+[[ -n $loopback ]] || peers=
+
 have() { command -v "$1" >/dev/null; }
 # Whether a peer's name starts with $1.
 wanted() { [[ ,$peers == *,"$1"* ]]; }
@@ -19,7 +36,8 @@ install_packages() {
   have python3 || packages+=(python3)
   have ip || packages+=(iproute2)
   have openssl || packages+=(openssl)
-  if wanted haproxy && ! have haproxy; then packages+=(haproxy); fi
+  if { wanted haproxy || [[ -n $forwarding ]]; } && ! have haproxy; then packages+=(haproxy); fi
+  if [[ -n $forwarding ]] && ! have nft; then packages+=(nftables); fi
   if wanted nginx && [[ ! -e /usr/lib/nginx/modules/ngx_stream_module.so ]]; then packages+=(nginx libnginx-mod-stream); fi
   if needs_sozu && ! have protoc; then packages+=(protobuf-compiler); fi
   [[ ${#packages[@]} -gt 0 ]] || return 0
@@ -36,8 +54,11 @@ build() {
   if needs_sozu; then
     cargo install sozu --version 2.3.3 --locked --root "$target/bench"
   fi
-  if wanted guideway && [[ -z ${GUIDEWAY_BIN:-} ]]; then
+  if { wanted guideway || [[ -n $forwarding ]]; } && [[ -z ${GUIDEWAY_BIN:-} ]]; then
     cargo build --release --locked --package guideway-node
+  fi
+  if [[ -n $packet_cost ]]; then
+    cargo build --release --locked --package guideway-forwarding --example packet_cost
   fi
 }
 
@@ -53,12 +74,22 @@ build >&2
 GUIDEWAY_BIN=$(realpath --canonicalize-missing "${GUIDEWAY_BIN:-$target/release/guideway}")
 export GUIDEWAY_BIN
 mkdir -p "$out"
-rm -f "$out/results.json"
+rm -f "$out/results.json" "$out/forwarding.json"
+: >"$out/results.md"
 code=0
-bench/bench.py "${FIGURES:-all}" --peers "$peers" --runs "${RUNS:-3}" --secs "${SECS:-0}" --out "$out/results.json" \
-  >"$out/results.md" || code=$?
+if [[ -n $loopback ]]; then
+  bench/bench.py "$loopback" --peers "$peers" --runs "${RUNS:-3}" --secs "${SECS:-0}" --out "$out/results.json" \
+    >>"$out/results.md" || code=$?
+fi
 if [[ -e $out/results.json ]]; then
-  { printf '\n## Ratios\n\n' && bench/ratios.py "$out/results.json"; } >>"$out/results.md"
+  { printf '\n## Ratios\n\n' && bench/ratios.py "$out/results.json" && echo; } >>"$out/results.md"
+fi
+if [[ -n $forwarding ]]; then
+  bench/forwarding.py --runs "${RUNS:-5}" --secs "${SECS:-1}" --out "$out/forwarding.json" >>"$out/results.md" || code=$?
+fi
+if [[ -n $packet_cost ]]; then
+  printf '\n## Cost per packet and flow\n\n' >>"$out/results.md"
+  cargo run --quiet --release --locked --package guideway-forwarding --example packet_cost >>"$out/results.md" || code=$?
 fi
 cat "$out/results.md"
 [[ ! -s $out/results.md ]] || echo "wrote $out/results.md" >&2
