@@ -7,7 +7,8 @@
 //! | oracle | promise |
 //! |---|---|
 //! | [`oracle::flows`] | a UDP flow stays with its endpoint while that is in the set, through any node |
-//! | [`oracle::sessions`] | a TCP session lives as long as its node's process |
+//! | [`oracle::sessions`] | a proxied TCP session lives as long as its node's process |
+//! | `oracle::forwarded` | no forwarded TCP connection is lost |
 //! | [`oracle::writes`] | what was acknowledged is there, once, and no read that began later misses it |
 //! | [`oracle::objects`] | the answers about an object are those of a single machine |
 //! | [`oracle::state`] | nodes that have applied as much have the same state, to the byte |

@@ -4,7 +4,7 @@
 //! `make chaos` runs other seeds, for longer. The last line of a run is a public interface. Needs root, which makes network
 //! namespaces, and the tools: ip, nft. A C compiler makes what stands between a node and its disk and clock.
 
-use guideway_chaos_tests::chaos::{self, Control, Fault, Length, Load, Report, Verdict, Wanted};
+use guideway_chaos_tests::chaos::{self, Control, Fault, Length, Load, Report, Schedule, Verdict, Wanted};
 use guideway_chaos_tests::cluster::FaultyPart;
 use serde_json::Value;
 
@@ -17,11 +17,14 @@ const STEPS: usize = 6;
 /// nothing finds out takes them all.
 const STEPS_OF_CONTROLS: usize = 60;
 
+const ALL_FORWARDED_SURVIVED: &str = "figure: 100 of 100 forwarded connections survived";
+
 #[test]
 fn nothing_is_moved_lost_or_cut() {
     let (report, journal) = run(SEED, STEPS, None);
     assert_eq!(report.verdict, Verdict::Ok, "{report}\n{journal}");
     assert_eq!((report.moved, report.lost_writes), (0, 0), "{report}\n{journal}");
+    assert!(journal.contains(ALL_FORWARDED_SURVIVED), "{report}\n{journal}");
     let line: Value = serde_json::from_str(&report.to_string()).expect("one JSON object");
     let keys: Vec<&str> = line
         .as_object()
@@ -61,6 +64,29 @@ fn nothing_is_lost_with_power_space_or_the_time() {
     let (report, journal) = run_with(SEED_OF_MACHINES, STEPS_OF_MACHINES, None, &OF_MACHINES);
     assert_eq!(report.verdict, Verdict::Ok, "{report}\n{journal}");
     assert_eq!(report.faults.len(), OF_MACHINES.len(), "{report}\n{journal}");
+}
+
+/// Afterwards no node has the flow table in which the connections were opened.
+#[test]
+fn forwarded_connections_survive_a_rolling_restart() {
+    const FAULTS: &[Fault] = &[Fault::Rolling];
+    let has_change_and_fault = |seed: &u64| {
+        let first = Schedule::new(*seed, FAULTS).next();
+        first.is_some_and(|step| step.change.is_some() && step.fault.is_some())
+    };
+    let seed = (1..100).find(has_change_and_fault).expect("most steps have both");
+    let (report, journal) = run_with(seed, 1, None, FAULTS);
+    // One step is too few to require `ok`: a busy machine may disturb its UDP flows, which makes the verdict `unknown`.
+    assert_ne!(report.verdict, Verdict::Violated, "{report}\n{journal}");
+    assert!(journal.contains(ALL_FORWARDED_SURVIVED), "{report}\n{journal}");
+}
+
+#[test]
+fn forwarded_connections_are_lost_without_replication() {
+    let control = Some(Control::Part(FaultyPart::ReplicationOff));
+    let (report, journal) = run_with(SEED, STEPS_OF_CONTROLS, control, &[Fault::Kill]);
+    assert_found(&report, &journal, "forwarded connections were lost");
+    assert!(report.moved > 0, "{report}\n{journal}");
 }
 
 #[test]

@@ -3,6 +3,7 @@
 pub mod arrivals;
 pub mod bounds;
 pub mod flows;
+pub(super) mod forwarded;
 pub mod objects;
 pub(super) mod owners;
 pub mod reasons;

@@ -16,8 +16,8 @@ pub struct Report {
     pub faults: BTreeMap<&'static str, u64>,
     /// UDP flows, TCP sessions that are held, and connections that came and went.
     pub sessions: u64,
-    /// Flows that met another endpoint although theirs was in the set, and sessions and connections that were cut although their node
-    /// lived.
+    /// Flows that met another endpoint although theirs was in the set, proxied connections that were cut although their node lived, and
+    /// forwarded connections that were lost.
     pub moved: u64,
     /// Acknowledged writes that are not there.
     pub lost_writes: u64,

@@ -130,6 +130,7 @@ impl Found {
                 FaultyPart::OwnClock | FaultyPart::StaleReads | FaultyPart::EveryNodeOwns | FaultyPart::NoNodeOwns,
             ) => !self.broken.is_empty(),
             Control::Part(FaultyPart::ClosedForChanges) => arrivals.lost > 0,
+            Control::Part(FaultyPart::ReplicationOff) => self.forwarded_lost > 0,
             // Seen when all sessions have ended.
             Control::Part(FaultyPart::DescriptorsKept) => false,
         }
@@ -177,7 +178,7 @@ fn tell(journal: &mut dyn Write, found: &Found, writes: &Writes, (arrivals, last
 fn sum_up(wanted: &Wanted, stage: Stage<'_>, writes: &Writes, (arrivals, lasted): (&Arrivals, Duration)) -> Report {
     let held = u64::try_from(stage.sessions()).expect("fits");
     let found = stage.found;
-    let moved = found.flows.moved + found.cut + arrivals.lost;
+    let moved = found.flows.moved + found.cut + found.forwarded_lost + arrivals.lost;
     let is_broken = !found.broken.is_empty()
         || moved > 0
         || found.reasons.without_cause > 0

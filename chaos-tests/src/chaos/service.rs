@@ -8,7 +8,7 @@ use super::schedule::ENDPOINTS;
 use crate::{Cluster, EndpointApart, manifest};
 
 /// Name of its Gateway, TCPRoute and Backend.
-const NAME: &str = "held";
+pub(super) const NAME: &str = "held";
 
 #[derive(Debug)]
 pub(super) struct Service {

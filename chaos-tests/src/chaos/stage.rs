@@ -13,6 +13,7 @@ use super::losses::Losses;
 use super::newcomers::Newcomers;
 use super::oracle::bounds::{self, Bounds};
 use super::oracle::flows::Flows;
+use super::oracle::forwarded::{self, Forwarded};
 use super::oracle::reasons::Reasons;
 use super::oracle::sessions::Relayed;
 use super::oracle::{owners, state};
@@ -38,6 +39,9 @@ const FLOWS_OF_ONE_NODE: usize = 8000;
 /// What is wrong on purpose stays wrong.
 const SOON: Duration = Duration::from_secs(5);
 
+/// How long the control without replication waits for forwarded connections: several TCP retransmissions after a failover.
+const UNREPLICATED_PATIENCE: Duration = Duration::from_secs(10);
+
 /// Everything that is under way.
 pub(super) struct Stage<'a> {
     wanted: &'a Wanted,
@@ -48,6 +52,7 @@ pub(super) struct Stage<'a> {
     /// Where each node takes TCP sessions.
     listeners: Vec<SocketAddr>,
     relayed: Vec<Relayed>,
+    forwarded: Forwarded,
     bounds: Bounds,
     losses: Losses,
     /// When every flow was last asked.
@@ -64,6 +69,8 @@ pub(super) struct Found {
     pub(super) reasons: Reasons,
     /// TCP sessions that ended although their node lived.
     pub(super) cut: u64,
+    /// Forwarded connections that were reset or stopped answering.
+    pub(super) forwarded_lost: u64,
     /// What else was broken, for people.
     pub(super) broken: Vec<String>,
     pub(super) changes: u64,
@@ -83,6 +90,13 @@ impl<'a> Stage<'a> {
     ) -> Stage<'a> {
         let mut mesh = Mesh::start(cluster, ENDPOINTS, schedule.set());
         owners::set_up(cluster);
+        let mut forwarded = match wanted.control {
+            None | Some(Control::Part(FaultyPart::ReplicationOff)) => {
+                Forwarded::set_up(cluster, wanted.control.is_none())
+            }
+            // Some of these leave no usable floating address.
+            Some(_) => Forwarded::default(),
+        };
         if wanted.spared.is_some() {
             bounds::fill_history(cluster);
         }
@@ -91,6 +105,7 @@ impl<'a> Stage<'a> {
         // Announcing opens sockets, which belong to the first count. What is broken shows in the first step.
         owners::judge(cluster, SOON).ok();
         let bounds = Bounds::begin(cluster);
+        forwarded.open(cluster);
         mesh.open(cluster, wanted.load.clients, None);
         let asked = Instant::now();
         let from = Origin::new(held_client(cluster));
@@ -106,6 +121,7 @@ impl<'a> Stage<'a> {
         losses.unplanned(cluster, 0, &[]);
         let mut found = Found::default();
         found.reasons.causes.removed = outside(&mesh);
+        found.reasons.causes.forwarded_client = Some(forwarded::client(cluster));
         let mut stage = Stage {
             wanted,
             schedule,
@@ -114,6 +130,7 @@ impl<'a> Stage<'a> {
             newcomers,
             listeners,
             relayed,
+            forwarded,
             bounds,
             losses,
             asked,
@@ -160,6 +177,7 @@ impl<'a> Stage<'a> {
         }
         self.ask_sessions(cluster, silent, &when);
         self.check_owners(cluster, &when);
+        self.probe_forwarded(&when);
         if let Some(blow) = blow {
             self.end_sessions(blow.heal(cluster));
         }
@@ -185,6 +203,7 @@ impl<'a> Stage<'a> {
         self.ask_flows(cluster, (None, ask), &when);
         self.detour(cluster, step.detour, &when);
         self.check_owners(cluster, &when);
+        self.probe_forwarded(&when);
         let judged = desk.at_rest(|| [state::same_everywhere(cluster), desk.judge_objects(&cluster.api(ask))]);
         let broken = judged.into_iter().filter_map(Result::err).chain(problems);
         self.found
@@ -205,9 +224,21 @@ impl<'a> Stage<'a> {
             .extend(judged.err().map(|problem| format!("{when}: {problem}")));
     }
 
+    fn probe_forwarded(&mut self, when: &str) {
+        let patience = self.wanted.control.map_or(wait::DEADLINE, |_| UNREPLICATED_PATIENCE);
+        let lost = self.forwarded.probe(patience);
+        if let Some(first) = lost.first() {
+            let count = u64::try_from(lost.len()).expect("fits");
+            self.found.forwarded_lost += count;
+            let problem = format!("{count} forwarded connections were lost {when}; the first one {first}");
+            self.found.broken.push(problem);
+        }
+    }
+
     /// Ends every flow and session, and judges what is left of them.
     pub(super) fn end(&mut self, cluster: &Cluster, journal: &mut dyn Write) {
         self.relayed.iter_mut().for_each(Relayed::end);
+        note(journal, &format!("figure: {}", self.forwarded.end()));
         self.found.reasons.causes.is_over = true;
         self.mesh.end(&cluster.api(0));
         let rest = self
@@ -234,7 +265,7 @@ impl<'a> Stage<'a> {
 
     /// UDP flows, and TCP sessions that are held.
     pub(super) fn sessions(&self) -> usize {
-        self.mesh.flows() + self.relayed.len() * self.wanted.load.sessions
+        self.mesh.flows() + self.relayed.len() * self.wanted.load.sessions + self.forwarded.opened
     }
 
     fn aim(&self, cluster: &Cluster, number: usize, (fault, victim): (Fault, Victim)) -> Blow {

@@ -59,6 +59,8 @@ pub enum FaultyPart {
     EveryNodeOwns,
     /// No node takes a floating address.
     NoNodeOwns,
+    /// No node replicates its forwarded flows.
+    ReplicationOff,
 }
 
 /// What the nodes of a cluster run on, and what they run.
@@ -92,7 +94,7 @@ pub(super) fn run(boxes: &Boxes, number: u8, hardware: Option<&mut Hardware>, pa
 
 impl FaultyPart {
     /// All of them.
-    pub const ALL: [FaultyPart; 9] = [
+    pub const ALL: [FaultyPart; 10] = [
         FaultyPart::PinsOff,
         FaultyPart::GraceOff,
         FaultyPart::SeedsDiffer,
@@ -102,6 +104,7 @@ impl FaultyPart {
         FaultyPart::DescriptorsKept,
         FaultyPart::EveryNodeOwns,
         FaultyPart::NoNodeOwns,
+        FaultyPart::ReplicationOff,
     ];
 
     /// As the other binary names it.
@@ -116,6 +119,7 @@ impl FaultyPart {
             FaultyPart::DescriptorsKept => "descriptors-kept",
             FaultyPart::EveryNodeOwns => "every-node-owns",
             FaultyPart::NoNodeOwns => "no-node-owns",
+            FaultyPart::ReplicationOff => "replication-off",
         }
     }
 }

@@ -10,7 +10,8 @@ use crate::{Cluster, manifest, wait};
 /// Several, so that most faults hit an owner.
 const LAST_BYTES: [u8; 4] = [250, 251, 252, 253];
 
-fn addresses(cluster: &Cluster) -> [IpAddr; 4] {
+/// The floating addresses of a run.
+pub(super) fn addresses(cluster: &Cluster) -> [IpAddr; 4] {
     LAST_BYTES.map(|last| cluster.boxes().host(last).into())
 }
 

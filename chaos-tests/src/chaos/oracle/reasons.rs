@@ -27,6 +27,8 @@ pub struct Causes {
     pub stopped: BTreeSet<usize>,
     /// The listeners of the flows are gone.
     pub is_over: bool,
+    /// The client of the forwarded connections, which only it may end.
+    pub forwarded_client: Option<IpAddr>,
 }
 
 /// Reads the lines of all nodes, and judges them.
@@ -40,7 +42,7 @@ pub struct Reasons {
     pub without_cause: u64,
     /// Of those, the first of each protocol and reason, for people.
     pub examples: BTreeMap<[String; 2], String>,
-    /// TCP sessions that ended, by node.
+    /// Proxied TCP sessions that ended, by node.
     streams: BTreeMap<usize, usize>,
 }
 
@@ -54,6 +56,10 @@ struct Line {
 }
 
 impl Causes {
+    fn is_forwarded(&self, line: &Line) -> bool {
+        self.forwarded_client == Some(line.client.ip())
+    }
+
     /// Says whether a session may have ended so.
     fn explain(&self, node: usize, line: &Line) -> bool {
         let is_in =
@@ -61,6 +67,7 @@ impl Causes {
         match (line.reason.as_str(), line.protocol.as_str()) {
             // Clients end theirs in order, or let them fall.
             ("client_fin" | "client_rst", "tcp") => true,
+            _ if self.is_forwarded(line) => false,
             ("endpoint_gone", "udp") => is_in(&self.removed) || is_in(&self.drained),
             ("drained", "udp") => is_in(&self.drained),
             ("killed", _) => self.closed.contains(&(node, line.client.ip())),
@@ -123,8 +130,9 @@ impl Reasons {
     fn judge(&mut self, node: usize, text: &str) {
         let line: Result<Line, _> = serde_json::from_str(text);
         let is_explained = line.as_ref().is_ok_and(|line| self.causes.explain(node, line));
+        let is_forwarded = line.as_ref().is_ok_and(|line| self.causes.is_forwarded(line));
         let [protocol, reason] = line.map_or_else(|_| Default::default(), |line| [line.protocol, line.reason]);
-        if protocol == "tcp" {
+        if protocol == "tcp" && !is_forwarded {
             *self.streams.entry(node).or_default() += 1;
         }
         *self.ended.entry(reason.clone()).or_default() += 1;
@@ -156,6 +164,7 @@ mod tests {
             closed: [(0, client)].into(),
             stopped: [0].into(),
             is_over: true,
+            forwarded_client: None,
         };
         for reason in ["endpoint_gone", "killed", "node_shutdown", "listener_closed"] {
             let found = |causes: &Causes, node| {
@@ -169,6 +178,17 @@ mod tests {
             assert_eq!(found(&causes, 0), 0, "{reason}");
             assert_eq!(found(&Causes::default(), 0), 1, "{reason}");
         }
+    }
+
+    #[test]
+    fn a_shutdown_does_not_explain_the_end_of_a_forwarded_connection() {
+        let mut reasons = Reasons::default();
+        reasons.causes.stopped.insert(0);
+        reasons.causes.forwarded_client = "192.0.2.9".parse().ok();
+        reasons.judge(0, &line("tcp", "client_rst"));
+        assert_eq!(reasons.without_cause, 0);
+        reasons.judge(0, &line("tcp", "node_shutdown"));
+        assert_eq!((reasons.without_cause, reasons.streams.len()), (1, 0));
     }
 
     #[test]
