@@ -64,7 +64,7 @@ enum algorithm { MAGLEV, ROUND_ROBIN, LEAST_CONNECTIONS };
 
 struct listener {
 	struct rate rate, client_rate;
-	u32 id, route, scope, table, acl, limits[3], affinity_seconds, padding;
+	u32 id, route, scope, table, acl, limits[3], affinity_seconds, connect_ms;
 	be16 key_port;
 	u8 key_protocol, mode, flags, algorithm, client_prefix, affinity_prefix;
 };
@@ -137,7 +137,8 @@ struct config {
 	union address own;
 	u32 node, peers, max_half_open, min_mtu;
 	be16 port;
-	u8 max_tries, padding[5];
+	u8 max_tries, padding;
+	u32 first_turn;
 };
 
 struct state {

@@ -6,21 +6,22 @@
 
 enum { FIRST_PORT = 1024, PORTS = 65536 - FIRST_PORT, PORTS_IN_ORDER = 4, PORT_TRIES = 64 };
 
-/* A duplicate SYN that comes sooner was not caused by a timeout. A sticky client waits longer for its endpoint. */
+/* A duplicate SYN that comes sooner was not caused by a timeout. */
 #define RETRANSMISSION_NS 500000000ULL
-#define STICKY_RETRANSMISSION_NS 2500000000ULL
+#define PATIENT_NS 2500000000ULL
 
 /* Tries one source address and port. A cursor for each endpoint hands them out in turn, so that the one which has rested longest after
  * TIME_WAIT comes first. Random tries get past a long run of ports that are still in use. */
 GLOBAL int try_source(u32 is_random)
 {
 	SCRATCH(PACKET, 0);
+	CONFIG(0);
 	struct tuple *reply = &s->mapping.reply;
 	const struct sources *own = element(&sources, s->packet.is_ipv6);
 	u64 *cursor = element(&cursors, (reply->source.word[3] + reply->source_port) * 0x9e3779b1 >> 20);
 	if (!own || !cursor)
 		return 0;
-	u64 turn = is_random ? random_u32() : __sync_fetch_and_add(cursor, 1), index = turn % own->count;
+	u64 turn = is_random ? random_u32() : __sync_fetch_and_add(cursor, 1) + c->first_turn, index = turn % own->count;
 	opaque(index);
 	reply->destination = own->addresses[index % MAX_SOURCES];
 	reply->destination_port = swap16(FIRST_PORT + turn / own->count % PORTS);
@@ -93,6 +94,19 @@ INLINE int has_tries_left(const struct config *c, struct scratch *s, const struc
 	return f->mapping.tries < c->max_tries && load_listener(s, &f->mapping.client);
 }
 
+/* How long an endpoint has to answer a SYN. One that passes its health checks gets longer if the client is sticky. So it does with
+ * DirectReturn, where the lost packet may have been its SYN-ACK, which it retransmits at about the same time. */
+INLINE u64 connect_timeout(struct scratch *s, const struct flow *f)
+{
+	s->key.address = f->mapping.reply.source;
+	s->key.port = f->mapping.reply.source_port;
+	if (!load_header(s, s->listener.table) || (load_endpoint(PACKET) & (READY | AVOIDED)) != READY)
+		return RETRANSMISSION_NS;
+	if (s->listener.connect_ms)
+		return s->listener.connect_ms * 1000000ULL;
+	return f->flags & STICKY || f->mapping.mode == MODE_DIRECT_RETURN ? PATIENT_NS : RETRANSMISSION_NS;
+}
+
 /* A SYN, or a datagram after an ICMP error, has arrived for an existing flow. Returns the slot to use, or the negated counter. */
 GLOBAL int reopen(struct __sk_buff *skb, u32 slot)
 {
@@ -108,11 +122,10 @@ GLOBAL int reopen(struct __sk_buff *skb, u32 slot)
 		if (has_ended || (flags & HALF_OPEN && !is_repeated))
 			return load_listener(s, &s->packet.tuple) ? create(skb, slot, 1) : NONE;
 		/* The endpoint of an established connection answers a stray SYN itself (RFC 5961). */
-		u64 wait = flags & STICKY ? STICKY_RETRANSMISSION_NS : RETRANSMISSION_NS;
-		if (!(flags & HALF_OPEN) || flags & KNOWN << FROM_ENDPOINT || (!(flags & REFUSED) && now_ns() - f->created < wait))
+		if (!(flags & HALF_OPEN) || flags & KNOWN << FROM_ENDPOINT)
 			return slot;
 	}
-	if (!has_tries_left(c, s, f))
+	if (!has_tries_left(c, s, f) || (!(flags & REFUSED) && now_ns() - f->created < connect_timeout(s, f)))
 		return slot;
 	s->failed = f->mapping.reply.source;
 	s->failed_port = f->mapping.reply.source_port;

@@ -7,6 +7,8 @@
 /* Rows that a redispatch walks before it follows the endpoints' fallback chain, and how far it follows that. */
 enum { WALKED_ROWS = 64, FALLBACKS = 16, COMPARED_ENDPOINTS = 64, SEARCH_STEPS = 21, CLIENT_IP_KEY = 0x80, PROXIED_KEY = 0xff };
 
+#define NO_STANDBY 0xffffffff
+
 INLINE const union chunk *chunk(u32 table, u32 index)
 {
 	void *inner = element(&tables, table);
@@ -203,7 +205,12 @@ GLOBAL int redispatch(u32 index)
 {
 	SCRATCH(PACKET, 0);
 	s->best = s->table.last_primary;
-	if (s->mapping.tries <= s->table.primary_tries) {
+	s->key.address = s->failed;
+	s->key.port = s->failed_port;
+	if (s->mapping.tries > 2 && s->table.primary_tries == NO_STANDBY && load_endpoint(PACKET)) {
+		/* The walk would return to the endpoint of the second try. */
+		s->best = s->low - 1;
+	} else if (s->mapping.tries <= s->table.primary_tries) {
 		for (int step = 0; step < WALKED_ROWS; step++)
 			if (try_index(next_row() & ROW_INDEX))
 				return 1;

@@ -2,8 +2,8 @@
 #pragma once
 #include "selection.h"
 
-/* A FIN or RST further than this from the expected sequence number is forwarded, but does not end the flow. */
-enum { SEQUENCE_WINDOW = 1 << 26 };
+/* A segment further than this from the expected sequence number is forwarded, but changes nothing here. */
+enum { SEQUENCE_WINDOW = 1 << 22, RESET_WINDOW = 1 << 16 };
 
 INLINE int is_finished(u32 flags)
 {
@@ -53,7 +53,8 @@ INLINE void track(struct __sk_buff *skb, struct scratch *s, struct flow *f, u32 
 		u32 control = (p->tcp_flags & (TCP_SYN | TCP_FIN)) != 0, end = p->sequence + p->payload + control;
 		s32 advance = end - f->sequence[direction];
 		int is_known = flags & KNOWN << direction;
-		is_in_window = !is_known || (advance < SEQUENCE_WINDOW && advance > -SEQUENCE_WINDOW);
+		s32 window = p->tcp_flags & TCP_RST ? RESET_WINDOW : SEQUENCE_WINDOW;
+		is_in_window = !is_known || (advance < window && advance > -window);
 		if (is_known && is_in_window) {
 			/* Counting by sequence number leaves out retransmissions, and includes what a lost node had not reported. */
 			bytes = advance > 0 ? advance - control : 0;
@@ -62,6 +63,7 @@ INLINE void track(struct __sk_buff *skb, struct scratch *s, struct flow *f, u32 
 		} else if (!(flags & SEEN << direction) && !(p->tcp_flags & TCP_RST)) {
 			f->sequence[direction] = end;
 			added |= KNOWN << direction;
+			is_in_window = 1;
 		} else {
 			bytes = 0;
 		}

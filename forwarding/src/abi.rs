@@ -102,7 +102,8 @@ shared! {
         /// Sessions of the listener, the route and one client.
         limits: [u32; 3],
         affinity_seconds: u32,
-        padding: u32,
+        /// How long an endpoint has to answer before a retransmitted SYN goes to another; 0 leaves it to the program.
+        connect_ms: u32,
         /// The listener port and protocol byte of the flow key.
         key_port: Port,
         key_protocol: u8,
@@ -196,7 +197,9 @@ shared! {
         min_mtu: u32,
         port: Port,
         max_tries: u8,
-        padding: [u8; 5],
+        padding: u8,
+        /// Where the cursors of NAT ports begin, so that a restarted node does not reuse its last ports first.
+        first_turn: u32,
     }
 
     /// The program's own counters.

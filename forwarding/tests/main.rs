@@ -1,1 +1,9 @@
-//! The BPF program, run on packet fixtures.
+//! The BPF program, run on packet fixtures with `BPF_PROG_TEST_RUN`. Each test has its own network namespaces.
+//!
+//! Needs root.
+
+mod admission;
+mod bed;
+mod packets;
+mod replication;
+mod selection;

@@ -19,8 +19,8 @@ use crate::http::shutdown::ShutdownSignal;
 use crate::http::status::Status;
 use crate::request::target::Target;
 use crate::resources::{
-    access_reviews, audit_records, certificates, change_sets, closed_sessions, custom_resources, endpoint_health, events, nodes,
-    pins, pools, reviews, revisions, rollbacks, sessions, traffic_stats,
+    access_reviews, audit_records, certificates, change_sets, closed_sessions, custom_resources, endpoint_health,
+    events, nodes, pins, pools, reviews, revisions, rollbacks, sessions, traffic_stats,
 };
 use crate::rest::delete::DeleteOptions;
 use crate::rest::list::list_metadata;

@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use super::peers::is_open;
 use super::sweep::{Tracked, state};
 use super::{Running, now};
-use crate::abi::{Code, FROM_CLIENT, FROM_ENDPOINT, Flow, Operation, flag};
+use crate::abi::{Code, FROM_CLIENT, FROM_ENDPOINT, Flow, Mapping, Operation, flag, mode};
 use crate::kernel::Slots;
 use crate::lifetime::SECOND;
 use crate::stream::BATCH;
@@ -57,7 +57,35 @@ impl Running {
             }
         }
         self.operate(&mut operations);
+        let missing = self.without_reused_ports(missing);
         self.install(&missing)
+    }
+
+    /// Leaves out the NAT flows whose source port a later flow has by now.
+    fn without_reused_ports(&mut self, flows: Vec<Flow>) -> Vec<Flow> {
+        let find = |flow: &Flow| {
+            Operation::with(
+                Code::Find,
+                0,
+                Mapping {
+                    client: flow.mapping.reply,
+                    ..flow.mapping
+                },
+            )
+        };
+        let mut finds: Vec<Operation> = flows.iter().map(find).collect();
+        self.operate(&mut finds);
+        let is_latest = |flow: &Flow, slot| {
+            self.kernel
+                .slots
+                .get(slot)
+                .is_none_or(|other| other.read().created <= flow.created)
+        };
+        let kept = flows
+            .into_iter()
+            .zip(finds)
+            .filter(|(flow, found)| flow.mapping.mode != mode::NAT || is_latest(flow, found.slot));
+        kept.map(|(flow, _)| flow).collect()
     }
 
     fn install(&mut self, flows: &[Flow]) -> u64 {

@@ -24,6 +24,8 @@ pub(super) struct Peer {
     cursor: Option<Cursor>,
     floor: u64,
     answered: Option<i64>,
+    /// Since when requests have failed.
+    failing: Option<i64>,
     is_connected: bool,
     /// Whether this node has had all of the peer's flows, or has failed to reach it, since it loaded its program.
     is_settled: bool,
@@ -177,9 +179,10 @@ impl Engine {
         }
         let peer = self.inputs.peers.entry(node).or_default();
         let Some((header, flows)) = response.and_then(stream::decode::<Header>) else {
-            peer.is_settled = true;
+            peer.is_settled |= now() >= *peer.failing.get_or_insert(asked) + LOST;
             return false;
         };
+        peer.failing = None;
         let session_of = |cursor: Option<Cursor>| cursor.map(|cursor| cursor.session);
         let is_new_session = session_of(peer.cursor) != session_of(header.next);
         self.is_stale |= peer.status != header.status;

@@ -104,7 +104,8 @@ impl Running {
             min_mtu: mtus.min().unwrap_or(u32::MAX),
             port: inputs.config.port.to_be_bytes(),
             max_tries: inputs.config.max_tries.min(MAX_TRIES),
-            padding: [0; 5],
+            padding: 0,
+            first_turn: (self.session >> 32) as u32,
         };
         self.kernel.config.set(0, config, 0)?;
         let before = std::mem::replace(&mut self.programmed.pins, Arc::clone(&inputs.pins));
@@ -349,6 +350,10 @@ fn encode_listener(inputs: &Inputs, service: &Service, pool: &Pool) -> abi::List
     let (settings, config) = (&service.settings, &inputs.config);
     let guard = &settings.guard;
     let prefix = |v4: u8, v6: u8| if service.address.is_ipv4() { 96 + v4.min(32) } else { v6 };
+    let connect_timeout = pool
+        .ready()
+        .filter_map(|entry| service.backend_settings(entry)?.connect_timeout)
+        .max();
     // A limit that the table cannot reach needs no counting.
     let binding = |limit: u32| Some(limit).filter(|limit| *limit < config.max_flows);
     let limits = match service.names.socket.protocol {
@@ -377,6 +382,7 @@ fn encode_listener(inputs: &Inputs, service: &Service, pool: &Pool) -> abi::List
         scope: scope(pool),
         limits: limits.map(|limit| limit.unwrap_or(0)),
         affinity_seconds: service.affinity_seconds(),
+        connect_ms: connect_timeout.map_or(0, |timeout| u32::try_from(timeout.as_millis()).unwrap_or(u32::MAX)),
         mode: if service.mode == ForwardingMode::Nat {
             mode::NAT
         } else {

@@ -105,7 +105,7 @@ impl Service {
         }
     }
 
-    fn backend_settings(&self, entry: u16) -> Option<&BackendSettings> {
+    pub(crate) fn backend_settings(&self, entry: u16) -> Option<&BackendSettings> {
         match self.pool.as_ref()?.entries.get(usize::from(entry))? {
             Entry::Endpoint { upstream, .. } => Some(&upstream.settings),
             Entry::Reject { .. } => None,
@@ -273,8 +273,12 @@ impl Inputs {
             terms.replies = udp
                 .and_then(|udp| udp.expected_replies)
                 .filter(|_| flow.mapping.mode == mode::NAT);
+            let acl = client.and_then(|client| client.guard.sources.as_ref());
             terms.gone = match service.and_then(|service| service.pool.as_ref()) {
                 None => Some(Reason::ListenerClosed),
+                Some(_) if acl.is_some_and(|acl| !acl.admits(flow.mapping.client.source().ip())) => {
+                    Some(Reason::AclDenied)
+                }
                 Some(pool) => entry
                     .is_none_or(|entry| !pool.serves(entry))
                     .then_some(Reason::EndpointGone),

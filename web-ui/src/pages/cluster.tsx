@@ -4,14 +4,9 @@ import { ask } from "../api/http";
 import { collection, path, resources } from "../api/resources";
 import type { Drain, Node } from "../api/types";
 import { FloatingAddresses } from "../parts/addresses";
-<<<<<<< HEAD
-import { KubernetesSources } from "../parts/kubernetes";
-import { Badge, Card, Empty, Fault, Loading, PageHead, Stat, Warnings } from "../parts/basics";
-import { Chart, Spark } from "../parts/chart";
-=======
 import { Badge, Card, Empty, Fault, Loading, PageHead, Stat } from "../parts/basics";
+import { KubernetesSources } from "../parts/kubernetes";
 import { Spark } from "../parts/chart";
->>>>>>> dash
 import { ActionDialog } from "../parts/dialog";
 import { Timeline, type Told } from "../parts/timeline";
 import { RouteProblems, TrafficCharts, TrafficTiles } from "../parts/traffic";
@@ -68,6 +63,7 @@ export function ClusterPage() {
       </TrafficTiles>
       <RouteProblems />
       <FloatingAddresses />
+      <KubernetesSources />
       <TrafficCharts />
       {nodes.data && (
         <Card title="Nodes" flush>
@@ -97,57 +93,6 @@ export function ClusterPage() {
               </tbody>
             </table>
           </div>
-<<<<<<< HEAD
-          <FloatingAddresses />
-          <KubernetesSources />
-          <Card title="Nodes" flush>
-            <div className="table-box">
-              <table className="table">
-                <thead>
-                  <tr>
-                    <th>Node</th>
-                    <th>State</th>
-                    <th>Role</th>
-                    <th className="num">Lag</th>
-                    <th className="num">Sessions</th>
-                    <th className="num">Throughput</th>
-                    <th className="hide-phone">Trend</th>
-                    <th>Addresses</th>
-                    <th>Version</th>
-                    <th>
-                      <span className="hidden-text">Actions</span>
-                    </th>
-                  </tr>
-                </thead>
-                <tbody>
-                  {all.map((node) => (
-                    <NodeRow key={node.metadata?.name} node={node} all={all} carried={carriedBy(node)} history={history} drain={drainOfNode(drains.items, node.metadata?.name)} />
-                  ))}
-                </tbody>
-              </table>
-            </div>
-          </Card>
-        </>
-      )}
-      <div className="grid-main">
-        <div className="stack">
-          <Card title="Throughput of active sessions">
-            <Chart label="Recent throughput" data={throughput} binary format={rate} series={[{ label: "from clients", colour: 1 }, { label: "from endpoints", colour: 2 }]} />
-          </Card>
-          <Card title="Active sessions">
-            <Chart label="Recent session count" data={sessions} format={(value) => count(Math.round(value))} height={140} series={[{ label: "sessions", colour: 3 }]} />
-          </Card>
-          <Warnings texts={groups.data?.warnings ?? []} />
-          <Fault error={groups.error} what="Failed to load session totals." />
-        </div>
-        <Card title="Recent events" flush actions={<a href="#/events">all events</a>}>
-          <Fault error={events.error} what="Failed to load events." />
-          {events.data && telling.length === 0 && (
-            <Empty title="No events">Node changes, elections, table updates, drains and closed sessions appear here.</Empty>
-          )}
-          <Timeline told={telling} most={TOLD} />
-=======
->>>>>>> dash
         </Card>
       )}
       <Card title="Recent events" flush actions={<a href="#/events">all events</a>}>

@@ -1,0 +1,157 @@
+//! ACLs, limits, and what happens when the table or the source ports run out.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use guideway_forwarding::{Event, Reason};
+use guideway_model::diagnosis::Cause;
+use guideway_model::node::Protocol;
+use guideway_model::plan::{BackendSettings, ClientSettings, GuardSettings, Rate, SourceFilter};
+use guideway_model::resource::ForwardingMode;
+
+use crate::bed::frames::{IN, syn, tcp, udp};
+use crate::bed::{DROP, Node, REDIRECT, client, mode, plan, pool, socket, until, vip};
+use crate::packets::connect;
+
+fn guarded(is_ipv4: bool, guard: GuardSettings) -> Node {
+    let settings = ClientSettings {
+        guard,
+        ..ClientSettings::default()
+    };
+    Node::serving(
+        socket(is_ipv4, Protocol::Tcp),
+        pool(is_ipv4, &[1], mode(ForwardingMode::Nat)),
+        settings,
+    )
+}
+
+fn admitted(node: &Node, clients: std::ops::Range<u32>) -> usize {
+    clients
+        .filter(|number| node.run(&syn(client(true, *number), vip(true))).action == REDIRECT)
+        .count()
+}
+
+fn wait_for_finding(node: &Node, cause: Cause) {
+    until(cause.reason(), || {
+        node.forwarder
+            .findings()
+            .values()
+            .flatten()
+            .find(|finding| finding.cause == cause)
+            .map(drop)
+    });
+}
+
+#[test]
+fn the_acl_agrees_with_the_model() {
+    for (is_ipv4, bits) in [(true, 32), (false, 128)] {
+        // More boundaries than one chunk of a table holds.
+        let networks = (0..200).map(|number| {
+            (
+                format!("{}/{bits}", client(is_ipv4, number * 3).ip())
+                    .parse()
+                    .expect("a network"),
+                true,
+            )
+        });
+        let filter = Arc::new(SourceFilter::new(false, networks));
+        let node = guarded(
+            is_ipv4,
+            GuardSettings {
+                sources: Some(Arc::clone(&filter)),
+                ..GuardSettings::default()
+            },
+        );
+        for client in (0..700).map(|number| client(is_ipv4, number)) {
+            assert_eq!(
+                node.run(&syn(client, vip(is_ipv4))).action == REDIRECT,
+                filter.admits(client.ip()),
+                "{client}"
+            );
+        }
+        node.wait_for(Event::Refused(Reason::AclDenied));
+    }
+}
+
+#[test]
+fn a_connection_limit_frees_its_place_with_the_last_packet() {
+    let node = guarded(
+        true,
+        GuardSettings {
+            connections: Some(2),
+            ..GuardSettings::default()
+        },
+    );
+    (0..2).for_each(|number| _ = connect(&node, client(true, number), vip(true)));
+    assert_eq!(admitted(&node, 2..9), 0);
+    node.forward(&tcp((client(true, 0), vip(true), IN), "R", (101, None), &[]));
+    assert_eq!(admitted(&node, 2..9), 1);
+    node.wait_for(Event::Refused(Reason::ConnectionLimit));
+}
+
+#[test]
+fn rate_limits_and_endpoint_limits_apply() {
+    let rate = Some(Rate {
+        amount: 1,
+        period: Duration::from_secs(3600),
+        burst: 3,
+    });
+    assert_eq!(
+        admitted(
+            &guarded(
+                true,
+                GuardSettings {
+                    rate,
+                    ..GuardSettings::default()
+                }
+            ),
+            0..9
+        ),
+        3
+    );
+    let settings = BackendSettings {
+        max_connections: Some(2),
+        ..mode(ForwardingMode::Nat)
+    };
+    let node = Node::serving(
+        socket(true, Protocol::Tcp),
+        pool(true, &[1, 100], settings),
+        ClientSettings::default(),
+    );
+    (0..4).for_each(|number| _ = connect(&node, client(true, number), vip(true)));
+    assert_eq!(admitted(&node, 4..9), 0);
+    node.wait_for(Event::Refused(Reason::EndpointLimit));
+}
+
+#[test]
+fn a_flood_that_fills_the_table_evicts_no_connection() {
+    let node = guarded(true, GuardSettings::default());
+    (0..3500).for_each(|number| _ = connect(&node, client(true, number), vip(true)));
+    assert!(admitted(&node, 10_000..20_000) < 10_000);
+    wait_for_finding(&node, Cause::FlowTableFull);
+    (0..3500)
+        .for_each(|number| _ = node.forward(&tcp((client(true, number), vip(true), IN), "", (101, Some(501)), b"x")));
+    // The flood's flows expire, and make room again.
+    let mut next = 20_000..;
+    until("room", || {
+        next.next().filter(|number| admitted(&node, *number..number + 1) == 1)
+    });
+}
+
+#[test]
+fn exhausted_ports_are_named() {
+    let node = Node::start(1, 131_072);
+    node.apply(&plan(
+        socket(true, Protocol::Udp),
+        pool(true, &[1], mode(ForwardingMode::Nat)),
+        ClientSettings::default(),
+    ));
+    let send = |number| node.run(&udp((client(true, number), vip(true), IN), b"x")).action;
+    until("the last port", || {
+        (0..70_000)
+            .find(|number| send(*number) == DROP)
+            .filter(|number| *number == 65_536 - 1024)
+    });
+    wait_for_finding(&node, Cause::NatPortsExhausted);
+    assert_eq!(send(0), REDIRECT);
+}

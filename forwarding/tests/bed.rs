@@ -1,0 +1,294 @@
+//! A forwarder in a network namespace of its own, and plans for it.
+
+pub(crate) mod frames;
+
+use std::collections::BTreeSet;
+use std::fs::File;
+use std::net::{IpAddr, SocketAddr};
+use std::os::fd::{AsFd, OwnedFd};
+use std::process::Command;
+use std::sync::{Arc, Mutex};
+use std::time::{Duration, Instant};
+
+use guideway_forwarding::{Cluster, Config, Event, FloatingAddress, Forwarder, Member, Observer, Report, TestRun};
+use guideway_maglev::{Seed, Table, TableSize, Target, Weighted};
+use guideway_model::meta::Uid;
+use guideway_model::node::{BindAddress, Protocol, SocketKey};
+use guideway_model::plan::{
+    BackendSettings, ClientSettings, Entry, Listener, ListenerName, ListenerService, OpaqueListener, Pool, PoolId,
+    Route, Standing, Upstream,
+};
+use guideway_model::resource::ForwardingMode;
+use guideway_model::session::SessionRow;
+use guideway_model::{NodeId, Plan};
+use rustix::net::{AddressFamily, RecvFlags, SocketType, eth};
+use rustix::thread::{LinkNameSpaceType, UnshareFlags, move_into_link_name_space, unshare_unsafe};
+
+pub(crate) const SEED: Seed = Seed(*b"sixteen byte key");
+pub(crate) const PASS: i32 = -1;
+pub(crate) const DROP: i32 = 2;
+pub(crate) const REDIRECT: i32 = 7;
+pub(crate) const PORT: u16 = 5000;
+
+/// Node `n` has the host number `n`, and the source address `200 + n`.
+pub(crate) fn host(is_ipv4: bool, number: u8) -> IpAddr {
+    let text = if is_ipv4 {
+        format!("198.18.0.{number}")
+    } else {
+        format!("2001:db8::{number}")
+    };
+    text.parse().expect("an address")
+}
+
+pub(crate) fn vip(is_ipv4: bool) -> SocketAddr {
+    SocketAddr::new(host(is_ipv4, 100), PORT)
+}
+
+/// A different client for each number.
+pub(crate) fn client(is_ipv4: bool, number: u32) -> SocketAddr {
+    let [a, b, c, d] = number.to_be_bytes();
+    let ip = match is_ipv4 {
+        true => IpAddr::from([10, a ^ b, c, d]),
+        false => IpAddr::from([0x20, 1, 0xd, 0xb8, 0, 9, a, b, 1, 2, 3, 4, 5, 6, c, d]),
+    };
+    SocketAddr::new(ip, 30_000 + u16::from(d))
+}
+
+/// The hosts from 11 on, with these weights.
+pub(crate) fn pool(is_ipv4: bool, weights: &[u64], settings: BackendSettings) -> Pool {
+    let port = if settings.forwarding == ForwardingMode::Nat {
+        8080
+    } else {
+        PORT
+    };
+    let target = |number| Target::Endpoint(SocketAddr::new(host(is_ipv4, number), port));
+    let weighted: Vec<Weighted> = (11..)
+        .zip(weights)
+        .map(|(number, weight)| Weighted {
+            target: target(number),
+            weight: *weight,
+        })
+        .collect();
+    let table = Table::build(TableSize::DEFAULT, SEED, &weighted).expect("a table");
+    let upstream = Arc::new(Upstream {
+        settings,
+        ..Upstream::default()
+    });
+    let entries = table.targets().iter().map(|target| {
+        let Target::Endpoint(address) = *target else {
+            unreachable!("all are endpoints")
+        };
+        Entry::Endpoint {
+            address,
+            origin: String::new(),
+            upstream: Arc::clone(&upstream),
+            standing: Standing::Ready,
+        }
+    });
+    let entries = entries.collect();
+    Pool::new(
+        PoolId {
+            route: Uid("route".into()),
+            rule: 0,
+        },
+        Arc::new(table),
+        entries,
+    )
+}
+
+pub(crate) fn mode(forwarding: ForwardingMode) -> BackendSettings {
+    BackendSettings {
+        forwarding,
+        ..BackendSettings::default()
+    }
+}
+
+pub(crate) fn socket(is_ipv4: bool, protocol: Protocol) -> SocketKey {
+    SocketKey {
+        protocol,
+        address: BindAddress::Exactly(vip(is_ipv4).ip()),
+        port: PORT,
+    }
+}
+
+/// One listener.
+pub(crate) fn plan(socket: SocketKey, pool: Pool, settings: ClientSettings) -> Plan {
+    let name = ListenerName {
+        namespace: "default".into(),
+        gateway: "edge".into(),
+        listener: "main".into(),
+    };
+    let route = Some(Route {
+        namespace: "default".into(),
+        name: "main".into(),
+        pool: Arc::new(pool),
+    });
+    let service = ListenerService::Opaque(OpaqueListener {
+        name,
+        settings: Arc::new(settings),
+        route,
+    });
+    Plan::new(1, SEED, vec![Listener { socket, service }])
+}
+
+/// Keeps the first events.
+#[derive(Default)]
+struct Events(Mutex<Vec<Event>>);
+
+impl Observer for Events {
+    fn report(&self, reports: &[Report]) {
+        let mut events = self.0.lock().expect("no panic");
+        let room = 10_000_usize.saturating_sub(events.len());
+        events.extend(reports.iter().take(room).map(|report| report.event));
+    }
+}
+
+pub(crate) struct Node {
+    pub(crate) forwarder: Forwarder,
+    pub(crate) id: NodeId,
+    events: Arc<Events>,
+    namespace: File,
+    /// Sees every frame that the node sends.
+    wire: OwnedFd,
+}
+
+impl Node {
+    /// Node `number` of two, which holds the floating addresses. Moves the calling thread into its namespace.
+    pub(crate) fn start(number: u8, max_flows: u32) -> Node {
+        // SAFETY: only the network namespace is unshared, not the file descriptor table.
+        unsafe { unshare_unsafe(UnshareFlags::NEWNET) }.expect("this test makes a network namespace: run it as root");
+        let other = 3 - number;
+        let script = format!(
+            "ip link set lo up; ip link add eth0 type veth peer name wire; ip link set wire addrgenmode none up; ip link set eth0 up
+             ip addr add 198.18.0.{number}/24 dev eth0; ip addr add 2001:db8::{number}/64 dev eth0 nodad
+             ip route add default via 198.18.0.254; ip route add default via 2001:db8::254
+             for n in {other} 11 12 13 254; do for a in 198.18.0.$n 2001:db8::$n; do ip neigh add $a lladdr 02:00:00:00:00:01 dev eth0; done; done"
+        );
+        assert!(
+            Command::new("sh")
+                .args(["-ec", &script])
+                .status()
+                .expect("a shell")
+                .success()
+        );
+        let wire =
+            rustix::net::socket(AddressFamily::PACKET, SocketType::RAW, Some(eth::ALL)).expect("a packet socket");
+        let (id, events) = (NodeId(number.into()), Arc::new(Events::default()));
+        let config = Config {
+            node: id,
+            port: 7446,
+            max_flows,
+            max_tries: 16,
+            idle_timeout: Duration::from_secs(3600),
+            udp_idle_timeout: Duration::from_secs(600),
+            udp_max_flows: u32::MAX,
+            udp_max_flows_per_client: u32::MAX,
+            replicates: true,
+        };
+        let forwarder = Forwarder::start(config, events.clone()).expect("threads");
+        let floating = |home| FloatingAddress { interface: None, home };
+        let addresses = [true, false].into_iter().flat_map(|is_ipv4| {
+            [(100, None), (201, Some(NodeId(1))), (202, Some(NodeId(2)))]
+                .map(|(last, home)| (host(is_ipv4, last), floating(home)))
+        });
+        let addresses: std::collections::BTreeMap<_, _> = addresses.collect();
+        forwarder.set_cluster(Cluster {
+            own_address: Some(host(true, number)),
+            peers: [(
+                NodeId(other.into()),
+                Member {
+                    address: Some(host(true, other)),
+                    is_live: true,
+                },
+            )]
+            .into(),
+            held: addresses.keys().copied().filter(|_| number == 1).collect(),
+            addresses,
+        });
+        let namespace = File::open("/proc/thread-self/ns/net").expect("the namespace");
+        Node {
+            forwarder,
+            id,
+            events,
+            namespace,
+            wire,
+        }
+    }
+
+    /// Node 1 with one listener.
+    pub(crate) fn serving(socket: SocketKey, pool: Pool, settings: ClientSettings) -> Node {
+        let node = Node::start(1, 4096);
+        node.apply(&plan(socket, pool, settings));
+        node
+    }
+
+    pub(crate) fn enter(&self) {
+        move_into_link_name_space(self.namespace.as_fd(), Some(LinkNameSpaceType::Network)).expect("root");
+    }
+
+    pub(crate) fn apply(&self, plan: &Plan) {
+        self.enter();
+        assert_eq!(
+            self.forwarder.apply(plan),
+            BTreeSet::new(),
+            "{:?}",
+            self.forwarder.failures()
+        );
+    }
+
+    pub(crate) fn run(&self, frame: &[u8]) -> TestRun {
+        self.enter();
+        self.forwarder.test_run(frame).expect("the program runs")
+    }
+
+    /// The frame that the program redirects.
+    #[track_caller]
+    pub(crate) fn forward(&self, frame: &[u8]) -> Vec<u8> {
+        let run = self.run(frame);
+        assert_eq!(run.action, REDIRECT);
+        run.frame
+    }
+
+    pub(crate) fn sessions(&self) -> Vec<SessionRow> {
+        let mut rows = Vec::new();
+        self.forwarder.visit_sessions(|row| rows.push(row));
+        rows
+    }
+
+    /// Waits for a frame that the node sends.
+    pub(crate) fn sent(&self, wanted: impl Fn(&[u8]) -> bool) -> Vec<u8> {
+        until("a frame", || {
+            let mut buffer = [0; 2048];
+            let (length, _) = rustix::net::recv(&self.wire, &mut buffer, RecvFlags::DONTWAIT).ok()?;
+            wanted(&buffer[..length]).then(|| buffer[..length].to_vec())
+        })
+    }
+
+    pub(crate) fn wait_for(&self, event: Event) {
+        until(&format!("{event:?}"), || {
+            self.events.0.lock().expect("no panic").contains(&event).then_some(())
+        });
+    }
+
+    /// Pulls all that another node has.
+    pub(crate) fn pull_from(&self, peer: &Node) {
+        self.enter();
+        while {
+            let pull = self.forwarder.pull(peer.id).expect("the program is loaded");
+            self.forwarder
+                .receive(&pull, peer.forwarder.answer(&pull.request).as_deref())
+        } {}
+    }
+}
+
+/// Waits for a state that only a broken product does not reach.
+pub(crate) fn until<T>(what: &str, mut look: impl FnMut() -> Option<T>) -> T {
+    let deadline = Instant::now() + Duration::from_secs(60);
+    loop {
+        if let Some(found) = look() {
+            return found;
+        }
+        assert!(Instant::now() < deadline, "timed out waiting for {what}");
+        std::thread::park_timeout(Duration::from_millis(2));
+    }
+}

@@ -1,0 +1,275 @@
+//! Translation, ICMP, fragments and malformed packets, in IPv4 and IPv6.
+
+use std::net::{IpAddr, SocketAddr};
+
+use etherparse::{Ipv4Header, SlicedPacket, TransportSlice};
+use guideway_forwarding::{Event, Reason};
+use guideway_model::node::Protocol;
+use guideway_model::plan::ClientSettings;
+use guideway_model::resource::ForwardingMode;
+use guideway_model::session::SessionState;
+
+use crate::bed::frames::{IN, OUT, ends, ip, syn, tcp, udp};
+use crate::bed::{DROP, Node, PASS, client, host, mode, pool, socket, vip};
+
+const FAMILIES: [bool; 2] = [true, false];
+
+fn serving(is_ipv4: bool, protocol: Protocol, forwarding: ForwardingMode) -> Node {
+    Node::serving(
+        socket(is_ipv4, protocol),
+        pool(is_ipv4, &[1], mode(forwarding)),
+        ClientSettings::default(),
+    )
+}
+
+/// Opens a connection in which the client's next sequence number is 101 and the endpoint's 501. Returns source and endpoint.
+pub(crate) fn connect(node: &Node, client: SocketAddr, vip: SocketAddr) -> (SocketAddr, SocketAddr) {
+    let (source, endpoint) = ends(&node.forward(&syn(client, vip))).expect("TCP");
+    node.forward(&tcp((endpoint, source, IN), "S", (500, Some(101)), &[]));
+    node.forward(&tcp((client, vip, IN), "", (101, Some(501)), &[]));
+    (source, endpoint)
+}
+
+#[test]
+fn nat_translates_both_directions_and_follows_the_connection_to_its_end() {
+    for is_ipv4 in FAMILIES {
+        let (node, client, vip) = (
+            serving(is_ipv4, Protocol::Tcp, ForwardingMode::Nat),
+            client(is_ipv4, 1),
+            vip(is_ipv4),
+        );
+        let (source, endpoint) = connect(&node, client, vip);
+        assert_eq!(
+            (source.ip(), endpoint),
+            (host(is_ipv4, 201), SocketAddr::new(host(is_ipv4, 11), 8080))
+        );
+        for _retransmission in 0..2 {
+            let request = |path| tcp(path, "", (101, Some(501)), b"request");
+            assert_eq!(
+                node.forward(&request((client, vip, IN))),
+                request((source, endpoint, OUT))
+            );
+        }
+        let reply = |path| tcp(path, "F", (501, Some(108)), b"reply");
+        assert_eq!(node.forward(&reply((endpoint, source, IN))), reply((vip, client, OUT)));
+        let rows = node.sessions();
+        assert_eq!(
+            (rows[0].bytes, rows[0].state, rows[0].endpoint),
+            ([7, 5], SessionState::HalfClosed, Some(endpoint))
+        );
+        node.forward(&tcp((client, vip, IN), "F", (108, Some(507)), &[]));
+        node.wait_for(Event::Closed(Reason::BackendFin));
+        node.forward(&tcp((endpoint, source, IN), "", (507, Some(109)), &[]));
+    }
+}
+
+#[test]
+fn direct_return_changes_no_byte() {
+    for is_ipv4 in FAMILIES {
+        let node = serving(is_ipv4, Protocol::Tcp, ForwardingMode::DirectReturn);
+        let path = (client(is_ipv4, 1), vip(is_ipv4), IN);
+        for frame in [syn(path.0, path.1), tcp(path, "", (101, Some(501)), b"request")] {
+            assert_eq!(node.forward(&frame), frame);
+        }
+    }
+}
+
+#[test]
+fn a_packet_without_a_mapping_is_dropped_and_other_traffic_is_untouched() {
+    for is_ipv4 in FAMILIES {
+        let (node, client, vip) = (
+            serving(is_ipv4, Protocol::Tcp, ForwardingMode::Nat),
+            client(is_ipv4, 1),
+            vip(is_ipv4),
+        );
+        let at = |number, port| SocketAddr::new(host(is_ipv4, number), port);
+        for to in [vip, at(201, 2000)] {
+            assert_eq!(
+                node.run(&tcp((client, to, IN), "", (101, Some(501)), b"x")).action,
+                DROP,
+                "{to}"
+            );
+        }
+        let mut ping = Vec::new();
+        let echo = ip(client.ip(), vip.ip(), IN);
+        let written = match is_ipv4 {
+            true => echo.icmpv4_echo_request(1, 1).write_to_vec(&mut ping, &[]),
+            false => echo.icmpv6_echo_request(1, 1).write_to_vec(&mut ping, &[]),
+        };
+        written.expect("a frame");
+        let others = [
+            syn(client, at(1, 22)),
+            syn(client, at(100, 22)),
+            udp((client, vip, IN), b"x"),
+            udp((client, at(1, 7446), IN), &[0; 120]),
+            ping,
+        ];
+        for frame in others {
+            let run = node.run(&frame);
+            assert_eq!((run.action, run.frame), (PASS, frame));
+        }
+    }
+}
+
+#[test]
+fn a_blind_reset_does_not_end_a_flow() {
+    let (node, client, vip) = (
+        serving(true, Protocol::Tcp, ForwardingMode::Nat),
+        client(true, 1),
+        vip(true),
+    );
+    connect(&node, client, vip);
+    node.forward(&tcp((client, vip, IN), "R", (2_000_000_000, None), &[]));
+    node.forward(&tcp((client, vip, IN), "S", (7, None), &[]));
+    assert_eq!(node.sessions()[0].state, SessionState::Established);
+    node.forward(&tcp((client, vip, IN), "R", (101, None), &[]));
+    node.wait_for(Event::Closed(Reason::ClientRst));
+}
+
+#[test]
+fn a_closed_session_resets_both_sides_with_their_sequence_numbers() {
+    let (node, client, vip) = (
+        serving(true, Protocol::Tcp, ForwardingMode::Nat),
+        client(true, 1),
+        vip(true),
+    );
+    let (source, endpoint) = connect(&node, client, vip);
+    assert!(node.forwarder.close_session(node.sessions()[0].id, Reason::Killed));
+    let reset_of = |frame: &[u8], path| match SlicedPacket::from_ethernet(frame).ok()?.transport? {
+        TransportSlice::Tcp(tcp) if tcp.rst() && ends(frame) == Some(path) => Some(tcp.sequence_number()),
+        _ => None,
+    };
+    node.sent(|frame| reset_of(frame, (source, endpoint)) == Some(101));
+    assert_eq!(
+        node.run(&tcp((client, vip, IN), "", (101, Some(777)), &[])).action,
+        DROP
+    );
+    node.sent(|frame| reset_of(frame, (vip, client)) == Some(777));
+    node.wait_for(Event::Closed(Reason::Killed));
+}
+
+/// "Too big" from `router` about a packet, of which it quotes the IP header and the ports.
+fn too_big((router, to, ttl): (IpAddr, IpAddr, u8), about: &[u8]) -> Vec<u8> {
+    let mut frame = Vec::new();
+    let written = match router.is_ipv4() {
+        true => ip(router, to, ttl)
+            .icmpv4_raw(3, 4, [0, 0, 5, 20])
+            .write_to_vec(&mut frame, &about[14..14 + 28]),
+        false => ip(router, to, ttl)
+            .icmpv6_raw(2, 0, [0, 0, 5, 20])
+            .write_to_vec(&mut frame, &about[14..14 + 48]),
+    };
+    written.expect("a frame");
+    frame
+}
+
+#[test]
+fn icmp_errors_are_translated_with_their_quote_in_both_directions() {
+    for is_ipv4 in FAMILIES {
+        let (node, client, vip) = (
+            serving(is_ipv4, Protocol::Tcp, ForwardingMode::Nat),
+            client(is_ipv4, 1),
+            vip(is_ipv4),
+        );
+        let (source, endpoint) = connect(&node, client, vip);
+        let segment = |from, to| tcp((from, to, IN), "", (1, Some(1)), &[0; 1400]);
+        for ((near, far), (new_near, new_far)) in
+            [((vip, client), (source, endpoint)), ((source, endpoint), (vip, client))]
+        {
+            let error = too_big((host(is_ipv4, 254), near.ip(), IN), &segment(near, far));
+            assert_eq!(
+                node.forward(&error),
+                too_big((new_near.ip(), new_far.ip(), OUT), &segment(new_far, new_near))
+            );
+        }
+    }
+}
+
+#[test]
+fn a_packet_above_the_outgoing_mtu_is_answered_with_icmp() {
+    let (node, client, vip) = (
+        serving(true, Protocol::Tcp, ForwardingMode::Nat),
+        client(true, 1),
+        vip(true),
+    );
+    connect(&node, client, vip);
+    assert_eq!(
+        node.run(&tcp((client, vip, IN), "", (101, Some(501)), &[0; 1461]))
+            .action,
+        DROP
+    );
+    node.sent(|frame| {
+        frame.len() > 42 && frame[23] == 1 && frame[34..36] == [3, 4] && frame[40..42] == 1500_u16.to_be_bytes()
+    });
+}
+
+/// A UDP frame as two fragments, the first with 16 bytes of payload.
+fn fragments(whole: &[u8]) -> [Vec<u8>; 2] {
+    let is_ipv4 = whole[12] == 0x08;
+    let (headers, datagram) = whole.split_at(if is_ipv4 { 34 } else { 54 });
+    [(0_u16, &datagram[..24], 1), (24, &datagram[24..], 0)].map(|(offset, part, more)| {
+        let (mut frame, length) = (headers.to_vec(), u16::try_from(part.len()).expect("short"));
+        if is_ipv4 {
+            frame[16..22].copy_from_slice(
+                [20 + length, 77, (more << 13) | (offset / 8)]
+                    .map(u16::to_be_bytes)
+                    .as_flattened(),
+            );
+            let checksum = Ipv4Header::from_slice(&frame[14..])
+                .expect("a header")
+                .0
+                .calc_header_checksum();
+            frame[24..26].copy_from_slice(&checksum.to_be_bytes());
+        } else {
+            frame[18..20].copy_from_slice(&(8 + length).to_be_bytes());
+            frame[20] = 44;
+            frame.extend([17 << 8, offset | more, 0, 77].map(u16::to_be_bytes).as_flattened());
+        }
+        [&frame, part].concat()
+    })
+}
+
+#[test]
+fn fragments_follow_their_first_and_are_dropped_before_it() {
+    for is_ipv4 in FAMILIES {
+        let (node, client, vip) = (
+            serving(is_ipv4, Protocol::Udp, ForwardingMode::Nat),
+            client(is_ipv4, 1),
+            vip(is_ipv4),
+        );
+        let (source, endpoint) = ends(&node.forward(&udp((client, vip, IN), b"x"))).expect("UDP");
+        for (before, after) in [
+            ((client, vip, IN), (source, endpoint, OUT)),
+            ((endpoint, source, IN), (vip, client, OUT)),
+        ] {
+            let [parts, translated] = [before, after].map(|path| fragments(&udp(path, &[7; 40])));
+            assert_eq!(node.run(&parts[1]).action, DROP);
+            assert_eq!(parts.map(|part| node.forward(&part)), translated);
+        }
+    }
+}
+
+#[test]
+fn malformed_packets_are_dropped_and_create_nothing() {
+    let (node, client, vip) = (
+        serving(true, Protocol::Tcp, ForwardingMode::Nat),
+        client(true, 1),
+        vip(true),
+    );
+    let damage = [
+        ("version", 14, 0x55),
+        ("header length", 14, 0x44),
+        ("total length", 17, 99),
+        ("data offset", 46, 0x40),
+        ("long data offset", 46, 0xf0),
+        ("SYN and FIN", 47, 3),
+        ("no flags", 47, 0),
+    ];
+    for (what, place, byte) in damage {
+        let mut frame = syn(client, vip);
+        frame[place] = byte;
+        assert_eq!(node.run(&frame).action, DROP, "{what}");
+    }
+    assert_eq!(node.run(&syn(client, vip)[..44]).action, DROP, "truncated");
+    assert_eq!(node.sessions(), []);
+}

@@ -1,0 +1,150 @@
+//! Records and the stream between two nodes. Node 2 holds no address, so it only has what node 1 tells it.
+
+use std::net::SocketAddr;
+
+use guideway_forwarding::{Event, Reason};
+use guideway_model::node::Protocol;
+use guideway_model::plan::ClientSettings;
+use guideway_model::resource::ForwardingMode;
+
+use crate::bed::frames::{IN, OUT, ends, syn, tcp, udp};
+use crate::bed::{DROP, Node, REDIRECT, client, host, mode, plan, pool, socket, until, vip};
+use crate::packets::connect;
+
+/// Where the record is in its frame, which travels over IPv4.
+const RECORD: std::ops::Range<usize> = 42..162;
+
+fn pair(is_ipv4: bool, protocol: Protocol) -> [Node; 2] {
+    let nodes = [1, 2].map(|number| {
+        let node = Node::start(number, 16_384);
+        node.apply(&plan(
+            socket(is_ipv4, protocol),
+            pool(is_ipv4, &[1, 1], mode(ForwardingMode::Nat)),
+            ClientSettings::default(),
+        ));
+        node
+    });
+    nodes[1].pull_from(&nodes[0]);
+    nodes
+}
+
+/// Sends a first packet through node 1. Returns its source and endpoint, and the record as node 2 would receive it.
+fn open([first, second]: &[Node; 2], frame: &[u8]) -> ((SocketAddr, SocketAddr), Vec<u8>) {
+    first.pull_from(second);
+    let path = ends(&first.forward(frame)).expect("TCP or UDP");
+    let mut record = first.sent(|frame| ends(frame).is_some_and(|(_, to)| to == SocketAddr::new(host(true, 2), 7446)));
+    record[..6].fill(0);
+    (path, record)
+}
+
+#[test]
+fn a_record_lets_another_node_continue_from_either_side() {
+    for is_ipv4 in [true, false] {
+        let (nodes, client, vip) = (pair(is_ipv4, Protocol::Tcp), client(is_ipv4, 1), vip(is_ipv4));
+        let ((source, endpoint), record) = open(&nodes, &syn(client, vip));
+        let push = |path| tcp(path, "", (501, Some(101)), b"push");
+        assert_eq!(nodes[1].run(&push((endpoint, source, IN))).action, DROP);
+        nodes[1].run(&record);
+        assert_eq!(
+            nodes[1].forward(&push((endpoint, source, IN))),
+            push((vip, client, OUT))
+        );
+        assert_eq!(
+            ends(&nodes[1].forward(&tcp((client, vip, IN), "", (101, Some(505)), &[]))),
+            Some((source, endpoint))
+        );
+        nodes[1].wait_for(Event::Resumed);
+    }
+}
+
+#[test]
+fn a_forged_record_changes_nothing() {
+    let (nodes, client, vip) = (pair(true, Protocol::Tcp), client(true, 1), vip(true));
+    let (_, record) = open(&nodes, &syn(client, vip));
+    let is_known = || nodes[1].run(&tcp((client, vip, IN), "", (101, Some(501)), &[])).action == REDIRECT;
+    for place in RECORD {
+        let mut forged = record.clone();
+        forged[place] ^= 1;
+        nodes[1].run(&forged);
+        assert!(!is_known(), "byte {place}");
+    }
+    nodes[1].run(&record);
+    assert!(is_known());
+}
+
+#[test]
+fn a_replayed_or_withheld_record_does_not_bring_a_flow_back() {
+    let (nodes, client, vip) = (pair(true, Protocol::Udp), client(true, 1), vip(true));
+    let ((source, endpoint), record) = open(&nodes, &udp((client, vip, IN), b"x"));
+    let is_known = || nodes[1].run(&udp((endpoint, source, IN), b"y")).action == REDIRECT;
+    nodes[1].run(&record);
+    assert!(is_known());
+    // Node 2 takes the flow over and closes it without hearing from node 1, so only the window can refuse the record.
+    nodes[1].forward(&udp((client, vip, IN), b"x"));
+    let id = until("the takeover", || nodes[1].sessions().pop()).id;
+    assert!(nodes[1].forwarder.close_session(id, Reason::Killed));
+    nodes[1].run(&record);
+    assert!(!is_known());
+
+    let nodes = pair(true, Protocol::Udp);
+    let ((source, endpoint), withheld) = open(&nodes, &udp((client, vip, IN), b"x"));
+    assert!(
+        nodes[0]
+            .forwarder
+            .close_session(nodes[0].sessions()[0].id, Reason::Killed)
+    );
+    nodes[1].pull_from(&nodes[0]);
+    nodes[1].run(&withheld);
+    assert_eq!(nodes[1].run(&udp((endpoint, source, IN), b"y")).action, DROP);
+}
+
+#[test]
+fn the_stream_repairs_lost_records_and_fills_a_new_node() {
+    let [first, second] = pair(true, Protocol::Tcp);
+    let paths: Vec<_> = (0..5000)
+        .map(|number| connect(&first, client(true, number), vip(true)))
+        .collect();
+    let has_all = |node: &Node| {
+        paths.iter().all(|(source, endpoint)| {
+            node.run(&tcp((*endpoint, *source, IN), "", (501, Some(101)), &[]))
+                .action
+                == REDIRECT
+        })
+    };
+    until("the repair", || {
+        second.pull_from(&first);
+        has_all(&second).then_some(())
+    });
+    let joined = Node::start(2, 16_384);
+    joined.apply(&plan(
+        socket(true, Protocol::Tcp),
+        pool(true, &[1], mode(ForwardingMode::Nat)),
+        ClientSettings::default(),
+    ));
+    assert!(!joined.forwarder.is_ready());
+    joined.pull_from(&first);
+    assert!(joined.forwarder.is_ready() && has_all(&joined));
+}
+
+#[test]
+fn the_next_process_has_the_flows_that_were_created_until_it_attached() {
+    let [old, _] = pair(true, Protocol::Tcp);
+    let early = connect(&old, client(true, 1), vip(true));
+    let (state, table) = old.forwarder.export().expect("descriptors");
+    let new = Node::start(1, 4096);
+    new.forwarder.take_over(&state, table).expect("the same version");
+    new.apply(&plan(
+        socket(true, Protocol::Tcp),
+        pool(true, &[1, 1], mode(ForwardingMode::Nat)),
+        ClientSettings::default(),
+    ));
+    let late = connect(&old, client(true, 2), vip(true));
+    new.enter();
+    new.forwarder.activate();
+    for (number, path) in [(1, early), (2, late)] {
+        assert_eq!(
+            ends(&new.forward(&tcp((client(true, number), vip(true), IN), "", (101, Some(501)), b"x"))),
+            Some(path)
+        );
+    }
+}

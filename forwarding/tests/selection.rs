@@ -1,0 +1,143 @@
+//! The program selects the endpoint that the proxy selects.
+
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use guideway_forwarding::{Event, Failure};
+use guideway_model::node::Protocol;
+use guideway_model::plan::{AffinityKind, Algorithm, ClientSettings, Entry, Pool, Standing, Why};
+use guideway_model::resource::ForwardingMode;
+
+use crate::bed::frames::{IN, ends, syn, tcp, udp};
+use crate::bed::{DROP, Node, SEED, client, mode, plan, pool, socket, vip};
+use crate::packets::connect;
+
+const STICKY: AffinityKind = AffinityKind::ClientIp {
+    v4_prefix: 27,
+    v6_prefix: 123,
+    timeout: Duration::from_secs(600),
+};
+
+fn nat(is_ipv4: bool, weights: &[u64]) -> Pool {
+    pool(is_ipv4, weights, mode(ForwardingMode::Nat))
+}
+
+fn endpoint_of(node: &Node, frame: &[u8]) -> SocketAddr {
+    ends(&node.forward(frame)).expect("TCP or UDP").1
+}
+
+#[test]
+fn every_key_gets_the_endpoint_of_the_model() {
+    let node = Node::start(1, 16_384);
+    let mut next = 0;
+    for (is_ipv4, protocol) in [
+        (true, Protocol::Tcp),
+        (true, Protocol::Udp),
+        (false, Protocol::Tcp),
+        (false, Protocol::Udp),
+    ] {
+        for kind in [AffinityKind::FiveTuple, STICKY] {
+            let (mut pool, socket) = (nat(is_ipv4, &[1, 2, 3, 4, 5]), socket(is_ipv4, protocol));
+            pool.affinity.kind = kind;
+            if let Entry::Endpoint { standing, .. } = &mut pool.entries[2] {
+                *standing = Standing::Draining;
+            }
+            node.apply(&plan(socket, pool.clone(), ClientSettings::default()));
+            for client in (next..next + 300).map(|number| client(is_ipv4, number * 37)) {
+                let choice = pool.choose(pool.key_kind(protocol), pool.flow_key(socket, client).hash(SEED), None);
+                let frame = if protocol == Protocol::Tcp {
+                    syn(client, vip(is_ipv4))
+                } else {
+                    udp((client, vip(is_ipv4), IN), b"x")
+                };
+                assert_eq!(
+                    Some(endpoint_of(&node, &frame)),
+                    pool.address(choice.expect("an endpoint").entry),
+                    "{client} {kind:?}"
+                );
+            }
+            next += 300;
+        }
+    }
+}
+
+#[test]
+fn a_sticky_client_keeps_its_endpoint_when_the_table_changes() {
+    let sticky = |weights| {
+        let mut pool = nat(true, weights);
+        pool.affinity.kind = STICKY;
+        plan(socket(true, Protocol::Tcp), pool, ClientSettings::default())
+    };
+    let node = Node::start(1, 4096);
+    node.apply(&sticky(&[1, 1]));
+    let first = |number| SocketAddr::new(client(true, number * 64).ip(), 1);
+    let before: Vec<SocketAddr> = (0..20)
+        .map(|number| connect(&node, first(number), vip(true)).1)
+        .collect();
+    node.apply(&sticky(&[1, 1, 1000]));
+    let after: Vec<SocketAddr> = (0..20)
+        .map(|number| endpoint_of(&node, &syn(client(true, number * 64 + 1), vip(true))))
+        .collect();
+    assert_eq!(after, before);
+    assert_eq!(
+        node.sessions()
+            .iter()
+            .filter(|row| row.why == Some(Why::Affinity))
+            .count(),
+        20
+    );
+}
+
+#[test]
+fn a_refused_syn_is_hidden_and_its_retransmission_goes_to_another_endpoint() {
+    let node = Node::serving(
+        socket(true, Protocol::Tcp),
+        nat(true, &[1, 1]),
+        ClientSettings::default(),
+    );
+    let first = syn(client(true, 1), vip(true));
+    let (source, refusing) = ends(&node.forward(&first)).expect("TCP");
+    assert_eq!(
+        node.run(&tcp((refusing, source, IN), "R", (0, Some(101)), &[])).action,
+        DROP
+    );
+    assert_ne!(endpoint_of(&node, &first), refusing);
+    node.wait_for(Event::Redispatched(Failure::Refused));
+    assert_eq!(
+        node.sessions().iter().map(|row| row.why).collect::<Vec<_>>(),
+        [Some(Why::Redispatch)]
+    );
+}
+
+#[test]
+fn an_endpoint_that_fails_this_node_s_checks_gets_no_flow() {
+    let pool = nat(true, &[1, 1]);
+    let avoided = pool.address(0).expect("an endpoint");
+    let node = Node::start(1, 4096);
+    node.forwarder.avoid([(pool.id.clone(), avoided)].into());
+    node.apply(&plan(socket(true, Protocol::Tcp), pool, ClientSettings::default()));
+    assert!((0..50).all(|number| endpoint_of(&node, &syn(client(true, number), vip(true))) != avoided));
+}
+
+#[test]
+fn round_robin_and_least_connections_follow_the_weights() {
+    for (algorithm, tolerance) in [(Algorithm::LeastConnections, 0), (Algorithm::RoundRobin, 60)] {
+        let mut pool = nat(true, &[1, 3]);
+        (pool.balancing.algorithm, pool.balancing.weights) = (algorithm, vec![(0, 1), (1, 3)]);
+        let node = Node::serving(socket(true, Protocol::Tcp), pool, ClientSettings::default());
+        let mut counts: BTreeMap<SocketAddr, u32> = BTreeMap::new();
+        (0..400).for_each(|number| {
+            *counts
+                .entry(connect(&node, client(true, number), vip(true)).1)
+                .or_default() += 1
+        });
+        assert!(
+            counts
+                .values()
+                .next()
+                .is_some_and(|light| light.abs_diff(100) <= tolerance),
+            "{algorithm:?}: {counts:?}"
+        );
+    }
+}
