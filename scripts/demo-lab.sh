@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
-# Starts three nodes in network namespaces with one floating address, and a client that connects through it. Needs root, ip and
-# python3. Nothing is connected to this machine's network, and Ctrl-C removes everything. GUIDEWAY names a binary to use instead of
-# building one.
+# Starts three nodes in network namespaces with one floating address in NAT mode, and a client that downloads through it. Needs root,
+# ip and python3. Nothing is connected to this machine's network, and Ctrl-C removes everything. GUIDEWAY names a binary to use instead
+# of building one.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
@@ -58,7 +58,7 @@ retry() {
 }
 
 is_ready() {
-  on 1 address list >"$folder/addresses" && grep -q "^$address " "$folder/addresses" && ! grep -q =False "$folder/addresses"
+  on 1 address list >"$folder/addresses" && grep -q "^$address .* box-" "$folder/addresses" && ! grep -q =False "$folder/addresses"
 }
 
 ip netns add "$lab-switch"
@@ -69,7 +69,7 @@ disown
 for box in 1 2 3; do
   plug "$box" "$box"
   printf '%s\n' "name = \"box-$box\"" "data_dir = \"$folder/$box\"" "peer.listen = \"192.0.2.$box:7444\"" \
-    "api.listen = \"192.0.2.$box:7443\"" 'access_log.to = "off"' >"$folder/$box.toml"
+    "api.listen = \"192.0.2.$box:7443\"" 'access_log.to = "off"' 'forwarding.max_flows = 16384' >"$folder/$box.toml"
   if ((box == 1)); then
     on 1 init >/dev/null
   else
@@ -85,21 +85,33 @@ kind: IPAddressPool
 metadata: {name: lab}
 spec: {addresses: [$address]}
 ---
+apiVersion: guideway.dev/v1alpha1
+kind: IPAddressPool
+metadata: {name: sources}
+spec: {addresses: [192.0.2.111-192.0.2.113], purpose: Source}
+---
+apiVersion: guideway.dev/v1alpha1
+kind: BackendTrafficPolicy
+metadata: {name: hello}
+spec:
+  targetRefs: [{group: "", kind: Service, name: hello}]
+  forwarding: {mode: NAT}
+---
 apiVersion: v1
 kind: Service
 metadata: {name: hello}
-spec: {type: LoadBalancer, ports: [{port: 80}]}
+spec: {type: LoadBalancer, ports: [{name: node, port: 80}, {name: download, port: 81}]}
 ---
 apiVersion: discovery.k8s.io/v1
 kind: EndpointSlice
 metadata: {name: hello, labels: {kubernetes.io/service-name: hello}}
 addressType: IPv4
-ports: [{port: 8080}]
+ports: [{name: node, port: 8080}, {name: download, port: 8081}]
 endpoints: [{addresses: [192.0.2.10]}]
 END
 retry on 1 apply -f "$folder/objects.yaml" >/dev/null
 retry is_ready
-owner=$(grep -o 'box-[123]' "$folder/addresses" | head -n 1)
+owner=$(grep "^$address " "$folder/addresses" | grep -o 'box-[123]' | head -n 1)
 owner=${owner#box-}
 other=$((owner % 3 + 1))
 
@@ -113,7 +125,8 @@ In another terminal, as root:
   Look at the cluster:
     ip netns exec $lab-$other $guideway status --config $folder/$other.toml
 
-A client connects to $address:80 twenty times a second. Ctrl-C removes the lab.
+A client connects to $address:80 twenty times a second, and downloads from port 81 over one connection.
+Ctrl-C removes the lab.
 END
 ip netns exec "$lab-client" python3 scripts/demo_lab.py watch "$address" 80 &
 wait $!

@@ -1,4 +1,4 @@
-//! Promise: `make demo-lab` shows traffic through one address, and the command that it prints moves it to another node.
+//! Promise: `make demo-lab` shows a checksummed download, which survives the power cut that its printed command causes.
 //!
 //! Needs root, which makes network namespaces, and Python, and the tools: ip.
 
@@ -7,7 +7,7 @@ use guideway_chaos_tests::{binary, program, repository, wait};
 use rustix::process::Signal;
 
 #[test]
-fn the_printed_command_cuts_the_power_and_traffic_goes_on() {
+fn the_printed_command_cuts_the_power_and_the_download_goes_on() {
     let (guideway, script) = (binary::guideway(), repository::root().join("scripts/demo-lab.sh"));
     let mut lab = Process::start(
         "env",
@@ -15,15 +15,23 @@ fn the_printed_command_cuts_the_power_and_traffic_goes_on() {
     );
     let line = |text: &str| {
         wait::until(text, || {
-            lab.output()
+            let output = lab.output();
+            assert!(
+                !output.iter().any(|line| line.contains("the download failed")),
+                "{}",
+                lab.tail()
+            );
+            output
                 .into_iter()
                 .find(|line| line.contains(text))
                 .ok_or_else(|| lab.tail())
         })
     };
     let first = line("traffic flows through");
+    line("the download is running");
     program::must(program::command("sh").args(["-c", &line("kill -9")]));
     assert!(!line("after the last answer").starts_with(&first), "{}", lab.tail());
+    line("the download continues on the same connection");
 
     let prefix = format!("guideway-lab-{}-", lab.pid());
     lab.end(Signal::TERM);
