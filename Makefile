@@ -5,7 +5,7 @@
 demo: ## Build, then start three nodes on 127.0.0.1-3 with demo endpoints, traffic and the dashboard
 	@scripts/demo.sh
 
-demo-lab: ## As root: three nodes in network namespaces with a floating address, to try failover
+demo-lab: ## As root: three nodes in network namespaces with a download that survives a power cut
 	@scripts/demo-lab.sh
 
 ui: ## Build the dashboard into web-ui/dist; the next cargo build embeds it

@@ -9,6 +9,7 @@ mod cluster;
 mod delete;
 mod drain;
 mod egress_policy;
+mod endpoint_config;
 mod exit;
 mod expose;
 mod get;
@@ -126,6 +127,8 @@ enum Command {
     Token(TokenArgs),
     /// Print firewall rules that allow traffic from the nodes to the endpoints
     EgressPolicy(Box<EgressPolicyArgs>),
+    /// Print a shell script that configures a Linux host as a DirectReturn endpoint
+    EndpointConfig(endpoint_config::EndpointConfigArgs),
     /// Run a demo cluster on this host until Ctrl-C
     Demo(DemoOptions),
     /// Validate a configuration file and print the effective settings
@@ -378,6 +381,7 @@ async fn execute(command: Command, parts: Arc<dyn Parts>) -> Result<(), Failure>
         Command::Sessions(args) => Ok(sessions::execute(access(&args.server)?, args.task).await?),
         Command::Token(args) => Ok(tokens::execute(access(&args.server)?, args.task).await?),
         Command::EgressPolicy(args) => print(&egress_policy::print(access(&args.server)?, &args.policy).await?),
+        Command::EndpointConfig(args) => endpoint_config::execute(args).await,
         Command::Demo(options) => Ok(demo::run(options).await?),
         Command::CheckConfig(args) if args.explain => print(&config::explain()),
         Command::CheckConfig(args) => {

@@ -1,9 +1,11 @@
 //! `Pool` of `guideway.dev/v1alpha1`: the endpoints behind each rule of a route, and how much of its table each of them has;
 //! as this node has applied it.
 
+mod forwarding;
 mod shares;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
 use std::sync::Arc;
 
 use axum::body::Body;
@@ -44,6 +46,8 @@ pub(crate) struct Found {
     pub(crate) namespace: String,
     route: String,
     listeners: Vec<ListenerName>,
+    /// Of the listeners that have an address of their own.
+    addresses: BTreeSet<IpAddr>,
 }
 
 /// Answers `GET` on one pool.
@@ -105,9 +109,12 @@ pub(crate) fn found(state: &State, plan: &Plan) -> Vec<Found> {
                 namespace: route.namespace.clone(),
                 route: route.name.clone(),
                 listeners: Vec::new(),
+                addresses: BTreeSet::new(),
             };
             let key = (found.namespace.clone(), found.name());
-            let listeners = &mut all.entry(key).or_insert(found).listeners;
+            let found = all.entry(key).or_insert(found);
+            found.addresses.extend(listener.socket.address.resolve(None));
+            let listeners = &mut found.listeners;
             if !listeners.contains(name) {
                 listeners.push(name.clone());
             }
@@ -169,6 +176,7 @@ impl Found {
             route_kind: self.kind.info().name,
             rule: self.pool.id.rule,
             listeners: self.listeners.iter().map(ListenerRef::from).collect(),
+            forwarding: forwarding::of(&self.pool, &self.addresses),
         };
         let prepared = self.pool.prepared.as_ref().map(|prepared| prepared.generation);
         let status = shares(&self.pool).into_status(&self.pool, plan.generation, prepared);

@@ -3,7 +3,7 @@
 use std::net::{IpAddr, Ipv4Addr};
 
 use clap::{Args, ValueEnum};
-use guideway_model::resource::{Announce, IpAddressPool, PoolPurpose};
+use guideway_model::resource::{Announce, IpAddressPool};
 
 use crate::cli::address::REQUEST_TIMEOUT;
 use crate::client::{Access, Client, RequestError};
@@ -70,7 +70,7 @@ struct Family {
 pub(crate) async fn print(access: Access, args: &BgpArgs) -> Result<String, BgpError> {
     let client = Client::new(access, REQUEST_TIMEOUT);
     let mut pools: Vec<IpAddressPool> = crate::client::addresses::objects(&client, "ipaddresspools").await?;
-    pools.retain(|pool| pool.spec.announce == Announce::Bgp && pool.spec.purpose == PoolPurpose::Listener);
+    pools.retain(|pool| pool.spec.announce == Announce::Bgp);
     if pools.is_empty() {
         return Err(BgpError::NoPool);
     }

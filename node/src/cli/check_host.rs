@@ -4,6 +4,7 @@
 mod clock;
 mod disk;
 mod floating;
+mod forwarding;
 mod item;
 mod kernel;
 
@@ -46,6 +47,7 @@ impl Report {
         items.push(clock::item());
         items.extend(disk::items(&config.data_dir, config.store.free_space_mark));
         items.extend(floating::items(config).await);
+        items.push(forwarding::item());
         Report { items }
     }
 
@@ -79,7 +81,8 @@ pub(crate) fn explain() -> String {
     let all = kernel::subjects()
         .chain([&clock::CLOCK])
         .chain(disk::subjects())
-        .chain(floating::SUBJECTS);
+        .chain(floating::SUBJECTS)
+        .chain([&forwarding::FORWARDING]);
     let mut text = "| check | recommended | why | fix |\n|---|---|---|---|\n".to_owned();
     for subject in all {
         let set = subject.set.replace('|', "\\|");

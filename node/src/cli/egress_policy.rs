@@ -9,9 +9,11 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use clap::{Args, ValueEnum};
+use guideway_model::resource::FloatingAddress;
+use hyper::StatusCode;
 use serde_json::Value;
 
-use crate::client::{Access, Client, RequestError};
+use crate::client::{self, Access, Client, RequestError};
 
 pub(crate) use self::nftables::Chain;
 pub(crate) use self::port::Port;
@@ -88,7 +90,7 @@ struct Sources {
 /// The rule, as text.
 pub(crate) async fn print(access: Access, arguments: &PolicyArgs) -> Result<String, PolicyError> {
     let client = Client::new(access, REQUEST_TIMEOUT);
-    let sources = Sources::of(&client.get(NODES).await?);
+    let sources = Sources::of(&client.get(NODES).await?, &floating_addresses(&client).await?);
     if !sources.unknown.is_empty() && !arguments.partial {
         return Err(PolicyError::Unknown { names: sources.unknown });
     }
@@ -101,9 +103,22 @@ pub(crate) async fn print(access: Access, arguments: &PolicyArgs) -> Result<Stri
     })
 }
 
+/// An older node does not serve them, and a role that predates them still gets its rule.
+async fn floating_addresses(api: &Client) -> Result<Vec<FloatingAddress>, RequestError> {
+    match client::addresses::list(api).await {
+        Err(error) if error.has_status(StatusCode::NOT_FOUND) => Ok(Vec::new()),
+        Err(error) if error.has_status(StatusCode::FORBIDDEN) => {
+            client::warn(&["NAT source addresses, if any, are omitted: you may not list floatingaddresses".to_owned()]);
+            Ok(Vec::new())
+        }
+        listed => listed,
+    }
+}
+
 impl Sources {
-    fn of(nodes: &Value) -> Sources {
-        let mut all = BTreeSet::new();
+    fn of(nodes: &Value, floating: &[FloatingAddress]) -> Sources {
+        let nat_sources = floating.iter().filter(|address| address.status.home.is_some());
+        let mut all: BTreeSet<IpAddr> = nat_sources.filter_map(FloatingAddress::address).collect();
         let mut sources = Sources::default();
         for node in nodes["items"].as_array().map(Vec::as_slice).unwrap_or_default() {
             match node["status"]["sourceAddresses"].as_array() {
@@ -153,11 +168,14 @@ mod tests {
     }
 
     pub(super) fn nodes() -> Sources {
-        Sources::of(&json!({"items": [
-            {"metadata": {"name": "a"}, "status": {"sourceAddresses": ["10.0.0.2", "2001:db8::1"]}},
-            {"metadata": {"name": "b"}, "status": {"sourceAddresses": ["10.0.0.1", "10.0.0.2"]}},
-            {"metadata": {"name": "c"}, "status": {}},
-        ]}))
+        Sources::of(
+            &json!({"items": [
+                {"metadata": {"name": "a"}, "status": {"sourceAddresses": ["10.0.0.2", "2001:db8::1"]}},
+                {"metadata": {"name": "b"}, "status": {"sourceAddresses": ["10.0.0.1", "10.0.0.2"]}},
+                {"metadata": {"name": "c"}, "status": {}},
+            ]}),
+            &[],
+        )
     }
 
     #[test]
@@ -168,6 +186,19 @@ mod tests {
         assert_eq!(text(&sources.v6), ["2001:db8::1"]);
         assert_eq!(sources.unknown, ["c"]);
         assert_eq!(sources.remark(), "# Incomplete: no response from c.\n");
+    }
+
+    #[test]
+    fn nat_source_addresses_are_allowed_and_listener_addresses_are_not() {
+        let floating = [("10.0.0.100", None), ("10.0.0.111", Some("a"))].map(|(name, home)| {
+            let mut address = FloatingAddress::default();
+            address.metadata.name = name.to_owned();
+            address.status.home = home.map(str::to_owned);
+            address
+        });
+        let nodes = json!({"items": [{"status": {"sourceAddresses": ["10.0.0.1"]}}]});
+        let allowed = Sources::of(&nodes, &floating).v4;
+        assert_eq!(allowed, [IpAddr::from([10, 0, 0, 1]), IpAddr::from([10, 0, 0, 111])]);
     }
 
     #[test]

@@ -14,6 +14,7 @@ use crate::cli::check_host::HostError;
 use crate::cli::delete::DeleteError;
 use crate::cli::drain::DrainError;
 use crate::cli::egress_policy::PolicyError;
+use crate::cli::endpoint_config::EndpointConfigError;
 use crate::cli::expose::ExposeError;
 use crate::cli::get::GetError;
 use crate::cli::history::HistoryError;
@@ -134,6 +135,8 @@ pub(super) enum Failure {
     #[error(transparent)]
     EgressPolicy(#[from] PolicyError),
     #[error(transparent)]
+    EndpointConfig(#[from] EndpointConfigError),
+    #[error(transparent)]
     Access(#[from] AccessError),
     #[error(transparent)]
     Demo(#[from] DemoError),
@@ -155,7 +158,7 @@ impl Failure {
             Failure::EgressPolicy(_) | Failure::Address(_) | Failure::Bgp(BgpError::Request(_)) => CLUSTER,
             Failure::Connect(ConnectError::Request(_)) => CLUSTER,
             Failure::Connect(_) => CONFIGURATION,
-            Failure::Bgp(BgpError::NoPool) => FAILED,
+            Failure::Bgp(BgpError::NoPool) | Failure::EndpointConfig(EndpointConfigError::NoRoute) => FAILED,
             Failure::Bgp(_) => USAGE,
             Failure::Access(_) => CONFIGURATION,
             Failure::Backup(BackupCommandError::Request(_)) => CLUSTER,
@@ -173,7 +176,7 @@ impl Failure {
             Failure::Kubeconfig(KubeconfigError::Admin(_)) => FAILED,
             Failure::Owner(_) => DATA_FOLDER,
             Failure::UnknownNode(_) => CLUSTER,
-            Failure::Stats(_) => CLUSTER,
+            Failure::Stats(_) | Failure::EndpointConfig(EndpointConfigError::Request(_)) => CLUSTER,
             Failure::Setup(SetupError::Invalid { .. }) => USAGE,
             Failure::Setup(SetupError::NotLocal { .. }) => ADDRESS,
             Failure::Setup(SetupError::Conflict { .. } | SetupError::Write { .. }) => CONFIGURATION,

@@ -43,7 +43,7 @@ pub(super) struct ExposeArgs {
     #[arg(long = "address", value_name = "ADDRESS", value_parser = NonEmptyStringValueParser::new())]
     addresses: Vec<String>,
     /// Health check: tcp, tls, http, http:PATH, dns, dns:ZONE, postgresql, mysql, redis, mqtt, smtp, passive or none.
-    /// Default: tcp, or passive with --udp
+    /// Default: tcp; with --udp passive, or none with DirectReturn
     #[arg(long, value_name = "TYPE", value_parser = check::parse)]
     check: Option<Check>,
     /// Forwarding mode. Default: Proxy
@@ -208,7 +208,12 @@ impl ExposeArgs {
 
     /// UDP has no probe that every server answers.
     fn check(&self) -> Check {
-        let default = if self.udp { Check::Passive } else { Check::Plain("TCP") };
+        let default = match self.forwarding {
+            // The node sees neither replies nor ICMP errors.
+            Some(Forwarding::DirectReturn) if self.udp => Check::Off,
+            _ if self.udp => Check::Passive,
+            _ => Check::Plain("TCP"),
+        };
         self.check.clone().unwrap_or(default)
     }
 

@@ -35,8 +35,8 @@ const isPort = (text: string): boolean => /^\d+$/.test(text) && Number(text) >= 
 const isIPv4 = (text: string): boolean => /^((25[0-5]|2[0-4]\d|1\d\d|[1-9]?\d)(\.(?!$)|$)){4}$/.test(text);
 const hostnamesOf = (form: ExposeForm): string[] => (form.protocol === "TLS" ? list(form.hostnames.toLowerCase()) : []);
 
-/** UDP has no probe that every server answers. */
-export const defaultCheck = (form: ExposeForm): string => (form.protocol === "UDP" ? "passive" : "TCP");
+/** UDP has no probe that every server answers, and with DirectReturn the node sees no errors either. */
+export const defaultCheck = (form: ExposeForm): string => (form.protocol !== "UDP" ? "TCP" : form.forwarding === "DirectReturn" ? "none" : "passive");
 
 /** The API validates the inside of an IPv6 address. */
 function endpoint(text: string): object | undefined {

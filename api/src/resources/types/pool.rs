@@ -1,8 +1,9 @@
 //! Wire types of `Pool` and `PoolReview`.
 
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 
 use guideway_model::plan::Standing;
+use guideway_model::resource::ForwardingMode;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -30,6 +31,18 @@ pub(crate) struct PoolSpec {
     pub(crate) rule: u16,
     /// Listeners that the route is attached to.
     pub(crate) listeners: Vec<ListenerRef>,
+    /// The kernel forwarding that the route asks for; absent if it is proxied or has no endpoints.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) forwarding: Option<PoolForwarding>,
+}
+
+/// Kernel forwarding of a pool.
+#[derive(Serialize, JsonSchema)]
+pub(crate) struct PoolForwarding {
+    /// NAT or DirectReturn.
+    pub(crate) mode: ForwardingMode,
+    /// Addresses of the route's listeners, which a DirectReturn endpoint needs on loopback.
+    pub(crate) addresses: Vec<IpAddr>,
 }
 
 /// The Maglev table of a pool.

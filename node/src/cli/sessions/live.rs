@@ -31,6 +31,8 @@ pub(super) struct Session {
     idle_seconds: u64,
     /// From the client, from the endpoint.
     pub(super) bytes: [u64; 2],
+    /// False with DirectReturn, whose replies bypass the node.
+    sees_replies: bool,
 }
 
 /// Sessions of a list.
@@ -95,12 +97,17 @@ impl Session {
             age_seconds: number(&status["ageSeconds"]),
             idle_seconds: number(&status["idleSeconds"]),
             bytes: [&status["bytesFromClient"], &status["bytesFromEndpoint"]].map(number),
+            sees_replies: status["bytesFromEndpoint"].is_u64(),
         }
     }
 
     /// Bytes both ways.
     pub(super) fn total(&self) -> u64 {
         self.bytes[0].saturating_add(self.bytes[1])
+    }
+
+    fn reply_cell(&self, figure: String) -> String {
+        if self.sees_replies { figure } else { "-".to_owned() }
     }
 
     fn cells(&self) -> [String; 8] {
@@ -112,7 +119,7 @@ impl Session {
             size::seconds(self.age_seconds),
             size::seconds(self.idle_seconds),
             size::bytes(self.bytes[0]),
-            size::bytes(self.bytes[1]),
+            self.reply_cell(size::bytes(self.bytes[1])),
         ]
     }
 
@@ -141,9 +148,9 @@ impl Session {
         let rate = |side: usize| rates.map_or_else(|| "-".to_owned(), |rates| size::bytes(rates[side]));
         [
             rate(0),
-            rate(1),
+            self.reply_cell(rate(1)),
             size::bytes(self.bytes[0]),
-            size::bytes(self.bytes[1]),
+            self.reply_cell(size::bytes(self.bytes[1])),
             size::seconds(self.age_seconds),
             self.name.clone(),
             self.client.clone(),
@@ -199,6 +206,14 @@ pub(super) mod tests {
                 "bytesFromClient": bytes[0], "bytesFromEndpoint": bytes[1], "choice": {"reason": "table"}
             }
         }))
+    }
+
+    #[test]
+    fn unknown_reply_bytes_are_a_dash_and_not_zero() {
+        let direct = Session::of(&json!({"status": {"bytesFromClient": 7}}));
+        assert_eq!(direct.cells()[6..], ["7", "-"]);
+        assert_eq!(direct.busy_cells(Some([1, 0]))[..4], ["1", "-", "7", "-"]);
+        assert_eq!(session("proxied", [7, 0]).cells()[6..], ["7", "0"]);
     }
 
     #[test]
