@@ -2,10 +2,15 @@
 //!
 //! Nodes are numbered from 1, like their boxes. Clients and addresses are on the data network (`eth0`, IPv4 and IPv6); Raft and the
 //! API are on a second one (`eth1`), so either can be cut alone. The calling thread moves into a fourth box, with the clients and
-//! endpoints.
+//! endpoints. Kernel forwarding needs endpoints in boxes of their own: see [`site`].
 
 pub mod bgp;
+pub mod clients;
+pub mod load;
 pub mod measure;
+pub mod route;
+pub mod servers;
+pub mod site;
 mod stopwatch;
 pub mod traffic;
 
@@ -40,6 +45,33 @@ pub enum Setup {
     Hardware,
     /// As `nobody` in the systemd unit's sandbox, with these capabilities.
     Sandboxed(String),
+    /// As root, with the mutant binary and this value of `GUIDEWAY_FAULTY_PART`.
+    Mutant(&'static str),
+}
+
+/// What a lab consists of.
+#[derive(Clone, Debug)]
+pub struct Layout {
+    /// The number of boxes; those after [`OUTSIDE`] are empty.
+    pub boxes: u8,
+    /// The number of nodes at the start; [`Lab::join`] adds the others.
+    pub members: u8,
+    /// Keys of the nodes' configuration file with their values, in TOML.
+    pub settings: BTreeMap<&'static str, &'static str>,
+}
+
+impl Default for Layout {
+    fn default() -> Layout {
+        Layout {
+            boxes: OUTSIDE,
+            members: 3,
+            settings: BTreeMap::from([
+                ("start.wait", "\"2s\""),
+                ("shutdown.deadline", "\"1s\""),
+                ("access_log.to", "\"off\""),
+            ]),
+        }
+    }
 }
 
 /// A running lab. Dropping it ends its processes and removes its namespaces.
@@ -49,6 +81,9 @@ pub struct Lab {
     hardware: BTreeMap<u8, Hardware>,
     /// What stands before `run` in a node's command line.
     program: String,
+    setup: Setup,
+    layout: Layout,
+    members: Vec<u8>,
     boxes: Boxes,
 }
 
@@ -65,16 +100,24 @@ pub fn others(node: u8) -> Vec<u8> {
 impl Lab {
     /// Starts three nodes and waits until all vote.
     pub fn start(setup: &Setup) -> Lab {
-        let boxes = Boxes::make_apart(OUTSIDE);
+        Lab::start_with(setup, &Layout::default())
+    }
+
+    /// [`Lab::start`] with another layout.
+    pub fn start_with(setup: &Setup, layout: &Layout) -> Lab {
+        let boxes = Boxes::make_apart(layout.boxes);
         boxes.add_second_network();
         boxes.enter(OUTSIDE);
         let mut lab = Lab {
             running: BTreeMap::new(),
             hardware: BTreeMap::new(),
             program: "guideway".to_owned(),
+            setup: setup.clone(),
+            layout: layout.clone(),
+            members: Vec::new(),
             boxes,
         };
-        for number in 1..=OUTSIDE {
+        for number in 1..=layout.boxes {
             lab.boxes
                 .ip(number, &format!("addr add {}/64 dev eth0 nodad", lab.v6(number.into())));
         }
@@ -85,29 +128,52 @@ impl Lab {
             program::must(program::command("chmod").arg("a+rx").args(folder.parent()));
             lab.program = format!("{} {}", unit::sandbox(&folder, capabilities), copy.display());
         }
-        for node in NODES {
-            let folder = lab.boxes.folder(node);
-            if matches!(setup, Setup::Hardware) {
-                lab.hardware
-                    .insert(node, Hardware::make(&folder.join("hardware"), &folder.join("data")));
-            }
-            lab.enrol(node);
-            if matches!(setup, Setup::Sandboxed(_)) {
-                unprivileged::own(&folder);
-            }
-            lab.run(node);
+        if let Setup::Mutant(part) = setup {
+            lab.program = format!("GUIDEWAY_FAULTY_PART={part} {}", binary::mutant().display());
         }
-        for node in NODES {
-            wait::until("three voters", || lab.api(node).voters(NODES.len()));
-        }
+        (0..layout.members).for_each(|_| lab.add_member());
+        lab.wait_for_voters();
         lab
+    }
+
+    /// Starts the next node, and waits until it votes.
+    pub fn join(&mut self) {
+        self.add_member();
+        self.wait_for_voters();
+    }
+
+    fn add_member(&mut self) {
+        let node = NODES[self.members.len()];
+        let folder = self.boxes.folder(node);
+        if matches!(self.setup, Setup::Hardware) {
+            self.hardware
+                .insert(node, Hardware::make(&folder.join("hardware"), &folder.join("data")));
+        }
+        self.enrol(node);
+        if matches!(self.setup, Setup::Sandboxed(_)) {
+            unprivileged::own(&folder);
+        }
+        self.members.push(node);
+        self.run(node);
+    }
+
+    fn wait_for_voters(&self) {
+        for node in &self.members {
+            wait::until("every member votes", || self.api(*node).voters(self.members.len()));
+        }
     }
 
     fn enrol(&self, node: u8) {
         let (name, address) = (name(node), self.boxes.second_host(node));
-        let file = format!(
+        let mut file = format!(
             "name = \"{name}\"\ndata_dir = \"/var/lib/guideway\"\npeer.listen = \"{address}:7444\"\n\
-             api.listen = \"{address}:7443\"\nstart.wait = \"2s\"\nshutdown.deadline = \"1s\"\naccess_log.to = \"off\"\n"
+             api.listen = \"{address}:7443\"\n"
+        );
+        file.extend(
+            self.layout
+                .settings
+                .iter()
+                .map(|(key, value)| format!("{key} = {value}\n")),
         );
         self.must(node, &format!("cat >{FILE} <<'END'\n{file}END"));
         if node == 1 {
@@ -125,12 +191,30 @@ impl Lab {
         credentials::read(&self.kubeconfig(node));
     }
 
+    /// The nodes that have joined.
+    pub fn members(&self) -> &[u8] {
+        &self.members
+    }
+
+    /// The nodes that have been started and not ended.
+    pub fn running(&self) -> Vec<u8> {
+        self.running.keys().copied().collect()
+    }
+
+    /// Runs `action` in a box: the sockets, threads and processes that it creates stay there.
+    pub fn inside<T>(&self, number: u8, action: impl FnOnce() -> T) -> T {
+        self.boxes.enter(number);
+        let result = action();
+        self.boxes.enter(OUTSIDE);
+        result
+    }
+
     /// The boxes.
     pub fn boxes(&self) -> &Boxes {
         &self.boxes
     }
 
-    /// An IPv4 address of the data network; those up to [`OUTSIDE`] are the boxes'.
+    /// An IPv4 address of the data network; the first ones are the boxes'.
     pub fn v4(&self, last: u8) -> IpAddr {
         self.boxes.host(last).into()
     }
@@ -203,6 +287,11 @@ impl Lab {
 
     /// Ends [`Lab::cut_power`], without waiting for the node.
     pub fn power_on(&mut self, node: u8) {
+        // A tc filter and its flow table outlive the process, but not a power cut.
+        self.must(
+            node,
+            "for device in lo eth0 eth1; do tc qdisc del dev $device clsact 2>/dev/null || true; done",
+        );
         self.boxes
             .on_switch(&format!("ip link set port{node} up; ip link set second{node} up"));
         self.run(node);
@@ -216,7 +305,18 @@ impl Lab {
         ));
     }
 
-    /// Ends every [`Lab::drop_frames`].
+    /// Drops a random share of the frames that the nodes send on the second network.
+    pub fn lose_frames(&self, percent: u8) {
+        for node in NODES {
+            self.boxes.on_switch(&format!(
+                "nft 'add table netdev faults; add chain netdev faults loss{node} \
+                 {{ type filter hook ingress device second{node} priority 0; }}; \
+                 add rule netdev faults loss{node} numgen random mod 100 < {percent} drop'"
+            ));
+        }
+    }
+
+    /// Ends every [`Lab::drop_frames`] and [`Lab::lose_frames`].
     pub fn pass_frames(&self) {
         self.boxes.on_switch("nft delete table netdev faults");
     }
@@ -252,15 +352,17 @@ impl Lab {
         })
     }
 
-    /// Waits until every node reports that the address has this one owner and two successors; returns the owner and the status.
+    /// Waits until every node reports that the address has one owner, and the other members as successors; returns the owner and the status.
     pub fn settled(&self, address: IpAddr) -> (u8, Value) {
-        wait::until(&format!("{address} has an owner and two successors"), || {
+        wait::until(&format!("{address} has an owner and its successors"), || {
             let path = crate::api::path_of(&manifest::floating_address(address));
             let holders = self.holders(address);
             let mut found = Err(String::new());
-            for node in NODES {
+            for &node in &self.members {
                 let status = self.api(node).get(&path).map_err(|error| error.to_string())?.json()["status"].take();
-                let is_ready = status["successors"].as_array().is_some_and(|nodes| nodes.len() == 2)
+                let is_ready = status["successors"]
+                    .as_array()
+                    .is_some_and(|nodes| nodes.len() + 1 == self.members.len())
                     && status["conditions"]
                         .as_array()
                         .is_some_and(|all| all.iter().all(|one| one["status"] == "True"));

@@ -8,16 +8,24 @@ use crate::wait;
 
 /// The routing daemons; they end when this is dropped.
 #[derive(Debug)]
-pub struct Speakers(#[expect(dead_code, reason = "held to be dropped")] Vec<Process>);
+pub struct Speakers(Vec<Process>);
 
-/// Starts the router, and the daemon of this format (`bird` or `frr`) on each node. A BGP pool must exist.
+/// Starts the router, and the daemon of this format (`bird` or `frr`) on each member. A BGP pool must exist.
 pub fn start(lab: &Lab, formats: [&str; NODES.len()]) -> Speakers {
     lab.must(
         OUTSIDE,
         "for family in ipv4 ipv6; do echo 1 >/proc/sys/net/$family/fib_multipath_hash_policy; done",
     );
-    let mut processes = vec![bird(lab, OUTSIDE, &router(lab))];
-    for (node, format) in NODES.into_iter().zip(formats) {
+    let mut speakers = Speakers(vec![bird(lab, OUTSIDE, &router(lab))]);
+    for (node, format) in lab.members().iter().zip(formats) {
+        speakers.add(lab, *node, format);
+    }
+    speakers
+}
+
+impl Speakers {
+    /// Starts the daemon of this format on a node.
+    pub fn add(&mut self, lab: &Lab, node: u8, format: &str) {
         lab.boxes()
             .ip(node, &format!("route add default via {}", lab.v4(OUTSIDE)));
         let arguments = format!(
@@ -27,11 +35,10 @@ pub fn start(lab: &Lab, formats: [&str; NODES.len()]) -> Speakers {
         );
         let config = wait::until("a configuration", || lab.guideway(node, &arguments));
         match format {
-            "bird" => processes.push(bird(lab, node, &config)),
-            _ => processes.extend(frr(lab, node, &config)),
+            "bird" => self.0.push(bird(lab, node, &config)),
+            _ => self.0.extend(frr(lab, node, &config)),
         }
     }
-    Speakers(processes)
 }
 
 /// The nodes through which the router sends packets for an address.

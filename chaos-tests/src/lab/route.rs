@@ -1,0 +1,286 @@
+//! A Gateway, route, Backend and policy of one name in a [`Site`], with their servers.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::net::{IpAddr, SocketAddr};
+
+use serde_json::{Value, json};
+
+use super::clients::{Connection, Flow};
+use super::servers::{Greeting, Server};
+use super::site::{ENDPOINTS, FAMILIES, FIRST_SOURCE, Site};
+use super::{NODES, OUTSIDE};
+use crate::{manifest, wait};
+
+/// The server name of TLS routes, and the name of their Secret.
+pub const TLS_NAME: &str = "site.test";
+
+/// So many sessions in a row meet every endpoint, and with ECMP every node.
+const STREAK: usize = 30;
+
+/// `forwarding.mode`
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Mode {
+    /// `Proxy`
+    Proxy,
+    /// `NAT`
+    Nat,
+    /// `DirectReturn`
+    DirectReturn,
+}
+
+impl Mode {
+    /// The modes of kernel forwarding.
+    pub const FORWARDED: [Mode; 2] = [Mode::Nat, Mode::DirectReturn];
+
+    /// As the API spells it.
+    pub fn name(self) -> &'static str {
+        match self {
+            Mode::Proxy => "Proxy",
+            Mode::Nat => "NAT",
+            Mode::DirectReturn => "DirectReturn",
+        }
+    }
+
+    /// The mode of a session, from the source address that its endpoint sees.
+    pub fn of(peer: IpAddr) -> Mode {
+        let last = match peer {
+            IpAddr::V4(address) => address.octets()[3],
+            IpAddr::V6(address) => address.octets()[15],
+        };
+        if NODES.contains(&last) {
+            Mode::Proxy
+        } else if last >= FIRST_SOURCE {
+            Mode::Nat
+        } else {
+            Mode::DirectReturn
+        }
+    }
+}
+
+/// A route on a port of its own. Changes of its fields take effect with [`Route::apply`].
+#[derive(Debug)]
+pub struct Route {
+    /// The name of its objects and of its listener.
+    pub name: String,
+    /// `TCP`, `UDP`, or `TLS` with termination.
+    pub protocol: &'static str,
+    /// The port of the listener and of the endpoints.
+    pub port: u16,
+    /// Its mode.
+    pub mode: Mode,
+    /// Endpoints with their weights.
+    pub endpoints: Vec<(IpAddr, u32)>,
+    /// Other fields of its BackendTrafficPolicy.
+    pub policy: Value,
+    /// By box.
+    pub servers: BTreeMap<u8, Server>,
+    addresses: [IpAddr; 2],
+    clients: [IpAddr; 2],
+}
+
+impl Route {
+    /// Starts a server in each of [`ENDPOINTS`], and makes the first two the endpoints.
+    pub fn new(site: &Site, protocol: &'static str, mode: Mode) -> Route {
+        let mut route = Route::without_servers(site, protocol, mode);
+        route.servers = ENDPOINTS
+            .map(|number| (number, route.start_server(site, number, route.port)))
+            .into();
+        route.set_weights(site, &[(ENDPOINTS[0], 1), (ENDPOINTS[1], 1)]);
+        route
+    }
+
+    /// [`Route::new`] and [`Route::serve`].
+    pub fn served(site: &Site, protocol: &'static str, mode: Mode) -> Route {
+        let route = Route::new(site, protocol, mode);
+        route.serve(site);
+        route
+    }
+
+    /// A route without servers or endpoints.
+    pub fn without_servers(site: &Site, protocol: &'static str, mode: Mode) -> Route {
+        let port = site.ports();
+        Route {
+            name: format!("{protocol}-{}-{port}", mode.name()).to_lowercase(),
+            protocol,
+            port,
+            mode,
+            endpoints: Vec::new(),
+            policy: json!({}),
+            servers: BTreeMap::new(),
+            addresses: site.addresses,
+            clients: site.host(OUTSIDE),
+        }
+    }
+
+    /// Starts a server of the route's protocol in a box.
+    pub fn start_server(&self, site: &Site, number: u8, port: u16) -> Server {
+        site.lab.inside(number, || match self.protocol {
+            "UDP" => Server::udp(number, port, &[site.host(number), site.addresses].concat()),
+            _ => Server::tcp(number, port),
+        })
+    }
+
+    /// Makes both addresses of these boxes the endpoints.
+    pub fn set_weights(&mut self, site: &Site, boxes: &[(u8, u32)]) {
+        let endpoints = boxes
+            .iter()
+            .flat_map(|(number, weight)| site.host(*number).map(|address| (address, *weight)));
+        self.endpoints = endpoints.collect();
+    }
+
+    /// The Gateway.
+    pub fn gateway(&self) -> Value {
+        let listener = match self.protocol {
+            "TLS" => manifest::terminating_listener(&self.name, self.port, TLS_NAME),
+            protocol => json!({"name": self.name, "port": self.port, "protocol": protocol}),
+        };
+        let mut gateway = manifest::gateway_with(&self.name, json!([listener]));
+        gateway["spec"]["addresses"] = json!(self.addresses.map(|address| json!({"value": address})));
+        gateway
+    }
+
+    /// The route object.
+    pub fn object(&self) -> Value {
+        let name = &self.name;
+        let mut route = manifest::route_to_backend(&format!("{}Route", self.protocol), name, name, name, name);
+        if self.protocol == "TLS" {
+            route["spec"]["hostnames"] = json!([TLS_NAME]);
+        }
+        route
+    }
+
+    /// All four objects.
+    pub fn objects(&self) -> Vec<Value> {
+        let (name, mut policy) = (&self.name, self.policy.clone());
+        policy["forwarding"] = json!({"mode": self.mode.name()});
+        let endpoints =
+            (self.endpoints.iter()).map(|(address, weight)| (SocketAddr::new(*address, self.port), *weight));
+        vec![
+            manifest::weighted_backend(name, endpoints),
+            self.gateway(),
+            self.object(),
+            manifest::backend_traffic_policy(name, &format!("{}Route", self.protocol), name, policy),
+        ]
+    }
+
+    /// Applies its objects.
+    pub fn apply(&self, site: &Site) {
+        site.lab.api(1).apply_together(&self.objects());
+    }
+
+    /// Applies a ClientTrafficPolicy with these fields to its listener.
+    pub fn apply_client_policy(&self, site: &Site, fields: Value) {
+        site.lab
+            .api(1)
+            .apply(&manifest::client_traffic_policy(&self.name, &self.name, fields));
+    }
+
+    /// Applies its objects, and waits until new sessions have its mode.
+    pub fn serve(&self, site: &Site) {
+        self.apply(site);
+        site.lab.api(1).wait_condition(&self.gateway(), "Programmed", "True");
+        for family in FAMILIES {
+            self.wait_for_all(family, self.mode.name(), |greeting| {
+                Mode::of(greeting.peer.ip()) == self.mode
+            });
+        }
+    }
+
+    /// The listener's address in a family.
+    pub fn target(&self, family: usize) -> SocketAddr {
+        SocketAddr::new(self.addresses[family], self.port)
+    }
+
+    /// Opens a TCP connection from the outside box.
+    pub fn try_connect(&self, family: usize) -> io::Result<Connection> {
+        Connection::open(self.target(family), self.clients[family])
+    }
+
+    /// Opens a TCP connection at the first attempt, and checks its mode.
+    #[track_caller]
+    pub fn connect(&self, family: usize) -> Connection {
+        let connection = match self.try_connect(family) {
+            Ok(connection) => connection,
+            Err(error) => panic!("{} at {}: {error}", self.name, self.target(family)),
+        };
+        self.assert_mode(connection.client, connection.greeting);
+        connection
+    }
+
+    /// Connects until a connection reaches a box.
+    pub fn connect_to(&self, family: usize, number: u8) -> Connection {
+        wait::until(&format!("{} reaches box {number}", self.name), || {
+            match self.try_connect(family) {
+                Ok(connection) if connection.greeting.endpoint == number => Ok(connection),
+                other => Err(format!("{other:?}")),
+            }
+        })
+    }
+
+    /// Opens a UDP flow from the outside box, and checks its mode.
+    #[track_caller]
+    pub fn flow(&self, family: usize) -> Flow {
+        let flow = wait::until(&format!("a reply through {}", self.name), || {
+            Flow::open(self.target(family), self.clients[family]).map_err(|error| error.to_string())
+        });
+        self.assert_mode(flow.client, flow.greeting);
+        flow
+    }
+
+    #[track_caller]
+    fn assert_mode(&self, client: SocketAddr, greeting: Greeting) {
+        assert_eq!(
+            (Mode::of(greeting.peer.ip()), greeting.peer == client),
+            (self.mode, self.mode == Mode::DirectReturn),
+            "{}: {client} got {greeting:?}",
+            self.name
+        );
+    }
+
+    /// The greeting of a new session to any port.
+    pub fn probe(&self, family: usize, port: u16) -> Result<Greeting, String> {
+        let (server, client) = (SocketAddr::new(self.addresses[family], port), self.clients[family]);
+        let greeting = match self.protocol {
+            "UDP" => Flow::open(server, client).map(|flow| flow.greeting),
+            _ => Connection::open(server, client).map(|connection| connection.greeting),
+        };
+        greeting.map_err(|error| format!("{server}: {error}"))
+    }
+
+    /// Waits until many new sessions in a row are as wanted.
+    pub fn wait_for_all(&self, family: usize, what: &str, is_wanted: impl Fn(Greeting) -> bool) {
+        wait::until(&format!("sessions of {}: {what}", self.name), || {
+            (0..STREAK).try_for_each(|_| {
+                let greeting = self.probe(family, self.port)?;
+                is_wanted(greeting).then_some(()).ok_or_else(|| format!("{greeting:?}"))
+            })
+        });
+    }
+
+    /// Waits for the Session of a client.
+    pub fn session(&self, site: &Site, client: SocketAddr) -> Value {
+        wait::until(&format!("the session of {client} on {}", self.name), || {
+            let selector = format!("fieldSelector=spec.listener.name%3D{}", self.name);
+            let answer = site
+                .lab
+                .api(1)
+                .get(&format!("/apis/guideway.dev/v1alpha1/sessions?{selector}"));
+            let list = answer.map_err(|error| error.to_string())?.json();
+            let mut sessions = list["items"].as_array().into_iter().flatten();
+            let found = sessions.find(|session| session["spec"]["client"] == json!(client));
+            found.cloned().ok_or_else(|| list.to_string())
+        })
+    }
+
+    /// Waits for the access log's line about a client's session that closed for this reason.
+    pub fn logged(&self, site: &Site, client: SocketAddr, reason: &str) -> Value {
+        let (route, client) = (format!("{}/{}", manifest::NAMESPACE, self.name), client.to_string());
+        wait::until(&format!("{client} on {route} is logged with {reason}"), || {
+            let mut lines = site.access_log();
+            lines.retain(|line| line["route"] == route && line["client"] == client);
+            let found = lines.iter().find(|line| line["reason"] == reason);
+            found.cloned().ok_or_else(|| format!("{lines:?}"))
+        })
+    }
+}

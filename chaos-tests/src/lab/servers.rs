@@ -1,0 +1,182 @@
+//! TCP and UDP servers that tell each client which endpoint it has reached, and what source address arrived there.
+//!
+//! A TCP server has a thread that accepts until the server is dropped, and one for each connection, which ends with it. A UDP server has
+//! a thread for each address, until it is dropped.
+
+use std::io::{self, ErrorKind, Read, Write};
+use std::net::{IpAddr, Ipv6Addr, Shutdown, SocketAddr, TcpListener, TcpStream, UdpSocket};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, LazyLock};
+use std::time::Duration;
+
+use socket2::{Domain, SockRef, Socket, Type};
+
+/// The length of a [`Greeting`].
+pub const GREETING_BYTES: usize = 64;
+
+/// A prime, so that consecutive blocks differ.
+const PATTERN_PERIOD: usize = 65_521;
+
+/// All bytes have the high bit set, so none is a [`Pace::command`].
+static PATTERN: LazyLock<Vec<u8>> = LazyLock::new(|| {
+    let bytes = (0_u32..).map(|index| index.wrapping_mul(0x9e37_79b1).to_be_bytes()[0] | 0x80);
+    bytes.take(2 * PATTERN_PERIOD).collect()
+});
+
+/// The expected content of a stream's block of this number and length, which is at most 64 000.
+pub fn block(number: usize, bytes: usize) -> &'static [u8] {
+    &PATTERN[number * bytes % PATTERN_PERIOD..][..bytes]
+}
+
+/// What a server sends first on a connection, and at the start of each datagram.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Greeting {
+    /// The server's box.
+    pub endpoint: u8,
+    /// The source address that it sees.
+    pub peer: SocketAddr,
+    /// Its port.
+    pub port: u16,
+}
+
+impl Greeting {
+    fn encode(self) -> Vec<u8> {
+        let mut bytes = format!("{} {} {}", self.endpoint, self.peer, self.port).into_bytes();
+        bytes.resize(GREETING_BYTES, b' ');
+        bytes
+    }
+
+    /// Reads one.
+    pub fn read(from: &mut impl Read) -> io::Result<Greeting> {
+        let mut bytes = [0; GREETING_BYTES];
+        from.read_exact(&mut bytes)?;
+        let text = String::from_utf8_lossy(&bytes);
+        Greeting::parse(&text).ok_or_else(|| io::Error::other(format!("not a greeting: {text:?}")))
+    }
+
+    fn parse(text: &str) -> Option<Greeting> {
+        let mut words = text.split(' ');
+        Some(Greeting {
+            endpoint: words.next()?.parse().ok()?,
+            peer: words.next()?.parse().ok()?,
+            port: words.next()?.parse().ok()?,
+        })
+    }
+}
+
+/// The size and interval of the blocks on a connection.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Pace {
+    /// The length of a block.
+    pub bytes: usize,
+    /// The pause after it.
+    pub interval: Duration,
+    /// As a client's first byte, it makes the server push such blocks instead of echoing.
+    pub command: u8,
+}
+
+/// Short messages.
+pub const SMALL: Pace = Pace {
+    bytes: 64,
+    interval: Duration::from_millis(500),
+    command: 1,
+};
+
+/// Blocks of many segments.
+pub const BULK: Pace = Pace {
+    bytes: 32_768,
+    interval: Duration::from_millis(100),
+    command: 2,
+};
+
+/// A server in the calling thread's box. Dropping it closes its port, and leaves its connections open.
+#[derive(Debug)]
+pub struct Server {
+    listener: Option<Arc<TcpListener>>,
+    stop: Arc<AtomicBool>,
+}
+
+impl Server {
+    /// Serves TCP on every address of the box `endpoint`.
+    pub fn tcp(endpoint: u8, port: u16) -> Server {
+        let listener = Arc::new(TcpListener::bind((Ipv6Addr::UNSPECIFIED, port)).expect("the port is free"));
+        let accepting = Arc::clone(&listener);
+        std::thread::spawn(move || {
+            while let Ok((stream, peer)) = accepting.accept() {
+                let peer = SocketAddr::new(peer.ip().to_canonical(), peer.port());
+                std::thread::spawn(move || serve(stream, Greeting { endpoint, peer, port }));
+            }
+        });
+        Server {
+            listener: Some(listener),
+            stop: Arc::default(),
+        }
+    }
+
+    /// Serves UDP with a socket for each address, so that a reply comes from the address that was asked.
+    pub fn udp(endpoint: u8, port: u16, addresses: &[IpAddr]) -> Server {
+        let stop = Arc::new(AtomicBool::new(false));
+        for address in addresses {
+            let socket = bind_udp(SocketAddr::new(*address, port)).expect("the port is free");
+            let stop = Arc::clone(&stop);
+            std::thread::spawn(move || {
+                let mut buffer = vec![0; 65_536];
+                while !stop.load(Ordering::Relaxed) {
+                    if let Ok((length, peer)) = socket.recv_from(&mut buffer) {
+                        let mut reply = Greeting { endpoint, peer, port }.encode();
+                        reply.extend_from_slice(&buffer[..length]);
+                        socket.send_to(&reply, peer).ok();
+                    }
+                }
+            });
+        }
+        Server { listener: None, stop }
+    }
+}
+
+impl Drop for Server {
+    fn drop(&mut self) {
+        self.stop.store(true, Ordering::Relaxed);
+        if let Some(listener) = &self.listener {
+            SockRef::from(&**listener).shutdown(Shutdown::Both).ok();
+        }
+    }
+}
+
+fn bind_udp(address: SocketAddr) -> io::Result<UdpSocket> {
+    let socket = Socket::new(Domain::for_address(address), Type::DGRAM, None)?;
+    // A new IPv6 address is tentative for a moment. The option applies to both families.
+    socket.set_freebind_v4(true)?;
+    socket.set_read_timeout(Some(Duration::from_millis(500)))?;
+    socket.bind(&address.into())?;
+    Ok(socket.into())
+}
+
+fn serve(mut stream: TcpStream, greeting: Greeting) -> io::Result<()> {
+    stream.set_nodelay(true)?;
+    stream.write_all(&greeting.encode())?;
+    let mut buffer = vec![0; 16_384];
+    let mut length = stream.read(&mut buffer)?;
+    if let Some(pace) = [SMALL, BULK].into_iter().find(|pace| pace.command == buffer[0]) {
+        return push(stream, pace);
+    }
+    while length > 0 {
+        stream.write_all(&buffer[..length])?;
+        length = stream.read(&mut buffer)?;
+    }
+    Ok(())
+}
+
+/// Sends blocks until the client's FIN arrives.
+fn push(mut stream: TcpStream, pace: Pace) -> io::Result<()> {
+    stream.set_read_timeout(Some(pace.interval))?;
+    let mut number = 0;
+    loop {
+        stream.write_all(block(number, pace.bytes))?;
+        number += 1;
+        match stream.peek(&mut [0]) {
+            Err(error) if matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::Interrupted) => {}
+            end => return end.map(drop),
+        }
+    }
+}

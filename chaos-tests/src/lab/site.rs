@@ -1,0 +1,264 @@
+//! A lab for kernel forwarding. Endpoints have boxes of their own, so traffic between them and the clients must pass a node.
+
+use std::io::Write;
+use std::net::IpAddr;
+use std::sync::atomic::{AtomicU16, Ordering};
+
+use serde_json::{Value, json};
+
+use super::bgp::{self, Speakers};
+use super::route::Mode;
+use super::{Lab, Layout, NODES, Setup, name};
+use crate::api::path_of;
+use crate::{descriptors, manifest, samples, wait};
+
+/// The boxes that are configured for DirectReturn.
+pub const ENDPOINTS: [u8; 3] = [5, 6, 7];
+/// A box that knows nothing of Guideway.
+pub const UNCONFIGURED: u8 = 8;
+/// A box that a test may put behind a router.
+pub const REMOTE: u8 = 9;
+
+/// The index of IPv4 in pairs of addresses.
+pub const IPV4: usize = 0;
+/// The indexes of both address families.
+pub const FAMILIES: [usize; 2] = [IPV4, 1];
+
+/// The last byte of the first NAT source address, in both families.
+pub(super) const FIRST_SOURCE: u8 = 200;
+
+/// How the listeners' addresses attract traffic.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Topology {
+    /// One node answers ARP and NDP.
+    Layer2,
+    /// All nodes announce them with BIRD, and the outside box routes by ECMP.
+    Ecmp,
+}
+
+/// A running lab with an IPv4 and an IPv6 address for listeners. If a test fails, dropping it prints the nodes' logs and metrics.
+#[derive(Debug)]
+pub struct Site {
+    /// The addresses that all routes share.
+    pub addresses: [IpAddr; 2],
+    next_port: AtomicU16,
+    /// With [`Topology::Ecmp`].
+    speakers: Option<Speakers>,
+    /// Its nodes and boxes.
+    pub lab: Lab,
+}
+
+impl Site {
+    /// The layout that [`Site::start_with`] needs, for a test to adjust.
+    pub fn layout() -> Layout {
+        let mut layout = Layout {
+            boxes: REMOTE,
+            ..Layout::default()
+        };
+        layout.settings.insert("access_log.to", "\"/etc/guideway/access.log\"");
+        layout
+    }
+
+    /// Starts three nodes as root.
+    pub fn start(topology: Topology) -> Site {
+        Site::start_with(topology, &Setup::Plain, &Site::layout())
+    }
+
+    /// Starts the nodes, with pools for listeners and for NAT.
+    pub fn start_with(topology: Topology, setup: &Setup, layout: &Layout) -> Site {
+        let site = Site::start_without_sources(topology, setup, layout);
+        site.add_sources();
+        site
+    }
+
+    /// Starts the nodes, with a pool for listeners.
+    pub fn start_without_sources(topology: Topology, setup: &Setup, layout: &Layout) -> Site {
+        descriptors::allow_all();
+        let lab = Lab::start_with(setup, layout);
+        let (addresses, speakers) = match topology {
+            Topology::Layer2 => {
+                lab.add_pool();
+                ([lab.v4(100), lab.v6(0x100)], None)
+            }
+            Topology::Ecmp => {
+                let texts = ["203.0.113.5", "2001:db8:ff::10"].map(str::to_owned);
+                lab.api(1)
+                    .apply(&manifest::address_pool("routed", &texts, json!({"announce": "BGP"})));
+                let addresses: [IpAddr; 2] = texts.map(|text| text.parse().expect("an address"));
+                (addresses, Some(bgp::start(&lab, ["bird"; 3])))
+            }
+        };
+        let site = Site {
+            addresses,
+            next_port: AtomicU16::new(6000),
+            speakers,
+            lab,
+        };
+        site.configure(
+            &ENDPOINTS,
+            &format!("--address {} --address {}", addresses[0], addresses[1]),
+        );
+        site
+    }
+
+    /// Runs the output of `guideway endpoint-config` with these arguments in boxes.
+    pub fn configure(&self, boxes: &[u8], arguments: &str) {
+        let script = self.lab.must(1, &format!("guideway endpoint-config {arguments}"));
+        for number in boxes {
+            self.lab
+                .must(*number, &format!("sh -e <<'END_OF_SCRIPT'\n{script}\nEND_OF_SCRIPT"));
+        }
+    }
+
+    /// Creates a Layer 2 pool with one NAT source address for each node and family.
+    pub fn add_sources(&self) {
+        let addresses: Vec<String> = self.sources().map(|address| address.to_string()).collect();
+        self.lab.api(1).apply(&manifest::address_pool(
+            "sources",
+            &addresses,
+            json!({"purpose": "Source"}),
+        ));
+        self.wait_for_sources();
+    }
+
+    fn sources(&self) -> impl Iterator<Item = IpAddr> {
+        (FIRST_SOURCE..).take(NODES.len()).flat_map(|last| self.host(last))
+    }
+
+    fn wait_for_sources(&self) {
+        for address in self.sources() {
+            let path = path_of(&manifest::floating_address(address));
+            wait::until(&format!("{address} is on its home node"), || {
+                let status = self.lab.api(1).get(&path).map_err(|error| error.to_string())?.json()["status"].take();
+                match self.lab.holders(address)[..] {
+                    [holder] if status["home"] == name(holder) => Ok(()),
+                    ref holders => Err(format!("{holders:?} have it; {status}")),
+                }
+            });
+        }
+    }
+
+    /// The addresses of the data network that end in a number, such as that of a box.
+    pub fn host(&self, last: u8) -> [IpAddr; 2] {
+        [self.lab.v4(last), self.lab.v6(last.into())]
+    }
+
+    /// The first of ten unused ports.
+    pub fn ports(&self) -> u16 {
+        self.next_port.fetch_add(10, Ordering::Relaxed)
+    }
+
+    /// Adds the next node, and waits until it can take traffic.
+    pub fn join(&mut self) {
+        let node = NODES[self.lab.members().len()];
+        self.lab.join();
+        if let Some(speakers) = &mut self.speakers {
+            speakers.add(&self.lab, node, "bird");
+        }
+        self.wait_for_members();
+    }
+
+    /// Waits until every member can take traffic. A route must use the addresses.
+    pub fn wait_for_members(&self) {
+        for address in self.addresses {
+            if self.speakers.is_some() {
+                bgp::wait_next_hops(&self.lab, address, self.lab.members());
+            } else {
+                self.lab.settled(address);
+            }
+        }
+        self.wait_for_sources();
+    }
+
+    /// Waits until these nodes, and no others, take the traffic.
+    pub fn wait_for_takeover(&self, nodes: &[u8]) {
+        for address in self.addresses {
+            if self.speakers.is_some() {
+                bgp::wait_next_hops(&self.lab, address, nodes);
+            } else {
+                self.lab.sole_owner(address, nodes);
+            }
+        }
+    }
+
+    /// Moves Layer 2 addresses to a node. With ECMP it has a share of the traffic anyway.
+    pub fn gather_on(&self, node: u8) {
+        if self.speakers.is_none() {
+            self.addresses
+                .iter()
+                .for_each(|address| self.lab.move_to(*address, node));
+        }
+    }
+
+    /// Turns transmit checksum offload off in boxes. With it, veth never verifies a checksum.
+    pub fn disable_offload(&self, boxes: impl IntoIterator<Item = u8>) {
+        for number in boxes {
+            self.lab.must(number, "ethtool -K eth0 tx off; ethtool -K eth1 tx off");
+        }
+    }
+
+    /// Runs each check in both modes, all at once, so that a failure hides no other.
+    pub fn check_both_modes(&self, checks: &[fn(&Site, Mode)]) {
+        std::thread::scope(|scope| {
+            for check in checks {
+                for mode in Mode::FORWARDED {
+                    let thread = std::thread::Builder::new().name(mode.name().to_owned());
+                    thread.spawn_scoped(scope, move || check(self, mode)).expect("a thread");
+                }
+            }
+        });
+    }
+
+    /// The sum of a metric over nodes; one that does not answer counts as 0.
+    pub fn sample(&self, nodes: &[u8], metric: &str, labels: &[(&str, &str)]) -> f64 {
+        nodes
+            .iter()
+            .map(|node| samples::sum(&self.metrics(*node), metric, labels))
+            .sum()
+    }
+
+    /// Waits until the sum of a metric over nodes is at least `minimum`.
+    pub fn wait_sample(&self, nodes: &[u8], metric: &str, labels: &[(&str, &str)], minimum: f64) {
+        wait::until(&format!("{metric}{labels:?} on {nodes:?} reaches {minimum}"), || {
+            let sum = self.sample(nodes, metric, labels);
+            (sum >= minimum).then_some(()).ok_or_else(|| sum.to_string())
+        });
+    }
+
+    fn metrics(&self, node: u8) -> String {
+        self.lab
+            .api(node)
+            .get("/metrics")
+            .map(|page| page.text())
+            .unwrap_or_default()
+    }
+
+    /// The lines of all nodes' access logs.
+    pub fn access_log(&self) -> Vec<Value> {
+        let paths = NODES.map(|node| self.lab.boxes().folder(node).join("access.log"));
+        let text: String = paths
+            .iter()
+            .filter_map(|path| std::fs::read_to_string(path).ok())
+            .collect();
+        text.lines()
+            .filter_map(|line| serde_json::from_str(line).ok())
+            .collect()
+    }
+}
+
+impl Drop for Site {
+    fn drop(&mut self) {
+        if !std::thread::panicking() {
+            return;
+        }
+        let mut report = self.lab.output();
+        for node in self.lab.running() {
+            let page = self.metrics(node);
+            let lines = page
+                .lines()
+                .filter(|line| line.starts_with("guideway_forwarding_") && !line.ends_with(" 0"));
+            report.extend(lines.map(|line| format!("box {node}: {line}\n")));
+        }
+        writeln!(std::io::stderr(), "{report}").ok();
+    }
+}
