@@ -211,8 +211,10 @@ fn blocked_heartbeats_are_reported_and_failover_still_works() {
 }
 
 #[test]
-fn a_drain_or_stop_moves_addresses_first_and_the_drain_finishes() {
-    let mut scene = Scene::start(&Setup::Plain);
+fn without_cap_bpf_a_drain_or_stop_moves_addresses_first_and_resets_connections() {
+    // With it they would get a second chance: see forwarding_second_chance.rs.
+    let capabilities = unit::setting("AmbientCapabilities").join(" ").replace("CAP_BPF", "");
+    let mut scene = Scene::start(&Setup::Sandboxed(capabilities));
     scene.gather_on(1);
     scene.served_by(&[1]);
     let sessions = [0, 0, 1].map(|family| traffic::connect(&scene.lab, scene.addresses[family]));
@@ -264,5 +266,17 @@ fn a_drain_or_stop_moves_addresses_first_and_the_drain_finishes() {
     assert!(
         listed.iter().all(|address| address["spec"]["moveTo"].is_null()),
         "{listed:?}"
+    );
+    assert_forwarding_is_refused(&scene.lab);
+}
+
+fn assert_forwarding_is_refused(lab: &Lab) {
+    let (api, route) = (lab.api(1), manifest::tcp_route_to_backend("main", "main", "tcp", "tcp"));
+    let mode = json!({"forwarding": {"mode": "NAT"}});
+    api.apply(&manifest::backend_traffic_policy("main", "TCPRoute", "main", mode));
+    let found = api.wait_parent_condition(&route, "guideway.dev/Healthy", "False", "PortNotBound");
+    assert!(
+        found.message.contains("cannot forward") && found.message.contains("CAP_BPF"),
+        "{found:?}"
     );
 }

@@ -1,0 +1,209 @@
+//! Promise: what the kernel cannot forward is refused with a condition that says why, and neither a full flow table nor a lack of NAT
+//! ports costs an established session.
+//!
+//! Needs root, which makes network namespaces, and the tools: ip, nft, openssl.
+
+use std::net::{IpAddr, SocketAddr, UdpSocket};
+use std::time::Duration;
+
+use guideway_chaos_tests::certificate::Certificate;
+use guideway_chaos_tests::lab::load::Load;
+use guideway_chaos_tests::lab::route::{Mode, Route, TLS_NAME};
+use guideway_chaos_tests::lab::servers::SMALL;
+use guideway_chaos_tests::lab::site::{ENDPOINTS, IPV4, Site, Topology, UNCONFIGURED};
+use guideway_chaos_tests::lab::{NODES, OUTSIDE, Setup};
+use guideway_chaos_tests::wait;
+use serde_json::json;
+use socket2::{Domain, Socket, Type};
+
+const HEALTHY: &str = "guideway.dev/Healthy";
+const DROPPED: &str = "guideway_forwarding_packets_dropped_total";
+
+/// Returns the message.
+#[track_caller]
+fn assert_diagnosed(site: &Site, route: &Route, reason: &str, detail: &str) -> String {
+    let found = site
+        .lab
+        .api(2)
+        .wait_parent_condition(&route.object(), HEALTHY, "False", reason);
+    assert!(
+        found.message.contains(detail),
+        "{}: no {detail:?} in {found:?}",
+        route.name
+    );
+    found.message
+}
+
+#[test]
+fn what_the_kernel_cannot_forward_is_explained() {
+    let site = Site::start_without_sources(Topology::Layer2, &Setup::Plain, &Site::layout());
+    missing_source_pool(&site);
+    let checks: [fn(&Site); 4] = [
+        settings_that_need_the_proxy,
+        unreachable_endpoint,
+        unconfigured_endpoint,
+        port_exhaustion,
+    ];
+    std::thread::scope(|scope| {
+        for check in checks {
+            let site = &site;
+            scope.spawn(move || check(site));
+        }
+    });
+}
+
+fn missing_source_pool(site: &Site) {
+    let route = Route::new(site, "TCP", Mode::Nat);
+    route.apply(site);
+    assert_diagnosed(site, &route, "PortNotBound", "purpose Source");
+    site.lab.api(2).wait_condition(&route.gateway(), "Programmed", "False");
+    site.add_sources();
+    route.serve(site);
+}
+
+fn settings_that_need_the_proxy(site: &Site) {
+    let certificate = Certificate::make(&site.lab.boxes().folder(OUTSIDE), TLS_NAME);
+    site.lab.api(1).apply(&certificate.secret(TLS_NAME));
+    for mode in Mode::FORWARDED {
+        let tls = Route::new(site, "TLS", mode);
+        tls.apply(site);
+        assert_diagnosed(site, &tls, "ForwardingNotSupported", "TLS listener");
+
+        let mut route = Route::new(site, "TCP", mode);
+        route.policy = json!({"proxyProtocol": {"version": "V2"}});
+        route.apply(site);
+        assert_diagnosed(site, &route, "ForwardingNotSupported", "proxyProtocol");
+        let refused = route.try_connect(IPV4);
+        assert!(
+            refused.is_err(),
+            "it is served without the mode or the header: {refused:?}"
+        );
+        route.policy = json!({});
+        route.serve(site);
+    }
+}
+
+fn unreachable_endpoint(site: &Site) {
+    let mut route = Route::new(site, "TCP", Mode::Nat);
+    // The nodes have no default route.
+    let unreachable = IpAddr::from([198, 51, 100, 1]);
+    route.endpoints.push((unreachable, 1));
+    route.serve(site);
+    assert_diagnosed(site, &route, "EndpointNotForwardable", &unreachable.to_string());
+}
+
+fn unconfigured_endpoint(site: &Site) {
+    let mut route = Route::without_servers(site, "TCP", Mode::DirectReturn);
+    let _server = route.start_server(site, UNCONFIGURED, route.port);
+    route.set_weights(site, &[(UNCONFIGURED, 1)]);
+    route.apply(site);
+    let message = assert_diagnosed(site, &route, "DirectReturnNotConfigured", "guideway endpoint-config");
+    let mut endpoints = site
+        .host(UNCONFIGURED)
+        .into_iter()
+        .map(|address| SocketAddr::new(address, route.port));
+    assert!(
+        endpoints.any(|endpoint| message.contains(&endpoint.to_string())),
+        "{message}"
+    );
+    // Without --address the command asks the cluster.
+    site.configure(&[UNCONFIGURED], "");
+    site.lab
+        .api(1)
+        .wait_parent_condition(&route.object(), HEALTHY, "True", "Healthy");
+    route.serve(site);
+}
+
+/// Gives the outside box another address.
+fn add_client(site: &Site, last: u8) -> IpAddr {
+    site.lab.boxes().add_address(OUTSIDE, site.lab.boxes().host(last));
+    site.lab.v4(last)
+}
+
+/// Opens UDP flows from consecutive ports.
+fn send_datagrams(from: IpAddr, to: SocketAddr, count: u16) {
+    for port in 1024..1024 + count {
+        UdpSocket::bind((from, port))
+            .and_then(|socket| socket.send_to(&[0], to))
+            .expect("a datagram is sent");
+    }
+}
+
+fn port_exhaustion(site: &Site) {
+    let mut route = Route::new(site, "UDP", Mode::Nat);
+    route.set_weights(site, &[(ENDPOINTS[0], 1)]);
+    route.policy = json!({"udp": {"idleTimeout": "10m"}});
+    route.serve(site);
+    let mut older = route.flow(IPV4);
+    // A source address has 64 512 ports, and a client may have 16 384 flows.
+    for last in 50..55 {
+        send_datagrams(add_client(site, last), route.target(IPV4), 14_000);
+    }
+    site.wait_sample(&NODES, "guideway_forwarding_nat_ports_exhausted_total", &[], 1.0);
+    assert_diagnosed(site, &route, "NATPortsExhausted", "purpose Source");
+    site.wait_sample(&NODES, "guideway_forwarding_nat_ports_used_ratio", &[], 0.99);
+    older.assert_kept(SMALL.bytes);
+}
+
+#[test]
+fn a_flood_that_fills_the_flow_table_evicts_no_established_session() {
+    let mut layout = Site::layout();
+    layout.settings.insert("forwarding.max_flows", "4096");
+    let mut site = Site::start_with(Topology::Layer2, &Setup::Plain, &layout);
+    let routes: Vec<Route> = (["TCP", "UDP"].into_iter())
+        .flat_map(|protocol| Mode::FORWARDED.map(|mode| Route::served(&site, protocol, mode)))
+        .collect();
+    site.gather_on(1);
+    let mut load = Load::new(Duration::from_secs(30));
+    load.add(&routes, 200);
+
+    // SYN-ACKs to this address are dropped, so its connections stay half-open.
+    let spoofed = add_client(&site, 50);
+    let chain = "add table inet spoofed; add chain inet spoofed input { type filter hook input priority 0; }";
+    site.lab.must(
+        OUTSIDE,
+        &format!("nft '{chain}; add rule inet spoofed input ip daddr {spoofed} drop'"),
+    );
+    let flood = |reason: &str, send: &dyn Fn()| {
+        let dropped = || site.sample(&[1], DROPPED, &[("reason", reason)]);
+        let before = dropped();
+        wait::until(&format!("packets are dropped with {reason}"), || {
+            send();
+            (dropped() > before)
+                .then_some(())
+                .ok_or_else(|| format!("still {before}"))
+        });
+    };
+    let (tcp, udp) = routes.split_at(2);
+    let send_syns = || {
+        for route in tcp.iter().cycle().take(3000) {
+            send_syn(spoofed, route.target(IPV4));
+        }
+    };
+    flood("half_open_full", &send_syns);
+    for route in tcp {
+        assert_diagnosed(&site, route, "FlowTableFull", "forwarding.max_flows");
+    }
+    load.assert_progress("after the SYN flood");
+
+    // UDP flows have no handshake, so they fill the rest.
+    flood("table_full", &|| {
+        udp.iter()
+            .for_each(|route| send_datagrams(spoofed, route.target(IPV4), 3000))
+    });
+    send_syns();
+    load.assert_progress("with a full table");
+
+    site.lab.cut_power(1);
+    site.wait_for_takeover(&[2, 3]);
+    load.assert_progress("after a power cut with full tables");
+    load.finish();
+}
+
+/// Closing a socket in SYN-SENT sends nothing more.
+fn send_syn(from: IpAddr, to: SocketAddr) {
+    let socket = Socket::new(Domain::IPV4, Type::STREAM, None).expect("a socket");
+    socket.set_nonblocking(true).expect("O_NONBLOCK");
+    socket.bind(&SocketAddr::new(from, 0).into()).expect("a free port");
+    socket.connect(&to.into()).expect_err("EINPROGRESS");
+}

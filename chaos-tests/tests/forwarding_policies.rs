@@ -1,0 +1,203 @@
+//! Promise: weights, affinity, health checks, redispatch, idle timeouts, ACLs, limits and port ranges apply to forwarded routes.
+//!
+//! Needs root, which makes network namespaces, and the tools: ip, nft.
+
+use std::io::ErrorKind;
+
+use guideway_chaos_tests::lab::route::{Mode, Route};
+use guideway_chaos_tests::lab::servers::{SMALL, Server};
+use guideway_chaos_tests::lab::site::{ENDPOINTS, FAMILIES, IPV4, Site, Topology};
+use guideway_chaos_tests::lab::{NODES, OUTSIDE};
+use guideway_chaos_tests::wait;
+use serde_json::json;
+
+const FIRST: u8 = ENDPOINTS[0];
+const SECOND: u8 = ENDPOINTS[1];
+const THIRD: u8 = ENDPOINTS[2];
+
+#[test]
+fn policies_apply_to_forwarded_routes() {
+    Site::start(Topology::Layer2).check_both_modes(&[
+        weights,
+        affinity,
+        health_checks,
+        redispatch,
+        idle_timeouts,
+        acl_and_limits,
+        port_ranges,
+    ]);
+}
+
+fn weights(site: &Site, mode: Mode) {
+    let mut route = Route::new(site, "TCP", mode);
+    route.set_weights(site, &[(FIRST, 4), (SECOND, 1)]);
+    route.serve(site);
+    for family in FAMILIES {
+        let count = (0..300)
+            .filter(|_| route.connect(family).greeting.endpoint == FIRST)
+            .count();
+        // The mean is 240, and the standard deviation 7.
+        assert!((200..=280).contains(&count), "{}: {count} of 300", route.target(family));
+    }
+}
+
+fn affinity(site: &Site, mode: Mode) {
+    let [mut sticky, mut witness] = [(); 2].map(|()| Route::new(site, "TCP", mode));
+    sticky.policy = json!({"affinity": {"type": "ClientIP"}});
+    sticky.serve(site);
+    witness.serve(site);
+    let endpoints = FAMILIES.map(|family| sticky.connect(family).greeting.endpoint);
+    for route in [&mut sticky, &mut witness] {
+        route.set_weights(site, &[(FIRST, 1), (SECOND, 1), (THIRD, 100)]);
+    }
+    // The route without affinity shows when the change is active.
+    site.lab
+        .api(1)
+        .apply_together(&[sticky.objects(), witness.objects()].concat());
+    for family in FAMILIES {
+        witness.connect_to(family, THIRD);
+        let connections: Vec<_> = (0..20).map(|_| sticky.connect(family)).collect();
+        let is_kept = connections
+            .iter()
+            .all(|connection| connection.greeting.endpoint == endpoints[family]);
+        assert!(is_kept, "not all on box {}: {connections:?}", endpoints[family]);
+        let session = sticky.session(site, connections[19].client);
+        assert_eq!(session["status"]["choice"]["reason"], "Affinity", "{session}");
+    }
+}
+
+/// The endpoint fails its check on another port and goes on serving, so redispatch cannot explain the result.
+fn health_checks(site: &Site, mode: Mode) {
+    let mut route = Route::new(site, "TCP", mode);
+    let port = route.port + 1;
+    let [failing, _passing] = [FIRST, SECOND].map(|number| route.start_server(site, number, port));
+    let active = json!({"type": "TCP", "interval": "1s", "overrides": {"port": port}});
+    route.policy = json!({"healthCheck": {"active": active, "sessionsOnDown": "Close"}});
+    route.serve(site);
+    let [closed, mut kept] = [FIRST, SECOND].map(|number| route.connect_to(IPV4, number));
+    drop(failing);
+    closed.assert_reset();
+    route.logged(site, closed.client, "endpoint_down");
+    for family in FAMILIES {
+        route.wait_for_all(family, "healthy", |greeting| greeting.endpoint == SECOND);
+    }
+    kept.assert_echoes(SMALL.bytes);
+    let _recovered = route.start_server(site, FIRST, port);
+    route.connect_to(IPV4, FIRST);
+}
+
+fn redispatch(site: &Site, mode: Mode) {
+    let mut route = Route::new(site, "TCP", mode);
+    route.set_weights(site, &[(FIRST, 20), (SECOND, 1)]);
+    route.serve(site);
+    let assert_redispatched = |route: &Route| {
+        for family in FAMILIES {
+            wait::until("a session that began with the first endpoint", || {
+                let mut connection = route.connect(family);
+                assert_eq!(connection.greeting.endpoint, SECOND);
+                connection.assert_echoes(SMALL.bytes);
+                let session = route.session(site, connection.client);
+                (session["status"]["choice"]["reason"] == "Redispatch")
+                    .then_some(())
+                    .ok_or_else(|| session.to_string())
+            });
+        }
+    };
+    let (table, port) = (format!("inet down{}", route.port), route.port);
+    let chain = format!("add table {table}; add chain {table} input {{ type filter hook input priority 0; }}");
+    site.lab.must(
+        FIRST,
+        &format!("nft '{chain}; add rule {table} input tcp dport {port} drop'"),
+    );
+    assert_redispatched(&route);
+    // With DirectReturn the endpoint's reset goes straight to the client.
+    if mode == Mode::Nat {
+        route.servers.remove(&FIRST);
+        site.lab.must(FIRST, &format!("nft delete table {table}"));
+        assert_redispatched(&route);
+    }
+}
+
+fn idle_timeouts(site: &Site, mode: Mode) {
+    let [mut tcp, mut udp] = ["TCP", "UDP"].map(|protocol| Route::new(site, protocol, mode));
+    tcp.policy = json!({"timeout": {"tcp": {"idleTimeout": "5s"}}});
+    udp.policy = json!({"udp": {"idleTimeout": "2s"}});
+    tcp.serve(site);
+    udp.serve(site);
+    let [mut busy, idle] = [(); 2].map(|()| tcp.connect(IPV4));
+    let flow = udp.flow(IPV4);
+    wait::until("the younger, idle connection is reset", || {
+        busy.assert_echoes(SMALL.bytes);
+        idle.stream
+            .take_error()
+            .expect("SO_ERROR")
+            .ok_or_else(|| "it is open".to_owned())
+    });
+    busy.assert_echoes(SMALL.bytes);
+    tcp.logged(site, idle.client, "idle_timeout");
+    udp.logged(site, flow.client, "idle_timeout");
+}
+
+fn acl_and_limits(site: &Site, mode: Mode) {
+    let route = Route::served(site, "TCP", mode);
+    // The proxy would complete the handshake first.
+    let is_refused = || {
+        route
+            .try_connect(IPV4)
+            .is_err_and(|error| error.kind() == ErrorKind::ConnectionRefused)
+    };
+    let wait_for_refusal = |reason: &str| {
+        wait::until(&format!("{} refuses with {reason}", route.name), || {
+            let labels = [("gateway", route.name.as_str()), ("reason", reason)];
+            let seen = (
+                is_refused(),
+                site.sample(&NODES, "guideway_dataplane_sessions_closed_total", &labels),
+            );
+            (seen.0 && seen.1 > 0.0)
+                .then_some(())
+                .ok_or_else(|| format!("refused, counted: {seen:?}"))
+        });
+    };
+
+    let mut older = route.connect(IPV4);
+    let denied = json!({"clientCIDRs": [format!("{}/32", site.lab.v4(OUTSIDE))]});
+    let rules = json!([{"name": "outside", "action": "Deny", "principal": denied}]);
+    route.apply_client_policy(
+        site,
+        json!({"authorization": {"defaultAction": "Allow", "rules": rules}}),
+    );
+    wait_for_refusal("acl_denied");
+    route.connect(FAMILIES[1]);
+    older.assert_echoes(SMALL.bytes);
+    drop(older);
+
+    route.apply_client_policy(site, json!({"connection": {"connectionLimit": {"value": 2}}}));
+    let [_first, second] = [FIRST, SECOND].map(|number| route.connect_to(IPV4, number));
+    wait_for_refusal("connection_limit");
+    drop(second);
+    route.connect_to(IPV4, SECOND);
+
+    let rate = json!({"connections": 1, "unit": "Minute", "burst": 1});
+    route.apply_client_policy(site, json!({"connection": {"rateLimit": {"client": rate}}}));
+    wait_for_refusal("rate_limited");
+}
+
+fn port_ranges(site: &Site, mode: Mode) {
+    for protocol in ["TCP", "UDP"] {
+        let route = Route::new(site, protocol, mode);
+        let ports = [route.port + 1, route.port + 2];
+        let _servers: [[Server; 2]; 2] =
+            ports.map(|port| [FIRST, SECOND].map(|number| route.start_server(site, number, port)));
+        route.apply_client_policy(site, json!({"portRange": {"start": route.port, "end": ports[1]}}));
+        route.serve(site);
+        for (family, port) in FAMILIES.into_iter().flat_map(|family| ports.map(|port| (family, port))) {
+            let greeting = wait::until("a greeting", || route.probe(family, port));
+            assert_eq!(
+                (Mode::of(greeting.peer.ip()), greeting.port),
+                (mode, port),
+                "{}: {greeting:?}",
+                route.name
+            );
+        }
+    }
+}

@@ -1,0 +1,248 @@
+//! Promise: forwarded TCP connections and UDP flows survive the loss of the node that carries them, with NAT and DirectReturn, over
+//! IPv4 and IPv6, with Layer 2 and ECMP. `GUIDEWAY_SOAK` asks for 20 power cuts, and for packet loss with ECMP too.
+//!
+//! Needs root, which makes network namespaces, and BIRD, and PostgreSQL, and systemd, and the tools: ethtool, ip, nft.
+
+mod database;
+
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use guideway_chaos_tests::lab::load::Load;
+use guideway_chaos_tests::lab::route::{Mode, Route};
+use guideway_chaos_tests::lab::site::{ENDPOINTS, FAMILIES, IPV4, Site, Topology};
+use guideway_chaos_tests::lab::{Layout, NODES, Setup, others};
+use guideway_chaos_tests::{manifest, unit, wait};
+use rustix::process::Signal;
+
+use database::Database;
+
+const CONNECTIONS: usize = 1000;
+
+/// Far longer than a failover and the retransmission backoff that follows it.
+const TIMEOUT: Duration = Duration::from_secs(30);
+
+fn is_soak() -> bool {
+    std::env::var_os("GUIDEWAY_SOAK").is_some()
+}
+
+/// A TCP and a UDP route in each mode, and sessions on them.
+struct Scene {
+    load: Load,
+    routes: Vec<Route>,
+    site: Site,
+}
+
+impl Scene {
+    /// With Layer 2, node 1 has the addresses.
+    fn start(site: Site, timeout: Duration) -> Scene {
+        let routes: Vec<Route> = (["TCP", "UDP"].into_iter())
+            .flat_map(|protocol| Mode::FORWARDED.map(|mode| Route::new(&site, protocol, mode)))
+            .collect();
+        routes.iter().for_each(|route| route.apply(&site));
+        site.wait_for_members();
+        site.gather_on(1);
+        routes.iter().for_each(|route| route.serve(&site));
+        Scene {
+            load: Load::new(timeout),
+            routes,
+            site,
+        }
+    }
+
+    fn open(&mut self, connections: usize) {
+        self.load.add(&self.routes, connections);
+        self.load.assert_progress("after opening");
+    }
+
+    /// Cuts the power of a node that carries flows, and waits until the others have its traffic.
+    fn cut(&mut self, victim: u8) {
+        self.site
+            .wait_sample(&[victim], "guideway_forwarding_flows", &[("state", "carried")], 20.0);
+        self.site.lab.cut_power(victim);
+        self.site.wait_for_takeover(&self.site.lab.running());
+    }
+
+    fn survive_cut(&mut self, victim: u8) {
+        self.cut(victim);
+        self.load
+            .assert_progress(&format!("after the power cut of node {victim}"));
+    }
+
+    fn power_on(&mut self, node: u8) {
+        self.site.lab.power_on(node);
+        self.site.wait_for_members();
+    }
+
+    /// In turn adds an endpoint, changes the weights, and drains one endpoint while it removes another.
+    fn change_endpoints(&mut self, round: usize) {
+        let (site, api) = (&self.site, self.site.lab.api(1));
+        let [first, second, third] = ENDPOINTS;
+        for route in &mut self.routes {
+            let (name, port) = (route.name.clone(), route.port);
+            let drains = FAMILIES.map(|family| {
+                let endpoint = SocketAddr::new(site.host(first)[family], port);
+                manifest::drain(&format!("{name}-{family}"), endpoint)
+            });
+            match round % 3 {
+                0 => {
+                    drains.iter().for_each(|drain| api.delete(drain));
+                    route.set_weights(site, &[(first, 1), (second, 1), (third, 1)]);
+                }
+                1 => route.set_weights(site, &[(first, 1), (second, 5), (third, 2)]),
+                _ => {
+                    api.apply_all(&drains);
+                    // UDP flows leave an endpoint that is removed.
+                    if route.protocol == "TCP" {
+                        route.set_weights(site, &[(first, 1), (second, 1)]);
+                    }
+                }
+            }
+            route.apply(site);
+        }
+        for route in self.routes.iter().filter(|route| route.protocol == "TCP") {
+            match round % 3 {
+                0 | 1 => drop(route.connect_to(IPV4, third)),
+                _ => route.wait_for_all(IPV4, "drained", |greeting| greeting.endpoint == second),
+            }
+        }
+    }
+}
+
+#[test]
+fn no_connection_is_lost_in_power_cuts_with_layer_2() {
+    power_cuts(Topology::Layer2);
+}
+
+#[test]
+fn no_connection_is_lost_in_power_cuts_with_ecmp() {
+    power_cuts(Topology::Ecmp);
+}
+
+fn power_cuts(topology: Topology) {
+    let site = Site::start(topology);
+    let databases = Mode::FORWARDED.map(|mode| Database::start(&site, mode));
+    let mut scene = Scene::start(site, TIMEOUT);
+    let workloads = databases.map(Database::begin_work);
+    scene.open(CONNECTIONS);
+    for (round, victim) in (0..if is_soak() { 20 } else { 3 }).zip(NODES.into_iter().cycle()) {
+        scene.change_endpoints(round);
+        scene.site.gather_on(victim);
+        scene.open(12);
+        scene.survive_cut(victim);
+        scene.power_on(victim);
+    }
+    scene.load.finish();
+    for workload in workloads {
+        workload.finish();
+    }
+}
+
+#[test]
+fn connections_older_than_a_second_survive_packet_loss_between_nodes() {
+    let topologies = [Some(Topology::Layer2), is_soak().then_some(Topology::Ecmp)];
+    for topology in topologies.into_iter().flatten() {
+        let mut scene = Scene::start(Site::start(topology), TIMEOUT);
+        let repairs = scene.site.sample(&[2, 3], "guideway_forwarding_repairs_total", &[]);
+        scene.site.lab.lose_frames(5);
+        // Each of the two checks takes at least half a second.
+        scene.open(CONNECTIONS);
+        scene.load.assert_progress("under packet loss");
+        scene.survive_cut(1);
+        scene
+            .site
+            .wait_sample(&[2, 3], "guideway_forwarding_repairs_total", &[], repairs + 1.0);
+        scene.load.finish();
+    }
+}
+
+#[test]
+fn a_node_that_has_just_joined_outlives_both_others_with_layer_2() {
+    join_and_lose_two(Topology::Layer2);
+}
+
+#[test]
+fn a_node_that_has_just_joined_outlives_both_others_with_ecmp() {
+    join_and_lose_two(Topology::Ecmp);
+}
+
+fn join_and_lose_two(topology: Topology) {
+    let layout = Layout {
+        members: 2,
+        ..Site::layout()
+    };
+    let mut scene = Scene::start(Site::start_with(topology, &Setup::Plain, &layout), TIMEOUT);
+    scene.open(CONNECTIONS);
+    scene.site.join();
+    scene.survive_cut(1);
+    // With Layer 2, node 3 may have taken both addresses, so node 2 need not carry a flow.
+    scene.site.lab.cut_power(2);
+    scene.site.wait_for_takeover(&[3]);
+    scene.load.assert_progress("after the loss of two nodes");
+    scene.load.finish();
+}
+
+/// The negative control.
+#[test]
+fn without_replication_a_power_cut_loses_connections() {
+    let site = Site::start_with(Topology::Layer2, &Setup::Mutant("replication-off"), &Site::layout());
+    let mut scene = Scene::start(site, Duration::from_secs(10));
+    scene.open(40);
+    scene.cut(1);
+    scene.site.wait_sample(
+        &[2, 3],
+        "guideway_forwarding_packets_dropped_total",
+        &[("reason", "no_mapping")],
+        1.0,
+    );
+    for route in scene.routes.iter().filter(|route| route.protocol == "TCP") {
+        for family in FAMILIES {
+            // New connections work, so only the missing flows explain the loss.
+            route.connect_to(family, ENDPOINTS[0]);
+            let group = format!("{} at {}", route.name, route.target(family));
+            wait::until(&format!("{group} loses connections"), || {
+                let losses = scene.load.losses();
+                let has_lost = losses.keys().any(|lost| lost.starts_with(&group));
+                has_lost.then_some(()).ok_or_else(|| format!("{losses:?}"))
+            });
+        }
+    }
+}
+
+/// Checksum offload is off.
+#[test]
+fn under_the_unit_s_sandbox_connections_survive_sigkill_a_power_cut_and_upgrades() {
+    let setup = Setup::Sandboxed(unit::setting("AmbientCapabilities").join(" "));
+    let site = Site::start_with(Topology::Layer2, &setup, &Site::layout());
+    let status = std::fs::read_to_string(format!("/proc/{}/status", site.lab.process(1).pid())).expect("it runs");
+    assert!(
+        status.contains("Uid:\t65534") && status.contains("Seccomp:\t2"),
+        "{status}"
+    );
+    site.disable_offload(NODES.into_iter().chain(ENDPOINTS));
+    let mut scene = Scene::start(site, TIMEOUT);
+    scene.open(200);
+
+    scene.site.lab.end(1, Signal::KILL);
+    scene.site.wait_for_takeover(&others(1));
+    scene.load.assert_progress("after SIGKILL");
+    scene.site.lab.run(1);
+    scene.site.wait_for_members();
+
+    scene.site.gather_on(1);
+    scene.survive_cut(1);
+    scene.power_on(1);
+
+    scene.site.gather_on(2);
+    for node in NODES {
+        // The new processes end with their boxes.
+        let output = scene.site.lab.guideway(node, "upgrade");
+        assert!(output.is_ok(), "node {node}: {output:?}");
+        scene.load.assert_progress(&format!("after the upgrade of node {node}"));
+    }
+    // The new processes replicate too.
+    scene.open(12);
+    scene.site.gather_on(3);
+    scene.load.assert_progress("after a move between upgraded nodes");
+    scene.load.finish();
+}
