@@ -13,13 +13,14 @@ target=$(realpath --canonicalize-missing "${CARGO_TARGET_DIR:-target}")
 # Programs of these packages run as a test's own processes; a service that a package brings is neither started nor used.
 packages=(bind9 bind9-dnsutils bird2 chromium curl frr haproxy iproute2 mariadb-server mosquitto mosquitto-clients netcat-openbsd nftables nginx openssl
   postgresql prometheus python3 python3-venv redis-server shellcheck
-  dpkg-dev lintian mmdebstrap systemd-container systemd tcpdump)
+  clang-19 ethtool llvm-19 dpkg-dev lintian mmdebstrap systemd-container systemd tcpdump)
 
 # What each test says it needs, beside root and kubectl. NEED: the programs that a test has in mind whose first lines say "Needs NEED".
 declare -A programs=(
   [BIND]='named dig'
   [BIRD]=bird
   [Chromium]=chromium
+  [clang]='clang-19 llvm-strip-19'
   [FRR]=vtysh
   [HAProxy]=haproxy
   [MariaDB]='mariadb mariadb-install-db mariadbd'
@@ -32,7 +33,7 @@ declare -A programs=(
   [Redis]='redis-server redis-cli'
   [shellcheck]=shellcheck
   [systemd]=systemd-analyze
-  [tools]='curl ip nc nft openssl ss tcpdump'
+  [tools]='curl ethtool ip nc nft openssl ss tcpdump'
 )
 
 list_only=

@@ -214,6 +214,17 @@ impl Postgres {
         PsqlSession { child, stdin }
     }
 
+    /// Starts `pgbench` through `server`, without waiting for it.
+    pub fn start_pgbench(&self, server: SocketAddr, arguments: &[&str]) -> Process {
+        let mut command = self.clients.command("pgbench", server);
+        command.args(arguments);
+        let variables = command
+            .get_envs()
+            .filter_map(|(name, value)| Some(format!("{}={}", name.display(), value?.display())));
+        let words = command.get_args().map(|word| word.display().to_string());
+        Process::start("env", variables.chain(words))
+    }
+
     /// Runs `pgbench` through `server` to its end; its report, or what went wrong.
     pub fn pgbench(&self, server: SocketAddr, arguments: &[&str]) -> Result<String, String> {
         let output = self

@@ -240,6 +240,7 @@ fn every_cause_on_the_page_has_a_scene() {
         "diagnosis/policies",
         "diagnosis/proxy",
         "diagnosis/tls",
+        "forwarding_diagnosis",
         "gateway_tls",
     ]
     .map(|file| {

@@ -71,7 +71,7 @@ fn a_sticky_client_keeps_its_endpoint_when_the_table_changes() {
     };
     let node = Node::start(1, 4096);
     node.apply(&sticky(&[1, 1]));
-    let first = |number| SocketAddr::new(client(true, number * 64).ip(), 1);
+    let first = |number: u32| SocketAddr::new(client(true, number * 64).ip(), 1);
     let before: Vec<SocketAddr> = (0..20)
         .map(|number| connect(&node, first(number), vip(true)).1)
         .collect();
