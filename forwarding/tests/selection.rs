@@ -2,10 +2,12 @@
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
+use std::sync::Arc;
 use std::time::Duration;
 
 use guideway_forwarding::{Event, Failure};
 use guideway_model::node::Protocol;
+use guideway_model::pin::Pins;
 use guideway_model::plan::{AffinityKind, Algorithm, ClientSettings, Entry, Pool, Standing, Why};
 use guideway_model::resource::ForwardingMode;
 
@@ -140,4 +142,19 @@ fn round_robin_and_least_connections_follow_the_weights() {
             "{algorithm:?}: {counts:?}"
         );
     }
+}
+
+#[test]
+fn a_flow_follows_its_pin_even_to_a_draining_endpoint() {
+    let (mut pool, socket) = (nat(true, &[1, 1000]), socket(true, Protocol::Udp));
+    let pinned = pool.address(0).expect("an endpoint");
+    if let Entry::Endpoint { standing, .. } = &mut pool.entries[0] {
+        *standing = Standing::Draining;
+    }
+    let node = Node::start(1, 4096);
+    let key = pool.pin_key(pool.flow_key(socket, client(true, 1)));
+    node.forwarder.set_pins(Arc::new(Pins::from_iter([(key, pinned)])));
+    node.apply(&plan(socket, pool, ClientSettings::default()));
+    let is_pinned = |number| endpoint_of(&node, &udp((client(true, number), vip(true), IN), b"x")) == pinned;
+    assert_eq!([1, 2].map(is_pinned), [true, false]);
 }
