@@ -495,7 +495,7 @@ export interface components {
         "io.k8s.api.core.v1.ResourceQuotaSpec": {
             /**
              * @description Limits by resource: `count/PLURAL.GROUP`, `services`, `services.loadbalancers`, `secrets`, `configmaps`,
-             *     `guideway.dev/objects`, `guideway.dev/bytes` and `guideway.dev/plan-size`.
+             *     `guideway.dev/objects`, `guideway.dev/bytes`, `guideway.dev/plan-size` and `guideway.dev/range-ports`.
              */
             hard?: {
                 [key: string]: components["schemas"]["io.k8s.api.core.v1.IntOrString"];
@@ -1944,6 +1944,8 @@ export interface components {
             endpoints: components["schemas"]["dev.guideway.v1alpha1.BackendEndpoint"][];
             /** @description Health checks of the endpoints; a health check in a BackendTrafficPolicy takes precedence. */
             healthCheck?: components["schemas"]["dev.guideway.v1alpha1.HealthCheck"];
+            /** @description How the endpoints with `backup: true` are used. */
+            standby?: components["schemas"]["dev.guideway.v1alpha1.BackendStandby"];
         };
         /** @description One endpoint of a Backend, by `ip` or by `hostname`. */
         "dev.guideway.v1alpha1.BackendEndpoint": {
@@ -1967,6 +1969,8 @@ export interface components {
             weight: number;
             /** @description Zone of the endpoint. */
             zone?: string;
+            /** @description Makes it a standby endpoint, which takes traffic only while no other endpoint answers. */
+            backup?: boolean;
         };
         /** @description Health checks of endpoints, and how unhealthy endpoints are handled. */
         "dev.guideway.v1alpha1.HealthCheck": {
@@ -2147,6 +2151,29 @@ export interface components {
              */
             window: components["schemas"]["dev.guideway.v1alpha1.Duration"];
         };
+        /** @description How the standby endpoints of a Backend are used. */
+        "dev.guideway.v1alpha1.BackendStandby": {
+            /**
+             * @description Which of them take traffic while no primary endpoint answers.
+             * @default All
+             */
+            mode: components["schemas"]["dev.guideway.v1alpha1.StandbyMode"];
+            /**
+             * @description What happens to their sessions when a primary endpoint is back.
+             * @default Keep
+             */
+            failback: components["schemas"]["dev.guideway.v1alpha1.Failback"];
+        };
+        /**
+         * @description Which standby endpoints take traffic.
+         * @enum {string}
+         */
+        "dev.guideway.v1alpha1.StandbyMode": "All" | "First";
+        /**
+         * @description What happens to the sessions of a standby endpoint when a primary endpoint is back.
+         * @enum {string}
+         */
+        "dev.guideway.v1alpha1.Failback": "Keep" | "Close";
         /** @description `status` of a Backend. */
         "dev.guideway.v1alpha1.BackendStatus": {
             /** @description `Accepted`, `ResolvedRefs`. */
@@ -2214,8 +2241,10 @@ export interface components {
             proxyProtocol?: components["schemas"]["dev.guideway.v1alpha1.ClientProxyProtocol"];
             /** @description Client certificate authentication (mTLS) where TLS is terminated; absent means that no certificate is requested. */
             clientCertificate?: components["schemas"]["dev.guideway.v1alpha1.ClientCertificate"];
-            /** @description The TLS handshake of listeners of mode Terminate. */
+            /** @description The TLS handshake of listeners of protocol TLS. */
             tls?: components["schemas"]["dev.guideway.v1alpha1.ClientTls"];
+            /** @description Extends each targeted TCP or UDP listener to a range of ports; every target needs a `sectionName`. */
+            portRange?: components["schemas"]["dev.guideway.v1alpha1.PortRange"];
         };
         /** @description An object in the policy's own namespace, or a part of it, that a policy is for. */
         "dev.guideway.v1alpha1.PolicyTarget": {
@@ -2472,13 +2501,33 @@ export interface components {
             /** @description Namespace of the referent; absent means that of the referring object. */
             namespace?: string;
         };
-        /** @description The TLS handshake of listeners of mode Terminate. */
+        /** @description The TLS handshake of listeners of protocol TLS. */
         "dev.guideway.v1alpha1.ClientTls": {
             /**
-             * @description Application protocols (ALPN), the preferred one first, such as `h2` or `postgresql`. A client that offers none of them is
-             *     served without ALPN. Default: none.
+             * @description Application protocols (ALPN) in mode Terminate, the preferred one first, such as `h2` or `postgresql`. A client that offers
+             *     none of them is served without ALPN. Default: none.
              */
             alpnProtocols?: string[];
+            /** @description The protocol whose clients may ask for TLS in plaintext before their ClientHello. Default: none. */
+            startTLS?: components["schemas"]["dev.guideway.v1alpha1.StartTls"];
+        };
+        /**
+         * @description A protocol that asks for TLS in plaintext.
+         * @enum {string}
+         */
+        "dev.guideway.v1alpha1.StartTls": "PostgreSQL";
+        /** @description Consecutive ports of one TCP or UDP listener. A session goes to the port of the endpoint that its client has dialed. */
+        "dev.guideway.v1alpha1.PortRange": {
+            /**
+             * Format: int32
+             * @description The first port, which must be the listener's `port`.
+             */
+            start: number;
+            /**
+             * Format: int32
+             * @description The last port. A range has at most 1000 ports, or 10000 if its route is forwarded in the kernel.
+             */
+            end: number;
         };
         /** @description `status` of a policy. */
         "dev.guideway.v1alpha1.PolicyStatus": {
@@ -2544,6 +2593,8 @@ export interface components {
             tcpKeepalive?: components["schemas"]["dev.guideway.v1alpha1.TcpKeepalive"];
             /** @description Lifetime of UDP flows. */
             udp?: components["schemas"]["dev.guideway.v1alpha1.BackendUdp"];
+            /** @description The load-balancing algorithm. Default: Maglev. */
+            loadBalancer?: components["schemas"]["dev.guideway.v1alpha1.BackendLoadBalancer"];
             /** @description Session affinity. */
             affinity?: components["schemas"]["dev.guideway.v1alpha1.BackendAffinity"];
             /** @description Health checks of the endpoints; if absent, those of the Backend apply. */
@@ -2552,6 +2603,8 @@ export interface components {
             proxyProtocol?: components["schemas"]["dev.guideway.v1alpha1.BackendProxyProtocol"];
             /** @description Connection limits per endpoint; absent means unlimited. */
             circuitBreaker?: components["schemas"]["dev.guideway.v1alpha1.CircuitBreaker"];
+            /** @description Whether sessions are proxied or forwarded in the kernel. */
+            forwarding?: components["schemas"]["dev.guideway.v1alpha1.BackendForwarding"];
         };
         /** @description Timeouts toward endpoints. */
         "dev.guideway.v1alpha1.BackendTimeout": {
@@ -2582,12 +2635,32 @@ export interface components {
              * @description The flow ends after this many replies (DNS: 1). Default: not limited.
              */
             expectedReplies?: number;
+            /** @description Whether an endpoint is selected for each flow or for each datagram. */
+            balancing?: components["schemas"]["dev.guideway.v1alpha1.UdpBalancing"];
         };
         /**
          * @description Whether replies are expected on UDP flows.
          * @enum {string}
          */
         "dev.guideway.v1alpha1.UdpMode": "TwoWay" | "OneWay";
+        /**
+         * @description What an endpoint is selected for.
+         * @enum {string}
+         */
+        "dev.guideway.v1alpha1.UdpBalancing": "PerFlow" | "PerDatagram";
+        /** @description How the endpoint of a new session is selected. */
+        "dev.guideway.v1alpha1.BackendLoadBalancer": {
+            /**
+             * @description The algorithm; all of them are weighted.
+             * @default Maglev
+             */
+            type: components["schemas"]["dev.guideway.v1alpha1.LoadBalancerType"];
+        };
+        /**
+         * @description A load-balancing algorithm.
+         * @enum {string}
+         */
+        "dev.guideway.v1alpha1.LoadBalancerType": "Maglev" | "LeastConnections" | "RoundRobin";
         /** @description Session affinity: which sessions go to the same endpoint. */
         "dev.guideway.v1alpha1.BackendAffinity": {
             /**
@@ -2624,6 +2697,11 @@ export interface components {
             ipv6PrefixLength: number;
             /** @description How long a client keeps its endpoint after its last session has ended. Default 3h. */
             timeout?: components["schemas"]["dev.guideway.v1alpha1.Duration"];
+            /**
+             * @description Name of an affinity group. Routes whose policies in this namespace name the same group keep a client on one server (IP
+             *     address) across their ports and protocols. Default: each listener port and protocol has its own affinity.
+             */
+            group?: string;
         };
         /**
          * @description Which affinity entries are replicated to all nodes.
@@ -2668,6 +2746,19 @@ export interface components {
              */
             maxConnections?: number;
         };
+        /** @description How the packets of a session reach its endpoint. */
+        "dev.guideway.v1alpha1.BackendForwarding": {
+            /**
+             * @description The mode of new sessions; existing ones keep theirs. Default Proxy.
+             * @default Proxy
+             */
+            mode: components["schemas"]["dev.guideway.v1alpha1.ForwardingMode"];
+        };
+        /**
+         * @description How the packets of a session reach its endpoint.
+         * @enum {string}
+         */
+        "dev.guideway.v1alpha1.ForwardingMode": "Proxy" | "NAT" | "DirectReturn";
         /** @description guideway.dev/v1alpha1 Drain. */
         "dev.guideway.v1alpha1.Drain": {
             /** @description Group and version of the object's schema. */
@@ -2971,6 +3062,8 @@ export interface components {
             announce: components["schemas"]["dev.guideway.v1alpha1.Announce"];
             /** @description The objects that use it. */
             users?: components["schemas"]["dev.guideway.v1alpha1.AddressUser"][];
+            /** @description Of a NAT source address: the only node that allocates its ports. The address returns there whenever it can. */
+            home?: string;
             /** @description Layer2: the node that answers for it. */
             owner?: string;
             /**
@@ -2991,16 +3084,16 @@ export interface components {
         "dev.guideway.v1alpha1.AddressUser": {
             /** @description Kind of the object. */
             kind: components["schemas"]["dev.guideway.v1alpha1.AddressUserKind"];
-            /** @description Its namespace; absent for the API. */
+            /** @description Its namespace; absent for the API and NAT. */
             namespace?: string;
-            /** @description Its name; for the API, the name of the pool. */
+            /** @description Its name; for the API and NAT, the name of the pool. */
             name: string;
         };
         /**
          * @description What can use a floating address.
          * @enum {string}
          */
-        "dev.guideway.v1alpha1.AddressUserKind": "Gateway" | "Service" | "API";
+        "dev.guideway.v1alpha1.AddressUserKind": "Gateway" | "Service" | "API" | "NAT";
         /** @description A change of owner. */
         "dev.guideway.v1alpha1.AddressMove": {
             /** @description When the cluster recorded it. */
@@ -3016,7 +3109,7 @@ export interface components {
          * @description Why an address changed its owner.
          * @enum {string}
          */
-        "dev.guideway.v1alpha1.MoveReason": "Assigned" | "OwnerLost" | "Drained" | "Shutdown" | "Requested" | "OwnerBehind";
+        "dev.guideway.v1alpha1.MoveReason": "Assigned" | "OwnerLost" | "Drained" | "Shutdown" | "Requested" | "OwnerBehind" | "ReturnedHome";
         /** @description guideway.dev/v1alpha1 ExposurePolicy. A write must satisfy every one in its namespace; what is stored keeps working. */
         "dev.guideway.v1alpha1.ExposurePolicy": {
             /** @description Group and version of the object's schema. */
@@ -3047,6 +3140,72 @@ export interface components {
         };
         /** Format: int-or-string */
         "dev.guideway.v1alpha1.IntOrString": number | string;
+        /**
+         * @description guideway.dev/v1alpha1 KubernetesSource: a Kubernetes cluster that Guideway is the load balancer of. Deleting it deletes the objects
+         *     that were mirrored from it.
+         */
+        "dev.guideway.v1alpha1.KubernetesSource": {
+            /** @description Group and version of the object's schema. */
+            apiVersion?: string;
+            /** @description Kind of the object. */
+            kind?: string;
+            /**
+             * @description Standard object metadata.
+             * @default {}
+             */
+            metadata: components["schemas"]["dev.guideway.v1alpha1.ObjectMeta"];
+            /** @description The cluster, and what to mirror from it. */
+            spec: components["schemas"]["dev.guideway.v1alpha1.KubernetesSourceSpec"];
+            /** @description Connection state and lag, reported by the Raft leader. */
+            status?: components["schemas"]["dev.guideway.v1alpha1.KubernetesSourceStatus"];
+        };
+        /** @description `spec` of a KubernetesSource. */
+        "dev.guideway.v1alpha1.KubernetesSourceSpec": {
+            /** @description The Secret that has the kubeconfig under the key `kubeconfig`. */
+            kubeconfigSecretRef: components["schemas"]["dev.guideway.v1alpha1.KubeconfigSecretRef"];
+            /**
+             * @description Where connections to a Service go.
+             * @default Pod
+             */
+            endpoints: components["schemas"]["dev.guideway.v1alpha1.KubernetesEndpoints"];
+            /** @description The Kubernetes namespaces to mirror; default all. */
+            namespaces?: string[];
+        };
+        /** @description A Secret with a kubeconfig. */
+        "dev.guideway.v1alpha1.KubeconfigSecretRef": {
+            /** @description Namespace of the Secret. */
+            namespace: string;
+            /** @description Name of the Secret. */
+            name: string;
+        };
+        /**
+         * @description Where connections to a mirrored Service go.
+         * @enum {string}
+         */
+        "dev.guideway.v1alpha1.KubernetesEndpoints": "Pod" | "NodePort";
+        /** @description `status` of a KubernetesSource. */
+        "dev.guideway.v1alpha1.KubernetesSourceStatus": {
+            /** @description `Connected`, `CRDsInstalled`, `Authorized`, `Synced` and `ObjectsAccepted`. */
+            conditions?: components["schemas"]["dev.guideway.v1alpha1.Condition"][];
+            /**
+             * Format: int64
+             * @description Number of mirrored objects.
+             * @default 0
+             */
+            objects: number;
+            /**
+             * Format: int64
+             * @description Time from receiving the latest change to committing it.
+             * @default 0
+             */
+            lagMilliseconds: number;
+            /**
+             * Format: int64
+             * @description Raft term of the leader that last wrote; writes of earlier terms are refused.
+             * @default 0
+             */
+            term: number;
+        };
         /** @description A member of the cluster, as observed at the time of the request. */
         "dev.guideway.v1alpha1.Node": {
             /** @description Group and version of the object's schema. */
@@ -3126,6 +3285,11 @@ export interface components {
                  * @description Prepared table generation; absent if there is none.
                  */
                 preparedGeneration?: number;
+                /**
+                 * Format: int64
+                 * @description TLS-terminated sessions that processes from before an in-place upgrade still relay; absent if there are none.
+                 */
+                oldProcessSessions?: number;
                 /** @description Source addresses of the node's connections to endpoints; absent if the node did not respond in time. */
                 sourceAddresses?: string[];
                 /** @description I/O driver of the data plane; absent if the node did not respond in time. */
@@ -3286,6 +3450,11 @@ export interface components {
                 sni?: string;
                 /** @description First ALPN protocol in the ClientHello. */
                 alpn?: string;
+                /**
+                 * @description How the kernel forwards the session; absent if it is proxied.
+                 * @enum {string}
+                 */
+                forwarding?: "Proxy" | "NAT" | "DirectReturn";
             };
             /** @description State and statistics at the time of the request. */
             status?: {
@@ -3301,7 +3470,7 @@ export interface components {
                 bytesFromClient?: number;
                 /**
                  * Format: int64
-                 * @description Bytes received from the endpoint.
+                 * @description Bytes received from the endpoint; absent with DirectReturn, whose replies bypass the node.
                  */
                 bytesFromEndpoint?: number;
                 /**
@@ -3335,7 +3504,7 @@ export interface components {
                      * @description The mechanism that selected the endpoint.
                      * @enum {string}
                      */
-                    reason?: "table" | "leaving" | "pin" | "affinity" | "grace" | "redispatch";
+                    reason?: "table" | "leaving" | "pin" | "affinity" | "grace" | "redispatch" | "standby" | "roundrobin" | "leastconnections" | "datagram";
                     /** @description Human-readable description. */
                     message?: string;
                     /**
@@ -3596,6 +3765,16 @@ export interface components {
                     /** @description Name of the listener. */
                     name?: string;
                 }[];
+                /** @description The kernel forwarding that the route asks for; absent if it is proxied or has no endpoints. */
+                forwarding?: {
+                    /**
+                     * @description NAT or DirectReturn.
+                     * @enum {string}
+                     */
+                    mode?: "Proxy" | "NAT" | "DirectReturn";
+                    /** @description Addresses of the route's listeners, which a DirectReturn endpoint needs on loopback. */
+                    addresses?: string[];
+                };
             };
             /** @description The pool's Maglev table. */
             status?: {
@@ -3611,10 +3790,10 @@ export interface components {
                     /** @description The object that defines the endpoint. */
                     origin?: string;
                     /**
-                     * @description State of the endpoint. Ready: receives new sessions. Draining: keeps its existing sessions only. Leaving: is being removed from the table. Down: failed its health checks, and receives no new sessions.
+                     * @description State of the endpoint. Ready: receives new sessions. Draining: keeps its existing sessions only. Leaving: is being removed from the table. Down: failed its health checks, and receives no new sessions. Standby: receives sessions only while no primary endpoint answers.
                      * @enum {string}
                      */
-                    standing?: "Ready" | "Draining" | "Leaving" | "Down";
+                    standing?: "Ready" | "Draining" | "Leaving" | "Down" | "Standby";
                     /**
                      * Format: int64
                      * @description Rows in the active table, which determine the endpoint's share of clients.
@@ -3651,6 +3830,383 @@ export interface components {
                  * @description Generation of the prepared table; absent if there is none.
                  */
                 preparedGeneration?: number;
+                /** @description The algorithm that selects endpoints: Maglev, LeastConnections or RoundRobin. Under the last two, rows show an endpoint's weight and order redispatch. */
+                loadBalancer?: string;
+                /** @description Explains each balancing setting that is not the default, and what it means when a node is lost. */
+                notes?: string[];
+            };
+        };
+        /** @description The public facts of the leaf certificate in the Secret of the same name, which has the type kubernetes.io/tls. */
+        "dev.guideway.v1alpha1.Certificate": {
+            /** @description Group and version of the object's schema. */
+            apiVersion?: string;
+            /** @description Kind of the object. */
+            kind?: string;
+            /** @description Standard object metadata. */
+            metadata?: components["schemas"]["dev.guideway.v1alpha1.ObjectMeta"];
+            /** @description What the certificate states, or why it cannot be used. */
+            status?: {
+                /** @description DNS names of the leaf certificate. */
+                dnsNames?: string[];
+                /**
+                 * Format: date-time
+                 * @description When the leaf certificate expires; absent if that cannot be read.
+                 */
+                notAfter?: string;
+                /** @description Why the certificate or its key cannot be used. */
+                error?: string;
+            };
+        };
+        /** @description Traffic statistics of the cluster, a namespace, a listener, a route or an endpoint. Each node counts from its own start. */
+        "dev.guideway.v1alpha1.TrafficStats": {
+            /** @description Group and version of the object's schema. */
+            apiVersion?: string;
+            /** @description Kind of the object. */
+            kind?: string;
+            /** @description Standard object metadata. */
+            metadata?: components["schemas"]["dev.guideway.v1alpha1.ObjectMeta"];
+            /** @description What the statistics are about. */
+            spec?: {
+                /**
+                 * @description Cluster, Namespace, Listener, Route or Endpoint.
+                 * @enum {string}
+                 */
+                scope?: "Cluster" | "Namespace" | "Listener" | "Route" | "Endpoint";
+                /** @description The listener, with scope Listener. */
+                listener?: {
+                    /** @description Namespace of the Gateway or ListenerSet. */
+                    namespace?: string;
+                    /** @description Name of the Gateway, or `ListenerSet:` followed by the name of the ListenerSet. */
+                    gateway?: string;
+                    /** @description Name of the listener. */
+                    name?: string;
+                };
+                /** @description namespace/name of the route, with scope Route or Endpoint. */
+                route?: string;
+                /** @description TCPRoute, UDPRoute or TLSRoute. */
+                routeKind?: string;
+                /**
+                 * @description Transport protocol of the route.
+                 * @enum {string}
+                 */
+                protocol?: "TCP" | "UDP";
+                /** @description address:port of the endpoint, with scope Endpoint. */
+                endpoint?: string;
+            };
+            /** @description Its state and its statistics. */
+            status?: {
+                /**
+                 * @description Up; Degraded if an endpoint or route below it is down; Down; Draining for an endpoint that only finishes its sessions; Standby for an unused standby endpoint; Inactive for a route that no listener serves, or a listener without a route.
+                 * @enum {string}
+                 */
+                state?: "Up" | "Degraded" | "Down" | "Draining" | "Standby" | "Inactive";
+                /** @description The route's endpoints, with scope Route. */
+                endpoints?: {
+                    /**
+                     * Format: int64
+                     * @description Endpoints that are up.
+                     */
+                    up?: number;
+                    /**
+                     * Format: int64
+                     * @description All endpoints.
+                     */
+                    total?: number;
+                };
+                /** @description The sum over the nodes that responded. */
+                total?: {
+                    /**
+                     * Format: int64
+                     * @description Open sessions.
+                     */
+                    activeSessions?: number;
+                    /**
+                     * Format: int64
+                     * @description Sessions accepted or denied; for an endpoint, connection attempts.
+                     */
+                    sessions?: number;
+                    /**
+                     * Format: int64
+                     * @description Bytes received from clients.
+                     */
+                    bytesFromClient?: number;
+                    /**
+                     * Format: int64
+                     * @description Bytes received from endpoints.
+                     */
+                    bytesFromEndpoint?: number;
+                    /**
+                     * Format: int64
+                     * @description Sessions that ended with an error; for an endpoint, also failed connection attempts.
+                     */
+                    errors?: number;
+                    /**
+                     * Format: int64
+                     * @description Failed connection attempts, including those that were retried.
+                     */
+                    connectFailures?: number;
+                    /**
+                     * Format: int64
+                     * @description Redispatches to another endpoint.
+                     */
+                    retries?: number;
+                    /**
+                     * Format: int64
+                     * @description Sessions refused by an ACL, a limit or client certificate verification.
+                     */
+                    denials?: number;
+                    /**
+                     * Format: int64
+                     * @description Sessions ended by a timeout.
+                     */
+                    timeouts?: number;
+                    /**
+                     * Format: int64
+                     * @description Sessions reset by the client or the endpoint.
+                     */
+                    resets?: number;
+                    /** @description Closed sessions by close reason, in alphabetical order. */
+                    closeReasons?: {
+                        /** @description The close reason. */
+                        reason?: string;
+                        /**
+                         * Format: int64
+                         * @description Number of sessions.
+                         */
+                        count?: number;
+                    }[];
+                    /** @description Means per second over the last 10 to 20 seconds. */
+                    rates?: {
+                        /** @description New sessions per second. */
+                        sessions?: number;
+                        /** @description Errors per second. */
+                        errors?: number;
+                        /** @description Bytes per second from clients. */
+                        bytesFromClient?: number;
+                        /** @description Bytes per second from endpoints. */
+                        bytesFromEndpoint?: number;
+                    };
+                    /** @description Duration of the successful TCP connection attempts of the last 5 to 10 minutes; absent if there were none. */
+                    connectTime?: {
+                        /**
+                         * Format: int64
+                         * @description Median, in microseconds.
+                         */
+                        p50Microseconds?: number;
+                        /**
+                         * Format: int64
+                         * @description 90th percentile, in microseconds.
+                         */
+                        p90Microseconds?: number;
+                        /**
+                         * Format: int64
+                         * @description 99th percentile, in microseconds.
+                         */
+                        p99Microseconds?: number;
+                    };
+                };
+                /** @description The share of each node that has had traffic. */
+                nodes?: {
+                    /** @description Name of the node. */
+                    name?: string;
+                    /** @description Its statistics. */
+                    total?: {
+                        /**
+                         * Format: int64
+                         * @description Open sessions.
+                         */
+                        activeSessions?: number;
+                        /**
+                         * Format: int64
+                         * @description Sessions accepted or denied; for an endpoint, connection attempts.
+                         */
+                        sessions?: number;
+                        /**
+                         * Format: int64
+                         * @description Bytes received from clients.
+                         */
+                        bytesFromClient?: number;
+                        /**
+                         * Format: int64
+                         * @description Bytes received from endpoints.
+                         */
+                        bytesFromEndpoint?: number;
+                        /**
+                         * Format: int64
+                         * @description Sessions that ended with an error; for an endpoint, also failed connection attempts.
+                         */
+                        errors?: number;
+                        /**
+                         * Format: int64
+                         * @description Failed connection attempts, including those that were retried.
+                         */
+                        connectFailures?: number;
+                        /**
+                         * Format: int64
+                         * @description Redispatches to another endpoint.
+                         */
+                        retries?: number;
+                        /**
+                         * Format: int64
+                         * @description Sessions refused by an ACL, a limit or client certificate verification.
+                         */
+                        denials?: number;
+                        /**
+                         * Format: int64
+                         * @description Sessions ended by a timeout.
+                         */
+                        timeouts?: number;
+                        /**
+                         * Format: int64
+                         * @description Sessions reset by the client or the endpoint.
+                         */
+                        resets?: number;
+                        /** @description Closed sessions by close reason, in alphabetical order. */
+                        closeReasons?: {
+                            /** @description The close reason. */
+                            reason?: string;
+                            /**
+                             * Format: int64
+                             * @description Number of sessions.
+                             */
+                            count?: number;
+                        }[];
+                        /** @description Means per second over the last 10 to 20 seconds. */
+                        rates?: {
+                            /** @description New sessions per second. */
+                            sessions?: number;
+                            /** @description Errors per second. */
+                            errors?: number;
+                            /** @description Bytes per second from clients. */
+                            bytesFromClient?: number;
+                            /** @description Bytes per second from endpoints. */
+                            bytesFromEndpoint?: number;
+                        };
+                        /** @description Duration of the successful TCP connection attempts of the last 5 to 10 minutes; absent if there were none. */
+                        connectTime?: {
+                            /**
+                             * Format: int64
+                             * @description Median, in microseconds.
+                             */
+                            p50Microseconds?: number;
+                            /**
+                             * Format: int64
+                             * @description 90th percentile, in microseconds.
+                             */
+                            p90Microseconds?: number;
+                            /**
+                             * Format: int64
+                             * @description 99th percentile, in microseconds.
+                             */
+                            p99Microseconds?: number;
+                        };
+                    };
+                }[];
+                /** @description The history, summed over the nodes; present if the parameter history is set. */
+                history?: {
+                    /**
+                     * Format: date-time
+                     * @description End of the last step.
+                     */
+                    end?: string;
+                    /**
+                     * Format: int64
+                     * @description Length of a step: 10, or 300 for more than an hour.
+                     */
+                    stepSeconds?: number;
+                    /** @description Open sessions at the end of each step. */
+                    activeSessions?: number[];
+                    /** @description New sessions in each step. */
+                    sessions?: number[];
+                    /** @description Errors in each step. */
+                    errors?: number[];
+                    /** @description Bytes from clients in each step. */
+                    bytesFromClient?: number[];
+                    /** @description Bytes from endpoints in each step. */
+                    bytesFromEndpoint?: number[];
+                };
+            };
+        };
+        /** @description A session that ended recently, or was refused. Each node keeps a bounded number in memory. */
+        "dev.guideway.v1alpha1.ClosedSession": {
+            /** @description Group and version of the object's schema. */
+            apiVersion?: string;
+            /** @description Kind of the object. */
+            kind?: string;
+            /** @description Standard object metadata. */
+            metadata?: components["schemas"]["dev.guideway.v1alpha1.ObjectMeta"];
+            /** @description Where the session came from and where it went. */
+            spec?: {
+                /** @description Name of the node that handled it. */
+                node?: string;
+                /**
+                 * @description TCP for connections, UDP for flows.
+                 * @enum {string}
+                 */
+                protocol?: "TCP" | "UDP";
+                /** @description The listener that accepted it. */
+                listener?: {
+                    /** @description Namespace of the Gateway or ListenerSet. */
+                    namespace?: string;
+                    /** @description Name of the Gateway, or `ListenerSet:` followed by the name of the ListenerSet. */
+                    gateway?: string;
+                    /** @description Name of the listener. */
+                    name?: string;
+                };
+                /** @description namespace/name of the route; absent if none matched. */
+                route?: string;
+                /** @description address:port of the client. */
+                client?: string;
+                /** @description address:port of the last endpoint that was tried; absent if there was none. */
+                endpoint?: string;
+                /** @description Server name in the ClientHello. */
+                sni?: string;
+            };
+            /** @description How it ended. */
+            status?: {
+                /**
+                 * Format: date-time
+                 * @description When it ended, by its node's clock.
+                 */
+                closedAt?: string;
+                /** @description The close reason, as in the access log. */
+                closeReason?: string;
+                /**
+                 * @description The class of the close reason.
+                 * @enum {string}
+                 */
+                outcome?: "Normal" | "Denied" | "Timeout" | "Reset" | "Failed";
+                /** @description Whether the close reason counts as an error in TrafficStats. */
+                error?: boolean;
+                /** @description Whether a connection attempt failed, even if a later one succeeded. */
+                connectFailed?: boolean;
+                /** @description The endpoints that did not accept it, and the one at which it ended with an error. */
+                failedEndpoints?: string[];
+                /**
+                 * Format: int64
+                 * @description Connection attempts.
+                 */
+                tries?: number;
+                /**
+                 * Format: int64
+                 * @description errno of the last failed attempt, such as 111 for ECONNREFUSED.
+                 */
+                connectErrno?: number;
+                /**
+                 * Format: int64
+                 * @description Bytes received from the client.
+                 */
+                bytesFromClient?: number;
+                /**
+                 * Format: int64
+                 * @description Bytes received from the endpoint; absent if replies bypass the node.
+                 */
+                bytesFromEndpoint?: number;
+                /**
+                 * Format: int64
+                 * @description Time from the accept to the end.
+                 */
+                durationMilliseconds?: number;
             };
         };
         /** @description The cluster health status of one endpoint of a route with health checks. The endpoint is up until a majority of live nodes report it down. */
@@ -3825,13 +4381,13 @@ export interface components {
                 };
                 /** @description namespace/name of the matching route. */
                 route?: string;
-                /** @description address:port of the selected endpoint; absent if the client would be rejected. */
+                /** @description address:port of the selected endpoint; absent if the client would be rejected, or if `reason` is an algorithm whose selection depends on the node and the moment. */
                 endpoint?: string;
                 /**
                  * @description How the endpoint was selected.
                  * @enum {string}
                  */
-                reason?: "table" | "leaving" | "pin" | "affinity" | "grace" | "redispatch";
+                reason?: "table" | "leaving" | "pin" | "affinity" | "grace" | "redispatch" | "standby" | "roundrobin" | "leastconnections" | "datagram";
                 /**
                  * Format: int64
                  * @description Row of the active table; absent if no table lookup took place.
@@ -3919,6 +4475,111 @@ export interface components {
                     /** @description The object after the whole change set was applied. */
                     object?: Record<string, never>;
                 }[];
+            };
+        };
+        /** @description One atomic change of the configuration. Its name is its number. A caller sees only the objects that they may get. */
+        "dev.guideway.v1alpha1.Revision": {
+            /** @description Group and version of the object's schema. */
+            apiVersion?: string;
+            /** @description Kind of the object. */
+            kind?: string;
+            /** @description Standard object metadata. */
+            metadata?: components["schemas"]["dev.guideway.v1alpha1.ObjectMeta"];
+            /** @description Who changed what. */
+            spec?: {
+                /**
+                 * Format: int64
+                 * @description Number of the revision; it rises by one with each change.
+                 */
+                number?: number;
+                /** @description User who made the change. */
+                author?: string;
+                /** @description Authenticated user, if they impersonated the author. */
+                impersonatedBy?: string;
+                /**
+                 * Format: int64
+                 * @description Revision that was restored, if the change was a rollback.
+                 */
+                rollbackTo?: number;
+                /** @description Whether the change was too large to keep. It then has no manifests, may omit objects, and cannot be undone. */
+                truncated?: boolean;
+                /** @description Changed objects. A get includes their manifests, and with the query parameter `since=N` covers all changes after revision N up to this one. */
+                changes?: {
+                    /** @description Group and version of the object. */
+                    apiVersion?: string;
+                    /** @description Kind of the object. */
+                    kind?: string;
+                    /** @description Namespace of the object; absent if it is cluster-scoped. */
+                    namespace?: string;
+                    /** @description Name of the object. */
+                    name?: string;
+                    /**
+                     * @description What the change does to the object.
+                     * @enum {string}
+                     */
+                    action?: "Created" | "Configured" | "Deleted";
+                    /** @description Manifest before the change. The values of a Secret are redacted. */
+                    before?: Record<string, never>;
+                    /** @description Manifest after the change. The values of a Secret are redacted. */
+                    after?: Record<string, never>;
+                }[];
+            };
+        };
+        /** @description Restores the configuration of an earlier revision, atomically. Create-only; not stored. */
+        "dev.guideway.v1alpha1.Rollback": {
+            /** @description Group and version of the object's schema. */
+            apiVersion?: string;
+            /** @description Kind of the object. */
+            kind?: string;
+            /** @description Standard object metadata. */
+            metadata?: components["schemas"]["dev.guideway.v1alpha1.ObjectMeta"];
+            /** @description The revision to restore. */
+            spec?: {
+                /**
+                 * Format: int64
+                 * @description Restores the configuration as it was after this revision. Default: undoes the latest revision that the caller sees.
+                 */
+                toRevision?: number;
+                /**
+                 * Format: int64
+                 * @description Precondition: the latest revision that the caller sees, such as `status.fromRevision` of a dry run.
+                 */
+                fromRevision?: number;
+            };
+            /** @description The result of the rollback. */
+            status?: {
+                /**
+                 * Format: int64
+                 * @description Latest revision that the caller saw before the rollback.
+                 */
+                fromRevision?: number;
+                /**
+                 * Format: int64
+                 * @description Restored revision.
+                 */
+                toRevision?: number;
+                /** @description Objects that the rollback changes. */
+                changes?: {
+                    /** @description Group and version of the object. */
+                    apiVersion?: string;
+                    /** @description Kind of the object. */
+                    kind?: string;
+                    /** @description Namespace of the object; absent if it is cluster-scoped. */
+                    namespace?: string;
+                    /** @description Name of the object. */
+                    name?: string;
+                    /**
+                     * @description What the change does to the object.
+                     * @enum {string}
+                     */
+                    action?: "Created" | "Configured" | "Deleted";
+                    /** @description Manifest before the change. The values of a Secret are redacted. */
+                    before?: Record<string, never>;
+                    /** @description Manifest after the change. The values of a Secret are redacted. */
+                    after?: Record<string, never>;
+                }[];
+                /** @description What the rollback does not restore, and why. */
+                skipped?: string[];
             };
         };
         /** @description rbac.authorization.k8s.io/v1 Role: permissions in its namespace. */
