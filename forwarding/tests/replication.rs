@@ -60,8 +60,13 @@ fn a_record_lets_another_node_continue_from_either_side() {
 #[test]
 fn a_forged_record_changes_nothing() {
     let (nodes, client, vip) = (pair(true, Protocol::Tcp), client(true, 1), vip(true));
-    let (_, record) = open(&nodes, &syn(client, vip));
-    let is_known = || nodes[1].run(&tcp((client, vip, IN), "", (101, Some(501)), &[])).action == REDIRECT;
+    let ((source, endpoint), record) = open(&nodes, &syn(client, vip));
+    let is_known = || {
+        nodes[1]
+            .run(&tcp((endpoint, source, IN), "", (501, Some(101)), &[]))
+            .action
+            == REDIRECT
+    };
     for place in RECORD {
         let mut forged = record.clone();
         forged[place] ^= 1;

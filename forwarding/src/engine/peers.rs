@@ -1,6 +1,7 @@
 //! Both ends of the replication stream, and what follows from the peers' status: who gets records, who takes over the flows of a lost
 //! node, and where second chances go.
 
+use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 use aya::maps::MapError;
@@ -124,9 +125,14 @@ impl Engine {
         let Some(running) = self.running.as_mut().filter(|running| running.delivers_locally) else {
             return false;
         };
+        let families: BTreeSet<bool> = self.inputs.local.iter().map(IpAddr::is_ipv4).collect();
+        let mut is_reachable = |peer: &Status| {
+            families
+                .iter()
+                .all(|is_ipv4| running.hop_to(peer, *is_ipv4, None).is_some())
+        };
         let mut peers = self.inputs.peers.values().filter(|peer| peer.is_connected).peekable();
-        peers.peek().is_some()
-            && peers.all(|peer| peer.status.is_running && running.hop_to(&peer.status, None).is_some())
+        peers.peek().is_some() && peers.all(|peer| peer.status.is_running && is_reachable(&peer.status))
     }
 
     pub(super) fn synchronized_peers(&self) -> usize {
@@ -298,7 +304,7 @@ impl Running {
     pub(super) fn second_chance(&mut self, inputs: &Inputs, address: IpAddr, interface: Option<u32>) -> (u32, Hop) {
         let nodes = inputs.connected().filter(|(_, status)| status.local.contains(&address));
         let hops: Vec<(NodeId, Hop)> = nodes
-            .filter_map(|(node, status)| Some((node, self.hop_to(status, interface)?)))
+            .filter_map(|(node, status)| Some((node, self.hop_to(status, address.is_ipv4(), interface)?)))
             .collect();
         let next = hops
             .iter()
@@ -310,9 +316,11 @@ impl Running {
         )
     }
 
-    /// A next hop that is the peer itself, on `interface` if it is there: elsewhere a reverse path filter may drop the packet.
-    fn hop_to(&mut self, peer: &Status, interface: Option<u32>) -> Option<Hop> {
-        let paths = peer.addresses.iter().filter_map(|address| self.routes.path(*address));
+    /// A next hop that is the peer itself, on `interface` if it is there: elsewhere a reverse path filter may drop the packet. An IPv4
+    /// packet can have an IPv6 next hop, but not the other way round.
+    fn hop_to(&mut self, peer: &Status, is_ipv4: bool, interface: Option<u32>) -> Option<Hop> {
+        let addresses = peer.addresses.iter().filter(|address| is_ipv4 || address.is_ipv6());
+        let paths = addresses.filter_map(|address| self.routes.path(*address));
         let hops = paths.filter(|path| path.is_on_link).map(|path| path.hop);
         hops.min_by_key(|hop| Some(hop.ifindex) != interface)
     }
