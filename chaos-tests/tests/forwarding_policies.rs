@@ -62,7 +62,7 @@ fn affinity(site: &Site, mode: Mode) {
             .all(|connection| connection.greeting.endpoint == endpoints[family]);
         assert!(is_kept, "not all on box {}: {connections:?}", endpoints[family]);
         let session = sticky.session(site, connections[19].client);
-        assert_eq!(session["status"]["choice"]["reason"], "Affinity", "{session}");
+        assert_eq!(session["status"]["choice"]["reason"], "affinity", "{session}");
     }
 }
 
@@ -97,7 +97,7 @@ fn redispatch(site: &Site, mode: Mode) {
                 assert_eq!(connection.greeting.endpoint, SECOND);
                 connection.assert_echoes(SMALL.bytes);
                 let session = route.session(site, connection.client);
-                (session["status"]["choice"]["reason"] == "Redispatch")
+                (session["status"]["choice"]["reason"] == "redispatch")
                     .then_some(())
                     .ok_or_else(|| session.to_string())
             });

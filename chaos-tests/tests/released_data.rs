@@ -74,7 +74,7 @@ fn check_before_and_after_finalizing(release: &Path, node: &mut Member) {
     assert!(said.starts_with("cluster level raised from"), "{said}");
     node.kill();
     node.start();
-    // A new level may add rules to the built-in roles.
+    // A new level may add built-in roles, and rules to the existing ones.
     check(node, &expected, |object| {
         object["metadata"]["labels"]["guideway.dev/built-in"].is_null()
     });
@@ -90,7 +90,8 @@ fn check(node: &Member, expected: &data::Expected, is_compared: impl Fn(&Value) 
         let stored = stored.unwrap_or_else(|| panic!("gone: {object}"));
         assert_eq!(written_part(stored), written_part(object));
     }
-    assert_eq!(found.len(), expected.objects.len());
+    let count = |objects: &[Value]| objects.iter().filter(|object| is_compared(object)).count();
+    assert_eq!(count(&found), count(&expected.objects));
     assert_eq!(data::pins(&api), expected.pins);
     for [listener, client, endpoint] in &expected.flows {
         assert_eq!(

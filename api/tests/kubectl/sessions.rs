@@ -40,7 +40,7 @@ async fn sessions_are_listed_shown_and_closed() {
     let lines: Vec<String> = wide.lines().map(words).collect();
     assert_eq!(lines.len(), 2, "{wide}");
     assert!(
-        lines[0].starts_with("NAMESPACE NAME NODE") && lines[0].ends_with("SNI ALPN WHY IDLE"),
+        lines[0].starts_with("NAMESPACE NAME NODE") && lines[0].ends_with("SNI ALPN WHY IDLE MODE"),
         "{wide}"
     );
     assert!(lines[1].starts_with(&format!("default {first}")), "{wide}");

@@ -103,7 +103,10 @@ impl Site {
 
     /// Runs the output of `guideway endpoint-config` with these arguments in boxes.
     pub fn configure(&self, boxes: &[u8], arguments: &str) {
-        let script = self.lab.must(1, &format!("guideway endpoint-config {arguments}"));
+        let script = self.lab.must(
+            1,
+            &format!("guideway endpoint-config {arguments} --config /etc/guideway/guideway.toml"),
+        );
         for number in boxes {
             self.lab
                 .must(*number, &format!("sh -e <<'END_OF_SCRIPT'\n{script}\nEND_OF_SCRIPT"));
