@@ -370,7 +370,7 @@ async fn the_table_reads_well() {
         columns,
         [
             "Name", "Node", "Proto", "Client", "Listener", "Route", "Endpoint", "State", "Age", "In", "Out", "SNI",
-            "ALPN", "Why", "Idle"
+            "ALPN", "Why", "Idle", "Mode"
         ]
     );
     let cells = |row: usize| -> Vec<String> {
@@ -394,7 +394,8 @@ async fn the_table_reads_well() {
             "",
             "",
             "table",
-            "2s"
+            "2s",
+            "Proxy"
         ]
     );
     assert_eq!(cells(1)[0], third);
