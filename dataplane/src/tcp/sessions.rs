@@ -22,13 +22,15 @@ use crate::tcp::reserve::Reserve;
 use crate::tcp::stats::TcpStats;
 use crate::tcp::timers::Timers;
 use crate::tcp::tls_transfer;
-use crate::tcp::transfer::Transfer;
+use crate::tcp::transfer::{SCRATCH_BYTES, Transfer};
 use crate::tcp::uring::Streams;
 use crate::tcp::wait_queue::WaitQueue;
 
 /// Operations that one session may do before the others have their turn. A pipe that is filled, with up to a mebibyte, counts
 /// for all of them.
-const TURN: u32 = 32;
+const TURN: usize = 32;
+/// Copied bytes that count as one more operation, so that a full scratch buffer also ends the turn.
+const BYTES_PER_OPERATION: usize = SCRATCH_BYTES / TURN;
 
 /// The sessions of one thread, and what they need to move.
 #[derive(Debug)]
@@ -187,6 +189,7 @@ impl Sessions {
                     let received = self.transfer.receive(record, from, &mut self.ledger);
                     if let Pending::Scratch(bytes) = record.flights[from.index()] {
                         self.streams.consider(&mut self.records, key, bytes);
+                        turn = turn.saturating_sub(bytes / BYTES_PER_OPERATION);
                     }
                     received
                 }
