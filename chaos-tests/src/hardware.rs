@@ -17,8 +17,8 @@ pub use journal::Kept;
 use crate::program;
 use crate::tmpfs::Tmpfs;
 
-/// Room for the free-space mark, the ballast and the store, and little more.
-const MEBIBYTES: u32 = 160;
+/// Room for the free-space mark, the ballast, and a store whose snapshots hold a full history of revisions.
+const MEBIBYTES: u32 = 256;
 
 /// What fills the disk.
 const FILLER: &str = "filler";

@@ -204,7 +204,7 @@ fn drop_removed_subjects(original: &mut Object, current: &Object) -> Option<usiz
 fn keeps_objects(state: &State, namespace: &str, wanted: &Originals<'_>) -> bool {
     let kinds = Kind::all().filter(|kind| kind.info().namespaced);
     let mut contents = kinds.flat_map(|kind| state.list(kind, Some(namespace), None));
-    contents.any(|object| !is_generated(object) && !(is_recorded(object) && wanted.contains_key(&object.key())))
+    contents.any(|object| !(is_generated(object) || (is_recorded(object) && wanted.contains_key(&object.key()))))
 }
 
 fn decrypted(object: &Object, sealer: &dyn Sealer) -> Result<Object, String> {
