@@ -118,7 +118,7 @@ test("each page is drawn, in light and dark, and on a phone", async () => {
   const pages = [
     ["cluster", "", /NodeLive|TablesActive/],
     ["routes", "routes", /shop\/web/],
-    ["sessions", "sessions", /established/],
+    ["sessions", "sessions", /127\.20\./],
     ["groups", "sessions?group=client", /127\.20\./],
     ["statistics", "statistics", /shop\/web/],
     ["closed", "closed", /client_fin|backend_fin/],
