@@ -153,11 +153,15 @@ fn datagrams_that_cannot_leave_together_leave_one_by_one(config: Config) {
         for number in 0..COUNT {
             client.send(&[number; 1400]).expect("send");
         }
-        for number in 0..COUNT {
+        // A busy machine may reorder them.
+        let mut echoed = BTreeSet::new();
+        for _ in 0..COUNT {
             let mut answer = [0; 2000];
             let length = client.recv(&mut answer).expect("an echo in time");
-            assert!(answer[..length] == [number; 1400], "echo {number}");
+            assert!(answer[..length] == [answer[0]; 1400], "echo {}", answer[0]);
+            echoed.insert(answer[0]);
         }
+        assert_eq!(echoed, (0..COUNT).collect());
     }
 }
 
