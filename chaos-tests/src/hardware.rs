@@ -18,7 +18,7 @@ use crate::program;
 use crate::tmpfs::Tmpfs;
 
 /// Room for the free-space mark, the ballast, and a store whose snapshots hold a full history of revisions.
-const MEBIBYTES: u32 = 256;
+const MEBIBYTES: u32 = 512;
 
 /// What fills the disk.
 const FILLER: &str = "filler";
