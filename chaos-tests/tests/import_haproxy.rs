@@ -230,8 +230,8 @@ fn tls_termination_and_client_certificates_agree() {
     let port = cluster.free_port();
     let [red, blue, _] = endpoints(&cluster);
     let folder = tempfile::tempdir().expect("a folder");
-    let [server, client, stranger] =
-        ["db.example", "client", "stranger"].map(|name| Certificate::make(folder.path(), name));
+    let [server, client, untrusted] =
+        ["db.example", "client", "untrusted"].map(|name| Certificate::make(folder.path(), name));
     let bundle = folder.path().join("db.pem");
     let parts = [&server.certificate, &server.key].map(|path| std::fs::read(path).expect("a file"));
     std::fs::write(&bundle, parts.concat()).expect("a file");
@@ -248,7 +248,7 @@ fn tls_termination_and_client_certificates_agree() {
     for (label, name, certificate, is_served) in [
         ("red", "db.example", Some(&client), true),
         ("blue", "blue.example", Some(&client), true),
-        ("red", "db.example", Some(&stranger), false),
+        ("red", "db.example", Some(&untrusted), false),
         ("red", "db.example", None, false),
     ] {
         pair.agree(port, &is_served, |listener| {

@@ -194,8 +194,8 @@ fn udp_flows_and_denied_datagrams_are_counted() {
 
     let socket = datagrams::client(listener, allowed).expect("a socket");
     datagrams::ask(&socket, b"ping", |answer| answer == b"ping").expect("an echo");
-    let stranger = datagrams::client(listener, denied).expect("a socket");
-    stranger.send(b"ping").expect("sent");
+    let denied_client = datagrams::client(listener, denied).expect("a socket");
+    denied_client.send(b"ping").expect("sent");
 
     let counts = [("sessions", 2), ("activeSessions", 1), ("denials", 1), ("errors", 0)];
     wait_counts(&cluster, "route:app:udp", &counts);

@@ -1,4 +1,4 @@
-//! What nodes report of their traffic statistics and closed sessions.
+//! A node's report of traffic statistics and closed sessions.
 
 use guideway_model::NodeId;
 use guideway_model::traffic::{ClosedSession, Stats};

@@ -3844,7 +3844,7 @@ export interface components {
             kind?: string;
             /** @description Standard object metadata. */
             metadata?: components["schemas"]["dev.guideway.v1alpha1.ObjectMeta"];
-            /** @description What the certificate states, or why it cannot be used. */
+            /** @description The certificate's fields, or the error that makes it unusable. */
             status?: {
                 /** @description DNS names of the leaf certificate. */
                 dnsNames?: string[];
@@ -4485,7 +4485,7 @@ export interface components {
             kind?: string;
             /** @description Standard object metadata. */
             metadata?: components["schemas"]["dev.guideway.v1alpha1.ObjectMeta"];
-            /** @description Who changed what. */
+            /** @description The author and the changed objects. */
             spec?: {
                 /**
                  * Format: int64
@@ -4514,7 +4514,7 @@ export interface components {
                     /** @description Name of the object. */
                     name?: string;
                     /**
-                     * @description What the change does to the object.
+                     * @description The action applied to the object.
                      * @enum {string}
                      */
                     action?: "Created" | "Configured" | "Deleted";
@@ -4569,7 +4569,7 @@ export interface components {
                     /** @description Name of the object. */
                     name?: string;
                     /**
-                     * @description What the change does to the object.
+                     * @description The action applied to the object.
                      * @enum {string}
                      */
                     action?: "Created" | "Configured" | "Deleted";
@@ -4578,7 +4578,7 @@ export interface components {
                     /** @description Manifest after the change. The values of a Secret are redacted. */
                     after?: Record<string, never>;
                 }[];
-                /** @description What the rollback does not restore, and why. */
+                /** @description The changes that the rollback skips, with the reasons. */
                 skipped?: string[];
             };
         };

@@ -1,4 +1,4 @@
-//! Which changes in the history a user may see: those of the objects that they may get.
+//! RBAC filter for revisions: a user sees changes only to objects that they may get.
 
 use std::collections::BTreeMap;
 

@@ -7,11 +7,11 @@ use serde::Serialize;
 /// The public facts of the leaf certificate in the Secret of the same name, which has the type kubernetes.io/tls.
 #[derive(Serialize, JsonSchema)]
 pub(crate) struct CertificateBody {
-    /// What the certificate states, or why it cannot be used.
+    /// The certificate's fields, or the error that makes it unusable.
     pub(crate) status: CertificateStatus,
 }
 
-/// What a certificate states, or why it cannot be used.
+/// The certificate's fields, or the error that makes it unusable.
 #[derive(Default, Serialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct CertificateStatus {

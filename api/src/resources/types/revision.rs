@@ -10,11 +10,11 @@ use super::RawObject;
 /// One atomic change of the configuration. Its name is its number. A caller sees only the objects that they may get.
 #[derive(Serialize, JsonSchema)]
 pub(crate) struct RevisionBody {
-    /// Who changed what.
+    /// The author and the changed objects.
     pub(crate) spec: RevisionSpec,
 }
 
-/// Who changed what.
+/// The author and the changed objects.
 #[derive(Serialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct RevisionSpec {
@@ -48,7 +48,7 @@ pub(crate) struct ChangedObject {
     pub(crate) namespace: Option<String>,
     /// Name of the object.
     pub(crate) name: String,
-    /// What the change does to the object.
+    /// The action applied to the object.
     pub(crate) action: Action,
     /// Manifest before the change. The values of a Secret are redacted.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -80,6 +80,6 @@ pub(crate) struct RollbackStatus {
     pub(crate) to_revision: u64,
     /// Objects that the rollback changes.
     pub(crate) changes: Vec<ChangedObject>,
-    /// What the rollback does not restore, and why.
+    /// The changes that the rollback skips, with the reasons.
     pub(crate) skipped: Vec<String>,
 }
