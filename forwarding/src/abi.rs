@@ -283,6 +283,8 @@ pub(crate) mod flag {
     pub(crate) const UNLINKED: u32 = 1 << 18;
     /// A flow to another endpoint has replaced it.
     pub(crate) const REDISPATCHED: u32 = 1 << 19;
+    /// Any of the four flags that say which connection limits count it.
+    pub(crate) const COUNTED: u32 = 15 << 20;
     /// It was closed for being idle, which a node that has seen later packets overrules. Only user space uses this.
     pub(crate) const EXPIRED: u32 = 1 << 24;
 }
@@ -394,6 +396,7 @@ pub(crate) fn address(ip: IpAddr) -> Address {
     }
 }
 
+#[inline]
 pub(crate) fn ip(address: Address) -> IpAddr {
     Ipv6Addr::from(address).to_canonical()
 }
@@ -406,10 +409,12 @@ pub(crate) fn protocol_number(protocol: Protocol) -> u8 {
 }
 
 impl Tuple {
+    #[inline]
     pub(crate) fn source(&self) -> SocketAddr {
         SocketAddr::new(ip(self.source), u16::from_be_bytes(self.source_port))
     }
 
+    #[inline]
     pub(crate) fn destination(&self) -> SocketAddr {
         SocketAddr::new(ip(self.destination), u16::from_be_bytes(self.destination_port))
     }

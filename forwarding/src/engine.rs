@@ -10,6 +10,7 @@ mod program;
 mod routes;
 mod services;
 mod sweep;
+mod tracked;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
@@ -27,7 +28,7 @@ use self::program::Programmed;
 pub(crate) use self::routes::Routes;
 pub(crate) use self::services::Services;
 pub(crate) use self::sweep::Sweep;
-use self::sweep::Tracked;
+use self::tracked::Tracked;
 use crate::host;
 use crate::kernel::{Attachments, Kernel, LoadError, Slots};
 use crate::lifetime::SECOND;
@@ -210,7 +211,7 @@ impl Engine {
             index_key: random(),
             record_key: random(),
             delivers_locally: false,
-            tracked: Vec::new(),
+            tracked: Tracked::table(slots),
             carried: 0,
             needs_full_sweep: true,
             crowded: (false, false),

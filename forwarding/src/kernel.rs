@@ -17,7 +17,7 @@ use rustix::thread::{CapabilitySet, capabilities};
 
 pub(crate) use self::attach::Attachments;
 pub(crate) use self::mirror::Mirror;
-pub(crate) use self::slots::Slots;
+pub(crate) use self::slots::{Slot, Slots};
 use crate::abi::{self, CHUNK_BYTES, Code, Counter, Hop, Mapping, OPERATIONS, Operation};
 
 static OBJECT: &[u8] = aya::include_bytes_aligned!(concat!(env!("CARGO_MANIFEST_DIR"), "/bpf/forward.o"));

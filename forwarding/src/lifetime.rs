@@ -68,6 +68,20 @@ impl Terms {
     }
 }
 
+fn is_half_closed(flow: &Flow) -> bool {
+    flow.mapping.mode == mode::DIRECT_RETURN && flow.has(flag::FIN[FROM_CLIENT])
+}
+
+/// When the mapping of a closed flow is removed.
+pub(crate) fn end_of_linger(flow: &Flow, is_table_crowded: bool) -> i64 {
+    let linger = match (is_table_crowded, is_half_closed(flow)) {
+        (true, _) => UNDER_PRESSURE,
+        (false, true) => HALF_CLOSED_LINGER,
+        (false, false) => LINGER,
+    };
+    flow.seen + linger
+}
+
 pub(crate) fn judge(flow: &Flow, terms: &Terms, situation: &Situation) -> Verdict {
     let until = |deadline: i64, verdict| {
         if situation.now < deadline {
@@ -76,15 +90,10 @@ pub(crate) fn judge(flow: &Flow, terms: &Terms, situation: &Situation) -> Verdic
             verdict
         }
     };
-    let is_half_closed = flow.mapping.mode == mode::DIRECT_RETURN && flow.has(flag::FIN[FROM_CLIENT]);
     if flow.has(flag::CLOSED) {
-        let linger = match (situation.is_table_crowded, is_half_closed) {
-            (true, _) => UNDER_PRESSURE,
-            (false, true) => HALF_CLOSED_LINGER,
-            (false, false) => LINGER,
-        };
-        return until(flow.seen + linger, Verdict::Forget);
+        return until(end_of_linger(flow, situation.is_table_crowded), Verdict::Forget);
     }
+    let is_half_closed = is_half_closed(flow);
     let silence = match flow.has(flag::HALF_OPEN) {
         true if situation.are_half_open_crowded => UNDER_PRESSURE,
         // After a takeover, the handshake may have finished on the lost node.

@@ -18,10 +18,6 @@ use crate::tables::WHYS;
 /// Slots that are listed under one lock.
 const SLICE: u32 = 4096;
 
-fn elapsed(since: i64) -> Duration {
-    Duration::from_nanos(u64::try_from(now() - since).unwrap_or(0))
-}
-
 fn id(slot: u32, flow: &Flow) -> LocalSessionId {
     let is_nat = flow.mapping.mode == mode::NAT;
     LocalSessionId {
@@ -41,6 +37,8 @@ fn source(flow: &Flow) -> Option<SocketAddr> {
 }
 
 pub(super) fn row(slot: u32, flow: &Flow, names: &Names, endpoint: Option<SocketAddr>) -> SessionRow {
+    let now = now();
+    let elapsed = |since: i64| Duration::from_nanos(u64::try_from(now - since).unwrap_or(0));
     SessionRow {
         id: id(slot, flow),
         listener: Arc::clone(&names.listener),

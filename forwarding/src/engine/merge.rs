@@ -1,10 +1,9 @@
 //! Applies the flows of another node, or of the previous process, to the flow table.
 
-use std::collections::BTreeMap;
 use std::sync::atomic::Ordering::Relaxed;
 
 use super::peers::is_open;
-use super::sweep::{Tracked, state};
+use super::tracked::{Tracked, state};
 use super::{Running, now};
 use crate::abi::{Code, FROM_CLIENT, FROM_ENDPOINT, Flow, Mapping, Operation, flag, mode};
 use crate::kernel::Slots;
@@ -27,22 +26,24 @@ impl Running {
             let slots = (first..).take(BATCH).map_while(|slot| table.get(slot));
             let used = slots.filter(|slot| slot.flags.load(Relaxed) & flag::USED != 0);
             let flows = used.map(|slot| slot.read()).filter(is_open);
-            self.merge(flows.collect(), 0);
+            self.merge(&flows.collect::<Vec<Flow>>(), 0);
         }
     }
 
     /// `offset` turns the flows' times into this node's. Returns how many flows were missing.
-    pub(super) fn merge(&mut self, flows: Vec<Flow>, offset: i64) -> u64 {
-        let latest: BTreeMap<u64, Flow> = flows.into_iter().map(|flow| (flow.mapping.id, flow)).collect();
-        let mut flows: Vec<Flow> = latest.into_values().collect();
-        flows.sort_by_key(|flow| flow.created);
+    pub(super) fn merge(&mut self, flows: &[Flow], offset: i64) -> u64 {
+        // Of the changes to one flow, only the last counts.
+        let mut flows: Vec<&Flow> = flows.iter().rev().collect();
+        flows.sort_by_cached_key(|flow| flow.mapping.id);
+        flows.dedup_by_key(|flow| flow.mapping.id);
+        flows.sort_by_cached_key(|flow| flow.created);
         let mut finds: Vec<Operation> = flows
             .iter()
             .map(|flow| Operation::with(Code::Find, 0, flow.mapping))
             .collect();
         self.operate(&mut finds);
         let (mut operations, mut missing) = (Vec::new(), Vec::new());
-        for (mut remote, found) in flows.into_iter().zip(finds) {
+        for (&(mut remote), found) in flows.into_iter().zip(finds) {
             (remote.seen, remote.created) = (
                 remote.seen.saturating_add(offset),
                 remote.created.saturating_add(offset),
@@ -151,7 +152,9 @@ impl Running {
             added |= remote.flags & (flag::CLOSED | flag::ABORTED);
             cell.seen.store(now(), Relaxed);
             let lingers = remote.is_tcp() && !remote.has(flag::HALF_OPEN);
-            operations.push(Operation::on(if lingers { Code::Release } else { Code::Unlink }, slot));
+            if !lingers || own.has(flag::COUNTED) {
+                operations.push(Operation::on(if lingers { Code::Release } else { Code::Unlink }, slot));
+            }
             if self.snapshot_read.is_some_and(|read| now() < read + RELAY) {
                 self.log.push(now(), *remote);
             }

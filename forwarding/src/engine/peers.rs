@@ -196,7 +196,9 @@ impl Engine {
         let written = running.program_sender(node, peer, is_new_session);
         running.programmed.has_failed |= written.is_err();
         // Dating the response to the request makes a delayed flow look older, never newer than its successor.
-        self.metrics.repairs.increment(running.merge(flows, asked - header.now));
+        self.metrics
+            .repairs
+            .increment(running.merge(&flows, asked - header.now));
         if !peer.is_settled && !header.has_more {
             (peer.is_settled, running.needs_full_sweep) = (true, true);
         }

@@ -7,8 +7,10 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use super::services::{Names, Service};
+use super::tracked::{Tracked, state, tenths};
 use super::{Engine, Inputs, Running, now, number};
 use crate::abi::{self, Code, FIRST_PORT, FROM_CLIENT, FROM_ENDPOINT, Flow, Operation, flag, mode};
+use crate::kernel::Slot;
 use crate::lifetime::{self, SECOND, Situation, Terms, Verdict};
 use crate::session::{Event, Failure, Reason};
 
@@ -23,64 +25,6 @@ const GRACE: i64 = SECOND / 10;
 const YOUNG: i64 = 15 * SECOND;
 
 const ACTIVE: u32 = flag::ACTIVE[FROM_CLIENT] | flag::ACTIVE[FROM_ENDPOINT];
-
-/// [`Tracked::state`]
-pub(super) mod state {
-    /// The node counts the session as active here.
-    pub(crate) const OPEN: u8 = 1;
-    /// The flow came from the stream, so it is not a new session.
-    pub(crate) const IMPORTED: u8 = 2;
-    /// Its next packet makes it due.
-    pub(crate) const QUIET: u8 = 4;
-    /// It has had packets that the peers have not been told of.
-    pub(crate) const UNREPORTED: u8 = 8;
-    pub(crate) const RELAYED: u8 = 16;
-    /// It is unlinked, and is freed when it is due.
-    pub(crate) const FREEING: u8 = 32;
-}
-
-/// What user space keeps about a slot. Times are in tenths of a second, to keep it small.
-#[derive(Clone, Debug, Default)]
-pub(crate) struct Tracked {
-    pub(super) names: Option<Arc<Names>>,
-    /// The bytes that some node's metrics include.
-    pub(super) accounted: [u64; 2],
-    due: u32,
-    reported: u32,
-    /// The endpoint's port in the pool, which on a port range is not the flow's.
-    pub(super) endpoint_port: u16,
-    pub(super) state: u8,
-}
-
-fn tenths(time: i64) -> u32 {
-    u32::try_from(time.max(0) / (SECOND / 10)).unwrap_or(u32::MAX)
-}
-
-impl Tracked {
-    pub(super) fn of(all: &mut Vec<Tracked>, slot: u32) -> &mut Tracked {
-        let slot = slot as usize;
-        if all.len() <= slot {
-            all.reserve_exact((slot + 1).next_multiple_of(SLICE as usize) - all.len());
-            all.resize_with(slot + 1, Tracked::default);
-        }
-        &mut all[slot]
-    }
-
-    fn has(&self, state: u8) -> bool {
-        self.state & state != 0
-    }
-
-    /// Sets or clears a state, and returns whether that changed it.
-    fn set(&mut self, state: u8, is_set: bool) -> bool {
-        let has_changed = self.has(state) != is_set;
-        self.state = if is_set {
-            self.state | state
-        } else {
-            self.state & !state
-        };
-        has_changed
-    }
-}
 
 /// One pass over the table.
 #[derive(Default)]
@@ -131,6 +75,7 @@ impl Engine {
             running.sweep_slot(inputs, slot, now, sweep, &mut operations);
         }
         running.operate(&mut operations);
+        running.free_unlinked(&operations);
         sweep.next = end;
         if end < used {
             return true;
@@ -217,6 +162,23 @@ impl Running {
         };
         let before = cell.flags.fetch_and(!(ACTIVE | flag::CHANGED), Relaxed);
         let (mut flow, own) = (cell.read(), number(inputs.config.node));
+        let tracked = Tracked::of(&mut self.tracked, slot);
+        if flow.flags & (flag::CLOSED | flag::UNLINKED) == flag::CLOSED && tracked.is_settled(&flow) {
+            // Most visits are of this kind, and need nothing from the plan.
+            let end = lifetime::end_of_linger(&flow, self.crowded.0);
+            if now >= end {
+                operations.push(Operation::on(Code::Unlink, slot));
+            }
+            tracked.set(state::QUIET, before & ACTIVE == 0);
+            tracked.due = tenths(end.min(
+                now + if before & ACTIVE == 0 {
+                    IDLE_INTERVAL
+                } else {
+                    ACTIVE_INTERVAL
+                },
+            )) + 1;
+            return;
+        }
         let is_live = !flow.has(flag::CLOSED | flag::UNLINKED);
         let takes_over =
             is_live && flow.carrier != own && (before & flag::ACTIVE[FROM_CLIENT] != 0 || inputs.adopts(&flow));
@@ -351,6 +313,19 @@ impl Running {
             (false, true) => lifetime::ending(flow).unwrap_or(Reason::ClientRst),
         };
         self.close(inputs, slot, flow, reason, operations);
+    }
+
+    /// Saves the flows that a sweep has unlinked one more visit.
+    fn free_unlinked(&mut self, done: &[Operation]) {
+        let now = now();
+        for operation in done.iter().filter(|operation| operation.code == Code::Unlink as u32) {
+            let flow = self.kernel.slots.get(operation.slot).map(Slot::read);
+            if flow.is_some_and(|flow| {
+                flow.has(flag::CLOSED) && Tracked::of(&mut self.tracked, operation.slot).is_settled(&flow)
+            }) {
+                self.free_soon(operation.slot, now);
+            }
+        }
     }
 
     fn free_soon(&mut self, slot: u32, now: i64) {

@@ -33,15 +33,16 @@ pub(crate) struct Slot {
 const _: () = assert!(size_of::<Slot>() == size_of::<Flow>());
 
 impl Slot {
+    #[inline]
     pub(crate) fn read(&self) -> Flow {
         Flow {
             flags: self.flags.load(Acquire),
-            mapping: bytemuck::cast(self.mapping.each_ref().map(|word| word.load(Relaxed))),
+            mapping: bytemuck::cast(load(&self.mapping)),
             ifindex: self.ifindex.load(Relaxed),
             seen: self.seen.load(Relaxed),
-            bytes: self.bytes.each_ref().map(|count| count.load(Relaxed)),
-            packets: self.packets.each_ref().map(|count| count.load(Relaxed)),
-            sequence: self.sequence.each_ref().map(|number| number.load(Relaxed)),
+            bytes: load(&self.bytes),
+            packets: load(&self.packets),
+            sequence: [self.sequence[0].load(Relaxed), self.sequence[1].load(Relaxed)],
             ack: self.ack.load(Relaxed),
             connect_us: self.connect_us.load(Relaxed),
             created: self.created.load(Relaxed),
@@ -51,6 +52,16 @@ impl Slot {
             route: self.scopes[1].load(Relaxed),
         }
     }
+}
+
+/// A plain loop, because `array::map` is not inlined here.
+#[inline]
+fn load<const N: usize>(words: &[AtomicU64; N]) -> [u64; N] {
+    let mut values = [0; N];
+    for (value, word) in values.iter_mut().zip(words) {
+        *value = word.load(Relaxed);
+    }
+    values
 }
 
 pub(crate) struct Slots {

@@ -54,9 +54,7 @@ impl ExternalReporter {
             .as_ref()
             .map(|log| log.batch(shared.metrics.lines_dropped.clone()));
         let mut batch = ExternalBatch::new(counters, log, shared.config.access_log.open_lines);
-        for (session, event) in events {
-            batch.count(session, *event);
-        }
+        batch.count(events);
         batch.finish();
     }
 

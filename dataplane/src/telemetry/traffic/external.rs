@@ -79,6 +79,15 @@ pub enum ExternalEvent {
     Released,
 }
 
+impl ExternalSession {
+    /// Compares pointers, so it may miss equal names.
+    fn shares_counters_with(&self, other: &ExternalSession) -> bool {
+        (self.socket, self.endpoint) == (other.socket, other.endpoint)
+            && Arc::ptr_eq(&self.listener, &other.listener)
+            && Arc::ptr_eq(&self.route, &other.route)
+    }
+}
+
 /// Counts one batch of events.
 pub(crate) struct ExternalBatch {
     counters: Counters,
@@ -101,36 +110,46 @@ impl ExternalBatch {
         }
     }
 
-    pub(crate) fn count(&mut self, session: &ExternalSession, event: ExternalEvent) {
-        let (listener, endpoint) = self.counters_of(session);
+    pub(crate) fn count(&mut self, events: &[(ExternalSession, ExternalEvent)]) {
+        for run in events.chunk_by(|(one, _), (other, _)| one.shares_counters_with(other)) {
+            let (listener, endpoint) = self.counters_of(&run[0].0);
+            for (session, event) in run {
+                self.count_event(session, *event, &listener, endpoint.as_ref());
+            }
+        }
+    }
+
+    fn count_event(
+        &mut self,
+        session: &ExternalSession,
+        event: ExternalEvent,
+        listener: &Rc<ListenerCounters>,
+        endpoint: Option<&Rc<EndpointCounters>>,
+    ) {
         let counters = &mut self.counters;
         match event {
-            ExternalEvent::Opened | ExternalEvent::Denied { .. } => counters.accepted(&listener),
-            ExternalEvent::Resumed => counters.awaited(&listener),
-            ExternalEvent::Released => counters.released(&listener),
-            ExternalEvent::Connected { took } => counters.connected(&listener, took),
+            ExternalEvent::Opened | ExternalEvent::Denied { .. } => counters.accepted(listener),
+            ExternalEvent::Resumed => counters.awaited(listener),
+            ExternalEvent::Released => counters.released(listener),
+            ExternalEvent::Connected { took } => counters.connected(listener, took),
             ExternalEvent::Transferred { to_endpoint, to_client } => {
-                counters.relayed(&listener, Side::Client, to_endpoint);
-                counters.relayed(&listener, Side::Endpoint, to_client.unwrap_or(0));
+                counters.relayed(listener, Side::Client, to_endpoint);
+                counters.relayed(listener, Side::Endpoint, to_client.unwrap_or(0));
             }
-            ExternalEvent::Redispatched(_) => counters.redispatched(&listener),
+            ExternalEvent::Redispatched(_) => counters.redispatched(listener),
             ExternalEvent::Closed { .. } => {}
         }
-        if let Some(endpoint) = &endpoint {
-            count_at_endpoint(counters, &listener, endpoint, event);
+        if let Some(endpoint) = endpoint {
+            count_at_endpoint(counters, listener, endpoint, event);
         }
         match closing_of(event) {
             Some(closing) => {
-                counters.closed(&listener, closing.reason, closing.lasted);
+                counters.closed(listener, closing.reason, closing.lasted);
                 let was_open = matches!(event, ExternalEvent::Closed { .. });
-                counters.record(
-                    &listener,
-                    endpoint.as_ref().filter(|_| was_open),
-                    record(session, &closing),
-                );
-                self.write(session, &listener, Some(closing));
+                counters.record(listener, endpoint.filter(|_| was_open), record(session, &closing));
+                self.write(session, listener, Some(closing));
             }
-            None if event == ExternalEvent::Opened && self.open_lines => self.write(session, &listener, None),
+            None if event == ExternalEvent::Opened && self.open_lines => self.write(session, listener, None),
             None => {}
         }
     }

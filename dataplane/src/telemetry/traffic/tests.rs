@@ -127,7 +127,7 @@ fn external_sessions_count_across_batches() {
         let counters = Counters::new(&Arc::new(FailureBoard::new()), &Arc::default(), &board);
         let mut batch = ExternalBatch::new(counters, None, false);
         for event in events {
-            batch.count(&session, *event);
+            batch.count(&[(session.clone(), *event)]);
         }
         batch.finish();
     };

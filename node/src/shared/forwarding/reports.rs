@@ -74,9 +74,12 @@ impl Reports {
 impl Observer for Reports {
     fn report(&self, reports: &[Report]) {
         let mut symptoms = self.symptoms();
-        for report in reports {
-            if let Some(counts) = symptoms.get_mut(&(Arc::clone(&report.row.listener), Arc::clone(&report.row.route))) {
-                count_symptom(counts, report);
+        let is_same_route = |one: &Report, other: &Report| {
+            Arc::ptr_eq(&one.row.listener, &other.row.listener) && Arc::ptr_eq(&one.row.route, &other.row.route)
+        };
+        for run in reports.chunk_by(is_same_route) {
+            if let Some(counts) = symptoms.get_mut(&(Arc::clone(&run[0].row.listener), Arc::clone(&run[0].row.route))) {
+                run.iter().for_each(|report| count_symptom(counts, report));
             }
         }
         drop(symptoms);
