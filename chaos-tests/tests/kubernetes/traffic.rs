@@ -1,15 +1,17 @@
 //! Objects that are applied in Kubernetes carry traffic, and it follows the pods.
 
 use std::io::{Read, Write};
-use std::net::{Ipv4Addr, SocketAddr, TcpListener};
+use std::net::{Ipv4Addr, SocketAddr, TcpListener, TcpStream};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
+use guideway_chaos_tests::api::condition_of;
 use guideway_chaos_tests::certificate::Certificate;
 use guideway_chaos_tests::kubernetes::{Site, connect, service, source, unused_port};
 use guideway_chaos_tests::named::{Named, dig};
 use guideway_chaos_tests::postgres::Postgres;
-use guideway_chaos_tests::tls_server::{TlsServer, subject};
+use guideway_chaos_tests::tls_server::{TlsServer, page, subject};
 use guideway_chaos_tests::traffic::{Answer, Session, ask};
 use guideway_chaos_tests::wait::StopOnDrop;
 use guideway_chaos_tests::{Endpoint, manifest, wait};
@@ -86,6 +88,8 @@ fn postgres_dns_and_two_tls_services_on_one_port() {
     wait_status(&cluster.api(0), &b.secret("b"), 200);
     wait_status(&cluster.api(0), &a.secret("unreferenced"), 404);
 
+    backend_policies_apply(&site, passthrough.address(), &a, &b);
+
     kubernetes.api.apply(&a.secret("b"));
     wait::until("the new certificate is served", || {
         let found = subject(cluster.listener(0, tls), &["-servername", "b.example.test"])?;
@@ -97,6 +101,48 @@ fn postgres_dns_and_two_tls_services_on_one_port() {
     });
     kubernetes.api.delete(&gateway);
     wait_status(&cluster.api(0), &b.secret("b"), 404);
+}
+
+/// `server` speaks TLS with the certificate `own`.
+fn backend_policies_apply(site: &Site, server: SocketAddr, own: &Certificate, other: &Certificate) {
+    let (remote, port) = (&site.kubernetes.api, unused_port());
+    let listener = site.cluster.listener(0, port);
+    let tls = manifest::backend_tls_policy("secure", "a.example.test", "ca");
+    let timeout = json!({"timeout": {"tcp": {"idleTimeout": "1s"}}});
+    let traffic = manifest::backend_traffic_policy("secure", "TCPRoute", "secure", timeout);
+    site.kubernetes.pod("secure", "secure", server, "TCP");
+    remote.apply_all(&[
+        manifest::gateway("secure", &[("main", port)]),
+        manifest::tcp_route("secure", "secure", "main", &[("secure", 80, 1)]),
+        service("secure", "TCP"),
+        own.ca_config_map("ca"),
+        tls.clone(),
+    ]);
+    wait::until("a plaintext request reaches the TLS server", || page(listener, ""));
+    remote.apply(&traffic);
+    for policy in [&tls, &traffic] {
+        wait::until("the policy is accepted in Kubernetes", || {
+            let status = remote.read(policy)["status"].take();
+            let accepted = condition_of(&status["ancestors"][0]["conditions"], "Accepted", &json!(1));
+            accepted
+                .filter(|found| found.status == "True")
+                .ok_or(status.to_string())
+        });
+    }
+    wait::until("an idle connection is closed", || {
+        let mut idle = TcpStream::connect(listener).map_err(|error| error.to_string())?;
+        idle.set_read_timeout(Some(Duration::from_secs(3))).expect("a timeout");
+        let read = idle.read(&mut [0]);
+        let labels = [("gateway", "secure"), ("reason", "idle_timeout")];
+        let closed = site
+            .cluster
+            .sample(&[0], "guideway_dataplane_sessions_closed_total", &labels);
+        (closed > 0.0).then_some(()).ok_or(format!("{read:?}"))
+    });
+    remote.apply(&other.ca_config_map("ca"));
+    wait::until("the server is no longer trusted", || {
+        page(listener, "").map_or(Ok(()), Err)
+    });
 }
 
 #[test]
@@ -127,6 +173,10 @@ fn a_rollout_fails_no_connection_and_then_nothing_is_written() {
             site.wait_only(&NODES, port, &name);
         }
     });
+    // The last pod gets no new session either, although none replaces it.
+    sessions.push(Session::open(cluster.listener(0, port), client).expect("a session"));
+    site.kubernetes.api.delete(&pods[3].1);
+    cluster.wait_traffic(&NODES, port, "a refusal", |answer| !matches!(answer, Answer::Label(_)));
     for mut session in sessions {
         session
             .echo("still open")

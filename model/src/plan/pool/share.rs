@@ -268,8 +268,7 @@ fn slices(state: &State, service: &Name) -> Vec<Arc<EndpointSlice>> {
 /// Endpoints of a Service's slices, each address and port once, all of one weight. A slice port serves a Service port when
 /// their names are equal; the number that counts is the slice's.
 ///
-/// If none is ready, those that answer while they terminate take new sessions, as kube-proxy has it: rather an endpoint
-/// that will go than none.
+/// If none is ready, a local Service falls back to endpoints that are terminating and serving. A mirrored Service does not.
 fn of_service(state: &State, service: &Service, port: &ServicePort, protocol: IpProtocol) -> Found {
     let mut found: BTreeMap<SocketAddr, Readiness> = BTreeMap::new();
     for slice in slices(state, &Name::of(&service.metadata)) {
@@ -288,7 +287,10 @@ fn of_service(state: &State, service: &Service, port: &ServicePort, protocol: Ip
             }
         }
     }
-    let best = found.values().min().copied();
+    let best = match crate::mirror::mirrored_from(&service.metadata) {
+        Some(_) => Some(Readiness::Ready),
+        None => found.values().min().copied(),
+    };
     let (ready, draining): (Vec<_>, Vec<_>) = found.into_iter().partition(|(_, readiness)| Some(*readiness) == best);
     Found {
         ready: ready.into_iter().map(|(address, _)| (address, 1)).collect(),
