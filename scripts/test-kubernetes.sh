@@ -31,6 +31,7 @@ export KUBERNETES_BIN KUBECTL GATEWAY_API_DIR
 
 # The same selection as `make test`, so that the two share one build.
 mkdir -p "$target"
+scripts/ui.sh
 cargo build --profile test --workspace --bins --tests --example schemas --locked \
   --message-format=json-render-diagnostics >"$target/tests.json"
 

@@ -13,7 +13,11 @@ export default defineConfig({
   timeout: 300_000,
   expect: { timeout: 60_000 },
   reporter: [["list"]],
-  testIgnore: soak ? [] : ["**/huge-table.spec.ts", "**/many-sessions.spec.ts", "**/ten-dashboards.spec.ts"],
+  testIgnore: [
+    ...(soak ? [] : ["**/huge-table.spec.ts", "**/many-sessions.spec.ts", "**/ten-dashboards.spec.ts"]),
+    // `make test-kubernetes` runs it.
+    ...(process.env.GUIDEWAY_DASHBOARD ? [] : ["**/kubernetes.spec.ts"]),
+  ],
   use: {
     actionTimeout: 60_000,
     ignoreHTTPSErrors: true,

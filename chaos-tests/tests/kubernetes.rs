@@ -1,9 +1,10 @@
 //! Promise: Guideway is the load balancer of a real Kubernetes cluster.
 //!
-//! Needs Kubernetes and root, which makes a network namespace, and kubectl, PostgreSQL, BIND and the tools: ip, openssl.
+//! Needs Kubernetes and root, which makes a network namespace, and kubectl, PostgreSQL, BIND, Chromium and the tools: ip, openssl.
 //! `make test-kubernetes` runs these tests.
 
 mod conditions;
+mod dashboard;
 mod faults;
 mod traffic;
 

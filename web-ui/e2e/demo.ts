@@ -107,7 +107,7 @@ async function stop(child: ChildProcess, folder: string): Promise<void> {
 }
 
 /** Opens the dashboard, and waits until the cluster is there. */
-export async function signIn(page: Page, demo: Demo, token = demo.token): Promise<void> {
+export async function signIn(page: Page, demo: Pick<Demo, "dashboard" | "token">, token = demo.token): Promise<void> {
   await page.goto(demo.dashboard);
   await page.getByLabel("API token").fill(token);
   await page.getByRole("button", { name: "Sign in" }).click();
