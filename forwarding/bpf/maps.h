@@ -175,6 +175,7 @@ struct packet {
 	union address icmp_source;
 	u32 kind, is_ipv6, length, l4, quoted_l4, payload, fragment_id, sequence, ack;
 	u8 tcp_flags, ttl, may_fragment, is_unreachable;
+	u16 ipv4_checksum;
 };
 
 struct operation {

@@ -37,6 +37,7 @@ INLINE int parse_ipv4(struct __sk_buff *skb, struct scratch *s)
 	p->l4 = ETH_HLEN + (first & 15) * 4;
 	p->ttl = s->buffer.bytes[8];
 	p->tuple.protocol = s->buffer.bytes[9];
+	p->ipv4_checksum = s->buffer.shorts[5];
 	p->may_fragment = !(fragment & 0x4000);
 	p->fragment_id = s->buffer.shorts[2];
 	p->kind = fragment & 0x1fff ? LATER_FRAGMENT : fragment & 0x2000 ? FIRST_FRAGMENT : PLAIN;

@@ -52,6 +52,22 @@ GLOBAL int translate_quote(struct __sk_buff *skb)
 	return store_bytes(skb, p->quoted_l4, s->buffer.shorts, 4, 0) || l4_csum_replace(skb, p->l4 + 2, 0, fold(difference), 0);
 }
 
+/* Writes the IPv4 header from the TTL on. `addresses` is what the new addresses add to its checksum. */
+INLINE long rewrite_ipv4(struct __sk_buff *skb, struct scratch *s, u32 addresses, int with_ports)
+{
+	const struct packet *p = &s->packet;
+	const struct tuple *to = &s->translated;
+	s->buffer.bytes[0] = p->ttl - 1;
+	s->buffer.bytes[1] = p->kind == ICMP_ERROR ? ICMP : p->tuple.protocol;
+	s->buffer.shorts[1] = ~fold((u64)(u16)~p->ipv4_checksum + (u16)~swap16(0x0100) + addresses);
+	s->buffer.words[1] = to->source.word[3];
+	s->buffer.words[2] = to->destination.word[3];
+	s->buffer.words[3] = *(const u32 *)&to->source_port;
+	if (with_ports)
+		return store_bytes(skb, IPV4_TTL, s->buffer.words, 16, 0);
+	return store_bytes(skb, IPV4_TTL, s->buffer.words, 12, 0);
+}
+
 /* Gives the packet the tuple `scratch.translated`. Returns 0 on success. */
 INLINE long translate(struct __sk_buff *skb, struct scratch *s)
 {
@@ -63,9 +79,10 @@ INLINE long translate(struct __sk_buff *skb, struct scratch *s)
 	else
 		sum += address_difference(&from->source, &to->source);
 	u32 addresses = fold(sum);
-	if (set_ttl(skb, s, p->ttl - 1) || store_addresses(skb, s, ETH_HLEN, &to->source, &to->destination))
-		return 1;
-	if (!p->is_ipv6 && l3_csum_replace(skb, IPV4_CHECKSUM, 0, addresses, 0))
+	/* Without IPv4 options the ports follow the addresses, and one helper call writes both. */
+	int with_ports = p->l4 == ETH_HLEN + 20 && p->kind <= FIRST_FRAGMENT;
+	if (p->is_ipv6 ? set_ttl(skb, s, p->ttl - 1) || store_addresses(skb, s, ETH_HLEN, &to->source, &to->destination)
+		       : rewrite_ipv4(skb, s, addresses, with_ports))
 		return 1;
 	if (p->kind == LATER_FRAGMENT)
 		return 0;
@@ -74,7 +91,7 @@ INLINE long translate(struct __sk_buff *skb, struct scratch *s)
 	u32 checksum = p->l4 + (from->protocol == TCP ? 16 : 6), flags = from->protocol == UDP ? BPF_F_MARK_MANGLED_0 : 0;
 	return l4_csum_replace(skb, checksum, 0, addresses, flags | BPF_F_PSEUDO_HDR) ||
 	       l4_csum_replace(skb, checksum, *(const u32 *)&from->source_port, *(const u32 *)&to->source_port, flags | 4) ||
-	       store_bytes(skb, p->l4, &to->source_port, 4, 0);
+	       (!with_ports && store_bytes(skb, p->l4, &to->source_port, 4, 0));
 }
 
 /* Whether the packet, or each segment of a GSO packet, exceeds the MTU of an interface. User space answers with ICMP. */

@@ -67,7 +67,8 @@ INLINE void track(struct __sk_buff *skb, struct scratch *s, struct flow *f, u32 
 		} else {
 			bytes = 0;
 		}
-		if (direction == FROM_CLIENT && p->tcp_flags & TCP_ACK)
+		/* With NAT, what the client's FIN acknowledges tells which side closed first. */
+		if (direction == FROM_CLIENT && p->tcp_flags & TCP_ACK && !(flags & FIN << FROM_CLIENT && f->mapping.mode == MODE_NAT))
 			f->ack = p->ack;
 		if (p->tcp_flags != TCP_ACK || flags & HALF_OPEN)
 			track_state(slot, direction, is_in_window);

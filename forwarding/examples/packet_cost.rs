@@ -9,9 +9,10 @@ mod tests {
     pub(crate) mod bed;
 }
 
-use std::fs;
 use std::io::{self, Write};
+use std::process::Command;
 use std::time::Duration;
+use std::{env, fs};
 
 use guideway_model::node::Protocol;
 use guideway_model::plan::ClientSettings;
@@ -38,42 +39,58 @@ fn memory() -> io::Result<u64> {
 }
 
 fn main() -> io::Result<()> {
-    let mut out = io::stdout();
+    if let Some(name) = env::args().nth(1) {
+        let forwarding = if name == "NAT" {
+            ForwardingMode::Nat
+        } else {
+            ForwardingMode::DirectReturn
+        };
+        return measure(&name, forwarding);
+    }
     writeln!(
-        out,
+        io::stdout(),
         "| mode | flows | ns per packet | bytes per slot |\n|---|---:|---:|---:|"
     )?;
-    for (name, forwarding) in [
-        ("NAT", ForwardingMode::Nat),
-        ("DirectReturn", ForwardingMode::DirectReturn),
-    ] {
-        let (before, node, vip) = (memory()?, Node::start(1, SLOTS), vip(true));
-        node.apply(&plan(
-            socket(true, Protocol::Tcp),
-            pool(true, &[1; 64], mode(forwarding)),
-            ClientSettings::default(),
-        ));
-        let segment =
-            |number, sequence, payload: &[u8]| tcp((client(true, number), vip, IN), "", (sequence, Some(501)), payload);
-        let mut opened = 0;
-        for flows in [1000, 1_000_000] {
-            for number in opened..flows {
-                node.forward(&syn(client(true, number), vip));
-                node.forward(&segment(number, 101, &[]));
-            }
-            opened = flows;
-            until("the sweep", || {
-                (node.forwarder.session_count() == u64::from(flows)).then_some(())
-            });
-            let time: Duration = (0..PACKETS)
-                .map(|turn| {
-                    node.run(&segment(turn.wrapping_mul(0x9e37_79b1) % flows, 101, &[0; 64]))
-                        .duration
-                })
-                .sum();
-            let bytes = memory()?.saturating_sub(before) / u64::from(SLOTS);
-            writeln!(out, "| {name} | {flows} | {} | {bytes} |", (time / PACKETS).as_nanos())?;
+    // One process for each mode, so that neither reuses the other's heap.
+    for name in ["NAT", "DirectReturn"] {
+        if !Command::new(env::current_exe()?).arg(name).status()?.success() {
+            return Err(io::Error::other(format!("the measurement of {name} failed")));
         }
+    }
+    Ok(())
+}
+
+fn measure(name: &str, forwarding: ForwardingMode) -> io::Result<()> {
+    let (before, node, vip) = (memory()?, Node::start(1, SLOTS), vip(true));
+    node.apply(&plan(
+        socket(true, Protocol::Tcp),
+        pool(true, &[1; 64], mode(forwarding)),
+        ClientSettings::default(),
+    ));
+    let segment =
+        |number, sequence, payload: &[u8]| tcp((client(true, number), vip, IN), "", (sequence, Some(501)), payload);
+    let mut opened = 0;
+    for flows in [1000, 1_000_000] {
+        for number in opened..flows {
+            node.forward(&syn(client(true, number), vip));
+            node.forward(&segment(number, 101, &[]));
+        }
+        opened = flows;
+        until("the sweep", || {
+            (node.forwarder.session_count() == u64::from(flows)).then_some(())
+        });
+        let time: Duration = (0..PACKETS)
+            .map(|turn| {
+                node.run(&segment(turn.wrapping_mul(0x9e37_79b1) % flows, 101, &[0; 64]))
+                    .duration
+            })
+            .sum();
+        let bytes = memory()?.saturating_sub(before) / u64::from(SLOTS);
+        writeln!(
+            io::stdout(),
+            "| {name} | {flows} | {} | {bytes} |",
+            (time / PACKETS).as_nanos()
+        )?;
     }
     Ok(())
 }

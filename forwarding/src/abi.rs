@@ -71,7 +71,7 @@ shared! {
         packets: [u64; 2],
         /// The next sequence numbers.
         sequence: [u32; 2],
-        /// The client's last acknowledgement.
+        /// The client's last acknowledgement; with NAT, the last up to its FIN.
         ack: u32,
         connect_us: u32,
         created: i64,

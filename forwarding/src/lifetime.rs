@@ -135,7 +135,8 @@ pub(crate) fn judge(flow: &Flow, terms: &Terms, situation: &Situation) -> Verdic
 pub(crate) fn ending(flow: &Flow) -> Option<Reason> {
     let is_endpoint_first = flow.has(flag::ENDPOINT_FIRST);
     if flow.has(flag::FIN[FROM_CLIENT]) && flow.has(flag::FIN[FROM_ENDPOINT]) {
-        Some(if is_endpoint_first {
+        // A node that sees only replies takes every FIN of the endpoint for the first.
+        Some(if is_endpoint_first && flow.ack == flow.sequence[FROM_ENDPOINT] {
             Reason::BackendFin
         } else {
             Reason::ClientFin

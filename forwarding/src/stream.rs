@@ -4,7 +4,7 @@
 //! state, so applying one twice does no harm. The stream repairs lost records, carries counters and deletions, and distributes the keys
 //! of the records. Its transport must be authenticated and confidential.
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 use serde::{Deserialize, Serialize};
@@ -81,8 +81,8 @@ pub(crate) fn decode<'a, T: Deserialize<'a>>(bytes: &'a [u8]) -> Option<(T, Vec<
 
 #[derive(Debug, Default)]
 pub(crate) struct Log {
-    /// Each with the time at which it was added.
-    changes: VecDeque<(i64, Flow)>,
+    /// Each with the time at which it was added. A `VecDeque` would leave its smaller buffers in the heap as it grows.
+    changes: imbl::Vector<(i64, Flow)>,
     first: u64,
 }
 
@@ -96,11 +96,9 @@ impl Log {
     }
 
     pub(crate) fn trim(&mut self, now: i64) {
-        let old = self.changes.partition_point(|(added, _)| *added < now - LOG_AGE);
-        self.changes.drain(..old);
-        self.first += old as u64;
-        if self.changes.is_empty() {
-            self.changes.shrink_to(BATCH);
+        while self.changes.front().is_some_and(|(added, _)| *added < now - LOG_AGE) {
+            self.changes.pop_front();
+            self.first += 1;
         }
     }
 
@@ -111,8 +109,9 @@ impl Log {
     /// At most `most` changes from a position on; `None` if the log no longer has it.
     pub(crate) fn since(&self, position: u64, most: usize) -> Option<Vec<Flow>> {
         let skipped = usize::try_from(position.checked_sub(self.first)?).ok()?;
-        let changes = (skipped <= self.changes.len()).then(|| self.changes.range(skipped..))?;
-        Some(changes.take(most).map(|(_, flow)| *flow).collect())
+        let indexes = (skipped <= self.changes.len()).then_some(skipped..self.changes.len())?;
+        let mut changes = self.changes.focus();
+        Some(indexes.take(most).map(|index| changes.index(index).1).collect())
     }
 }
 

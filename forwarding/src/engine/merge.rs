@@ -128,7 +128,8 @@ impl Running {
                 .saturating_sub(cell.bytes[direction].fetch_max(remote.bytes[direction], Relaxed));
             // The other node has counted these in its metrics.
             tracked.accounted[direction] += gained;
-            if remote.has(known) && (gained > 0 || !own.has(known)) {
+            let has_new_fin = remote.has(flag::FIN[direction]) && !own.has(flag::FIN[direction]);
+            if remote.has(known) && (gained > 0 || has_new_fin || !own.has(known)) {
                 cell.sequence[direction].store(remote.sequence[direction], Relaxed);
                 cell.flags.fetch_and(!flag::SEEN[direction], Relaxed);
                 added |= known;

@@ -126,11 +126,17 @@ impl Running {
         let Some(cell) = self.kernel.slots.get(slot) else {
             return;
         };
+        let tracked = Tracked::of(&mut self.tracked, slot);
+        let is_due = tenths(now) >= tracked.due;
+        // With short connections most slots are like this, and reading one is a cache miss.
+        if tracked.has(state::LINGERING) && !is_due && !sweep.is_full && sweep.census.is_none() {
+            sweep.counts[2] += 1;
+            return;
+        }
         let flags = cell.flags.load(Relaxed);
         if flags & flag::USED == 0 {
             return;
         }
-        let tracked = Tracked::of(&mut self.tracked, slot);
         let kind = match tracked.names {
             _ if flags & (flag::CLOSED | flag::UNLINKED) != 0 => 2,
             None if tracked.due != 0 => 3,
@@ -140,7 +146,6 @@ impl Running {
         if let Some(census) = &mut sweep.census {
             census.add(&cell.read());
         }
-        let is_due = tenths(now) >= tracked.due;
         if tracked.has(state::FREEING) {
             if is_due {
                 *tracked = Tracked::default();
@@ -169,14 +174,8 @@ impl Running {
             if now >= end {
                 operations.push(Operation::on(Code::Unlink, slot));
             }
-            tracked.set(state::QUIET, before & ACTIVE == 0);
-            tracked.due = tenths(end.min(
-                now + if before & ACTIVE == 0 {
-                    IDLE_INTERVAL
-                } else {
-                    ACTIVE_INTERVAL
-                },
-            )) + 1;
+            tracked.state |= state::LINGERING;
+            tracked.due = tenths(end) + 1;
             return;
         }
         let is_live = !flow.has(flag::CLOSED | flag::UNLINKED);

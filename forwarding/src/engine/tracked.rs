@@ -19,6 +19,8 @@ pub(super) mod state {
     pub(crate) const RELAYED: u8 = 16;
     /// It is unlinked, and is freed when it is due.
     pub(crate) const FREEING: u8 = 32;
+    /// It is closed, and the sweep need not read its slot before it is due.
+    pub(crate) const LINGERING: u8 = 64;
 }
 
 /// What user space keeps about a slot. Times are in tenths of a second, to keep it small.
