@@ -2,7 +2,8 @@
 //!
 //! Needs root, which makes network namespaces, and the tools: ip, nft.
 
-use std::io::ErrorKind;
+use std::io::{self, ErrorKind};
+use std::net::SocketAddr;
 
 use guideway_chaos_tests::lab::route::{Mode, Route};
 use guideway_chaos_tests::lab::servers::{SMALL, Server};
@@ -21,9 +22,11 @@ fn policies_apply_to_forwarded_routes() {
         weights,
         affinity,
         health_checks,
+        passive_health_checks,
         redispatch,
         idle_timeouts,
         acl_and_limits,
+        circuit_breaker,
         port_ranges,
     ]);
 }
@@ -86,6 +89,61 @@ fn health_checks(site: &Site, mode: Mode) {
     route.connect_to(IPV4, FIRST);
 }
 
+/// Drops the TCP segments for a port of the first endpoint. Returns the command that ends that.
+fn silence_first(site: &Site, port: u16) -> String {
+    let table = format!("inet down{port}");
+    let chain = format!("add table {table}; add chain {table} input {{ type filter hook input priority 0; }}");
+    site.lab.must(
+        FIRST,
+        &format!("nft '{chain}; add rule {table} input tcp dport {port} drop'"),
+    );
+    format!("nft delete table {table}")
+}
+
+/// The endpoint answers again before the result is checked, so redispatch cannot explain it.
+fn passive_health_checks(site: &Site, mode: Mode) {
+    let mut route = Route::new(site, "TCP", mode);
+    route.set_weights(site, &[(FIRST, 20), (SECOND, 1)]);
+    let passive = json!({"consecutiveLocalOriginFailures": 1, "baseEjectionTime": "300s"});
+    route.policy = json!({"healthCheck": {"passive": passive}});
+    route.serve(site);
+    let mut kept = route.connect_to(IPV4, FIRST);
+    let restore = silence_first(site, route.port);
+    let endpoint = SocketAddr::new(site.lab.v4(FIRST), route.port).to_string();
+    wait::until("the first endpoint is ejected", || {
+        assert_eq!(route.connect(IPV4).greeting.endpoint, SECOND);
+        let ejections = site.sample(&NODES, "guideway_dataplane_ejections_total", &[("endpoint", &endpoint)]);
+        (ejections > 0.0).then_some(()).ok_or_else(|| ejections.to_string())
+    });
+    site.lab.must(FIRST, &restore);
+    route.wait_for_all(IPV4, "not ejected", |greeting| greeting.endpoint == SECOND);
+    kept.assert_echoes(SMALL.bytes);
+}
+
+fn circuit_breaker(site: &Site, mode: Mode) {
+    let mut route = Route::served(site, "TCP", mode);
+    route.policy = json!({"circuitBreaker": {"perEndpoint": {"maxConnections": 2}, "maxPendingRequests": 0}});
+    route.apply(site);
+    let mut open = wait::until("the fifth connection is refused", || {
+        let open: io::Result<Vec<_>> = (0..4).map(|_| route.try_connect(IPV4)).collect();
+        match (open, route.try_connect(IPV4)) {
+            (Ok(open), Err(error)) if error.kind() == ErrorKind::ConnectionRefused => {
+                let on_first = open.iter().filter(|connection| connection.greeting.endpoint == FIRST);
+                (on_first.count() == 2)
+                    .then_some(open)
+                    .ok_or_else(|| "an earlier one counts".to_owned())
+            }
+            other => Err(format!("{other:?}")),
+        }
+    });
+    let labels = [("gateway", route.name.as_str()), ("reason", "endpoint_limit")];
+    site.wait_sample(&NODES, "guideway_dataplane_sessions_closed_total", &labels, 1.0);
+    let freed = open.remove(0).greeting.endpoint;
+    route.connect_to(IPV4, freed);
+    open.iter_mut()
+        .for_each(|connection| connection.assert_echoes(SMALL.bytes));
+}
+
 fn redispatch(site: &Site, mode: Mode) {
     let mut route = Route::new(site, "TCP", mode);
     route.set_weights(site, &[(FIRST, 20), (SECOND, 1)]);
@@ -103,17 +161,12 @@ fn redispatch(site: &Site, mode: Mode) {
             });
         }
     };
-    let (table, port) = (format!("inet down{}", route.port), route.port);
-    let chain = format!("add table {table}; add chain {table} input {{ type filter hook input priority 0; }}");
-    site.lab.must(
-        FIRST,
-        &format!("nft '{chain}; add rule {table} input tcp dport {port} drop'"),
-    );
+    let restore = silence_first(site, route.port);
     assert_redispatched(&route);
     // With DirectReturn the endpoint's reset goes straight to the client.
     if mode == Mode::Nat {
         route.servers.remove(&FIRST);
-        site.lab.must(FIRST, &format!("nft delete table {table}"));
+        site.lab.must(FIRST, &restore);
         assert_redispatched(&route);
     }
 }

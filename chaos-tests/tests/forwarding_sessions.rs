@@ -9,7 +9,7 @@ use std::net::SocketAddr;
 use guideway_chaos_tests::http::Watch;
 use guideway_chaos_tests::lab::clients::{Connection, Flow};
 use guideway_chaos_tests::lab::route::{Mode, Route};
-use guideway_chaos_tests::lab::servers::{GREETING_BYTES, SMALL};
+use guideway_chaos_tests::lab::servers::{GREETING_BYTES, SMALL, Server};
 use guideway_chaos_tests::lab::site::{ENDPOINTS, FAMILIES, IPV4, Site, Topology};
 use guideway_chaos_tests::lab::{NODES, OUTSIDE};
 use guideway_chaos_tests::{manifest, wait};
@@ -211,13 +211,18 @@ fn kept_when_the_mode_changes(site: &Site, mode: Mode) {
 }
 
 fn load_balancer_service(site: &Site, mode: Mode) {
-    // It only lends its name, port and servers.
-    let route = Route::new(site, "TCP", mode);
+    // They only lend their name, ports and servers.
+    let [route, udp] = ["TCP", "UDP"].map(|protocol| Route::new(site, protocol, mode));
     let (name, address) = (&route.name, site.lab.v4(if mode == Mode::Nat { 101 } else { 102 }));
     if mode == Mode::DirectReturn {
         site.configure(&ENDPOINTS, &format!("--address {address}"));
     }
+    // A DirectReturn endpoint must reply from the Service's address.
+    let _servers = (mode == Mode::DirectReturn)
+        .then(|| ENDPOINTS.map(|number| site.lab.inside(number, || Server::udp(number, udp.port, &[address]))));
     let mut service = manifest::service(name, route.port);
+    let udp_port = json!({"name": "udp", "port": udp.port, "protocol": "UDP"});
+    service["spec"]["ports"] = json!([service["spec"]["ports"][0], udp_port]);
     service["spec"]["type"] = json!("LoadBalancer");
     service["spec"]["loadBalancerIP"] = json!(address);
     let mut policy =
@@ -225,7 +230,9 @@ fn load_balancer_service(site: &Site, mode: Mode) {
     policy["spec"]["targetRefs"] = json!([{"group": "", "kind": "Service", "name": name}]);
     let endpoints = ENDPOINTS.map(|number| SocketAddr::new(site.lab.v4(number), route.port));
     let api = site.lab.api(1);
-    api.apply_all(&[manifest::slice(name, name, &endpoints), policy, service.clone()]);
+    let mut slice = manifest::slice(name, name, &endpoints);
+    slice["ports"] = service["spec"]["ports"].clone();
+    api.apply_all(&[slice, policy, service.clone()]);
     api.wait_condition(&service, "guideway.dev/LoadBalancerReady", "True");
     let mut connection = wait::until(&format!("Service {name} is forwarded"), || {
         match Connection::open(SocketAddr::new(address, route.port), site.lab.v4(OUTSIDE)) {
@@ -233,6 +240,13 @@ fn load_balancer_service(site: &Site, mode: Mode) {
             other => Err(format!("{other:?}")),
         }
     });
+    let mut flow = wait::until(&format!("UDP of Service {name} is forwarded"), || {
+        match Flow::open(SocketAddr::new(address, udp.port), site.lab.v4(OUTSIDE)) {
+            Ok(flow) if Mode::of(flow.greeting.peer.ip()) == mode => Ok(flow),
+            other => Err(format!("{other:?}")),
+        }
+    });
     site.lab.move_to(address, site.lab.settled(address).0 % 3 + 1);
+    flow.assert_kept(SMALL.bytes);
     connection.assert_echoes(SMALL.bytes);
 }

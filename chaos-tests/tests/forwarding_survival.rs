@@ -10,10 +10,12 @@ use std::time::Duration;
 
 use guideway_chaos_tests::lab::load::Load;
 use guideway_chaos_tests::lab::route::{Mode, Route};
+use guideway_chaos_tests::lab::servers::GREETING_BYTES;
 use guideway_chaos_tests::lab::site::{ENDPOINTS, FAMILIES, IPV4, Site, Topology};
 use guideway_chaos_tests::lab::{Layout, NODES, Setup, others};
 use guideway_chaos_tests::{manifest, unit, wait};
 use rustix::process::Signal;
+use serde_json::json;
 
 use database::Database;
 
@@ -117,6 +119,33 @@ fn no_connection_is_lost_in_power_cuts_with_layer_2() {
 #[test]
 fn no_connection_is_lost_in_power_cuts_with_ecmp() {
     power_cuts(Topology::Ecmp);
+}
+
+#[test]
+fn with_bgp_source_addresses_replies_may_pass_any_node() {
+    let mut scene = Scene::start(Site::start(Topology::EcmpBothWays), TIMEOUT);
+    // No node sees both FINs of most of these.
+    let (site, nat) = (&scene.site, &scene.routes[0]);
+    let mut connections: Vec<_> = FAMILIES
+        .repeat(5)
+        .into_iter()
+        .map(|family| nat.connect(family))
+        .collect();
+    for connection in &mut connections {
+        connection.assert_echoes(5000);
+        connection.close().expect("an orderly close");
+    }
+    for connection in &connections {
+        let line = nat.logged(site, connection.client, "client_fin");
+        assert_eq!(
+            json!([line["bytes_to_endpoint"], line["bytes_to_client"]]),
+            json!([5000, GREETING_BYTES + 5000]),
+            "{line}"
+        );
+    }
+    scene.open(200);
+    scene.survive_cut(1);
+    scene.load.finish();
 }
 
 fn power_cuts(topology: Topology) {

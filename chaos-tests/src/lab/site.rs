@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 
 use super::bgp::{self, Speakers};
 use super::route::Mode;
-use super::{Lab, Layout, NODES, Setup, name};
+use super::{Lab, Layout, NODES, OUTSIDE, Setup, name};
 use crate::api::path_of;
 use crate::{descriptors, manifest, samples, wait};
 
@@ -34,6 +34,8 @@ pub enum Topology {
     Layer2,
     /// All nodes announce them with BIRD, and the outside box routes by ECMP.
     Ecmp,
+    /// The same for the NAT source addresses, so that the two directions of a flow mostly pass different nodes.
+    EcmpBothWays,
 }
 
 /// A running lab with an IPv4 and an IPv6 address for listeners. If a test fails, dropping it prints the nodes' logs and metrics.
@@ -42,7 +44,8 @@ pub struct Site {
     /// The addresses that all routes share.
     pub addresses: [IpAddr; 2],
     next_port: AtomicU16,
-    /// With [`Topology::Ecmp`].
+    topology: Topology,
+    /// Unless the topology is [`Topology::Layer2`].
     speakers: Option<Speakers>,
     /// Its nodes and boxes.
     pub lab: Lab,
@@ -67,7 +70,10 @@ impl Site {
     /// Starts the nodes, with pools for listeners and for NAT.
     pub fn start_with(topology: Topology, setup: &Setup, layout: &Layout) -> Site {
         let site = Site::start_without_sources(topology, setup, layout);
-        site.add_sources();
+        match topology {
+            Topology::Layer2 | Topology::Ecmp => site.add_sources(),
+            Topology::EcmpBothWays => site.route_sources(),
+        }
         site
     }
 
@@ -80,7 +86,13 @@ impl Site {
                 lab.add_pool();
                 ([lab.v4(100), lab.v6(0x100)], None)
             }
-            Topology::Ecmp => {
+            Topology::Ecmp | Topology::EcmpBothWays => {
+                // `guideway bgp-config` lists the pools, so they come first.
+                if topology == Topology::EcmpBothWays {
+                    let sources: Vec<String> = routed_sources().map(|address| address.to_string()).collect();
+                    let fields = json!({"announce": "BGP", "purpose": "Source"});
+                    lab.api(1).apply(&manifest::address_pool("sources", &sources, fields));
+                }
                 let texts = ["203.0.113.5", "2001:db8:ff::10"].map(str::to_owned);
                 lab.api(1)
                     .apply(&manifest::address_pool("routed", &texts, json!({"announce": "BGP"})));
@@ -91,6 +103,7 @@ impl Site {
         let site = Site {
             addresses,
             next_port: AtomicU16::new(6000),
+            topology,
             speakers,
             lab,
         };
@@ -124,11 +137,31 @@ impl Site {
         self.wait_for_sources();
     }
 
+    /// Makes the outside box the endpoints' router.
+    fn route_sources(&self) {
+        self.lab.must(
+            OUTSIDE,
+            "cd /proc/sys/net; echo 1 >ipv4/ip_forward; echo 1 >ipv6/conf/all/forwarding; \
+             for file in ipv4/conf/*/send_redirects; do echo 0 >$file; done; \
+             nft 'add table ip6 router; add chain ip6 router out { type filter hook output priority 0; }; \
+             add rule ip6 router out icmpv6 type nd-redirect drop'",
+        );
+        for (number, router) in ENDPOINTS
+            .into_iter()
+            .flat_map(|number| self.host(OUTSIDE).map(|ip| (number, ip)))
+        {
+            self.lab.boxes().ip(number, &format!("route add default via {router}"));
+        }
+    }
+
     fn sources(&self) -> impl Iterator<Item = IpAddr> {
         (FIRST_SOURCE..).take(NODES.len()).flat_map(|last| self.host(last))
     }
 
     fn wait_for_sources(&self) {
+        if self.topology == Topology::EcmpBothWays {
+            return routed_sources().for_each(|address| bgp::wait_next_hops(&self.lab, address, self.lab.members()));
+        }
         for address in self.sources() {
             let path = path_of(&manifest::floating_address(address));
             wait::until(&format!("{address} is on its home node"), || {
@@ -247,6 +280,16 @@ impl Site {
             .filter_map(|line| serde_json::from_str(line).ok())
             .collect()
     }
+}
+
+/// The NAT source addresses of [`Topology::EcmpBothWays`].
+fn routed_sources() -> impl Iterator<Item = IpAddr> {
+    (FIRST_SOURCE..).take(NODES.len()).flat_map(|last| {
+        [
+            IpAddr::from([203, 0, 113, last]),
+            IpAddr::from([0x2001, 0xdb8, 0xff, 0, 0, 0, 0, u16::from(last)]),
+        ]
+    })
 }
 
 impl Drop for Site {
