@@ -47,11 +47,13 @@ class Figure:
     scale: float
     # The window without load. Its error is multiplied by the length of the figure's other windows.
     idle_s: float = 1
+    # Multiplies the number of rounds, for a figure that is a small difference of noisy ones.
+    repeats: int = 1
 
 
 FIGURES = {
     "exchange": Figure("µs per 64-byte exchange", "rr", ECHO_PORT, {"conns": 32, "size": 64}, "n", 1e6),
-    "bulk": Figure("s per GB", "bulk", SOURCE_PORT, {"conns": 4}, "bytes", 1e9),
+    "bulk": Figure("s per GB", "bulk", SOURCE_PORT, {"conns": 4}, "bytes", 1e9, repeats=4),
     # Last, because the nodes still delete its flows a minute later.
     "connection": Figure("µs per connection", "crr", ECHO_PORT, {"conc": 32}, "ok", 1e6, idle_s=3),
 }
@@ -105,7 +107,7 @@ def measure(name: str, options: argparse.Namespace, topology: Topology, cluster:
     figure, paths = FIGURES[name], options.paths
     runs: dict[str, list[Json]] = {path: [] for path in paths}
     idle = []
-    for number in range(options.runs):
+    for number in range(options.runs * figure.repeats):
         if name == "connection":
             topology.renumber(number + 1)
         clock = MachineClock()
@@ -184,7 +186,7 @@ def parse_arguments() -> argparse.Namespace:
     parser = argparse.ArgumentParser(description=__doc__, epilog="GUIDEWAY_BIN names the binary to measure.")
     parser.add_argument("--figures", default=",".join(FIGURES), help="default: %(default)s")
     parser.add_argument("--paths", default=",".join(PATHS), help="default: %(default)s; direct always takes part")
-    parser.add_argument("--runs", type=int, default=5, help="rounds (default: 5)")
+    parser.add_argument("--runs", type=int, default=5, help="rounds; bulk has four times as many (default: 5)")
     parser.add_argument("--secs", type=float, default=1, help="load on each path in a round (default: 1)")
     parser.add_argument("--out", type=Path, default=BUILD / "forwarding.json", help="results file")
     options = parser.parse_args()
