@@ -314,7 +314,7 @@ impl Running {
         self.close(inputs, slot, flow, reason, operations);
     }
 
-    /// Saves the flows that a sweep has unlinked one more visit.
+    /// Schedules the freeing of closed flows that were just unlinked, without another visit.
     fn free_unlinked(&mut self, done: &[Operation]) {
         let now = now();
         for operation in done.iter().filter(|operation| operation.code == Code::Unlink as u32) {

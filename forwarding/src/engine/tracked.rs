@@ -1,4 +1,4 @@
-//! What user space keeps about each slot of the flow table.
+//! Per-slot user-space state of the flow table.
 
 use std::sync::Arc;
 
@@ -23,7 +23,7 @@ pub(super) mod state {
     pub(crate) const LINGERING: u8 = 64;
 }
 
-/// What user space keeps about a slot. Times are in tenths of a second, to keep it small.
+/// The user-space state of one slot. Times are in tenths of a second, to keep it small.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Tracked {
     pub(super) names: Option<Arc<Names>>,
