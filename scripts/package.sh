@@ -52,7 +52,7 @@ shared_files() {
   "$binary" completions zsh >"$share/zsh/site-functions/_guideway"
   "$binary" completions fish >"$share/fish/vendor_completions.d/guideway.fish"
   "$binary" check-config --explain | sed 's#^to = "stdout"$#to = "/var/log/guideway/access.log"#' >"$doc/examples/guideway.toml"
-  cp --recursive --no-preserve=mode docs/*.md docs/protocols "$doc"
+  cp --recursive --no-preserve=mode docs/*.md docs/diagrams docs/protocols "$doc"
   gzip -9n <CHANGELOG.md >"$doc/changelog.gz"
 }
 
