@@ -1,6 +1,6 @@
 # Start with `make demo` or `make test`. The targets are implemented in scripts/.
 
-.PHONY: demo demo-lab ui package check test test-kubernetes bench-kubernetes test-upgrade soak chaos simulate bench bench-micro bench-failover bench-upgrade conformance generate deny
+.PHONY: demo demo-lab ui docs package check test test-kubernetes bench-kubernetes test-upgrade soak chaos simulate bench bench-micro bench-failover bench-upgrade conformance generate deny
 
 demo: ## Build, then start three nodes on 127.0.0.1-3 with demo endpoints, traffic and the dashboard
 	@scripts/demo.sh
@@ -10,6 +10,9 @@ demo-lab: ## As root: three nodes in network namespaces with a download that sur
 
 ui: ## Build the dashboard into web-ui/dist; the next cargo build embeds it
 	@scripts/ui.sh
+
+docs: ## Build the manual as a searchable site in target/manual, and check its links
+	@scripts/docs.py
 
 package: ## Build a Debian package and a tarball in target/package (deploy/README.md)
 	@scripts/package.sh

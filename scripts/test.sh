@@ -104,6 +104,7 @@ lint_rust() {
 lint_others() {
   scripts/ui.sh --check || return
   [[ -z $(lacking Python) ]] || return 0
+  scripts/docs.py --check || return
   scripts/generated.sh --check || return
   if have clang-19 || [[ $(id -u) -eq 0 ]]; then
     scripts/bpf.sh --check || return
