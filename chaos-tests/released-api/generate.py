@@ -17,7 +17,23 @@ from pathlib import Path
 
 from rust_syntax import Json, Syntax, UnnameableError
 
-CRATES = ["api", "consensus", "dataplane", "duties", "health", "identity", "maglev", "model", "node"]
+CRATES = [
+    "api",
+    "consensus",
+    "dataplane",
+    "duties",
+    "forwarding",
+    "haproxy",
+    "health",
+    "identity",
+    "kubernetes",
+    "maglev",
+    "model",
+    "netlink",
+    "node",
+    "vip",
+    "x509",
+]
 
 # Traits that the compiler implements and that programs cannot name or do not rely on.
 UNCHECKED_TRAITS = {

@@ -7,6 +7,8 @@ Json = Any
 
 # Foreign items that are not at `crate::Name`, or at `std::module::Name`. Keys are prefixes of the defining path.
 FOREIGN_MODULES = {
+    "aya::maps": "aya::maps",
+    "aya::programs": "aya::programs",
     "core::sync::atomic": "std::sync::atomic",
     "std::os::fd": "std::os::fd",
     "std::sync::mpsc": "std::sync::mpsc",
@@ -14,7 +16,11 @@ FOREIGN_MODULES = {
     "futures_core::stream": "futures_util::stream",
     "http::": "axum::http",
     "rustls::crypto::signer": "rustls::sign",
+    "rustls::crypto::CryptoProvider": "rustls::crypto",
     "rustls::server": "rustls::server",
+    "rustls::verify::ClientCertVerifier": "rustls::server::danger",
+    "rustls::verify::ServerCertVerifier": "rustls::client::danger",
+    "rustls::webpki::VerifierBuilderError": "rustls::server",
     "serde_core::": "serde",
     "tokio::net": "tokio::net",
     "tokio::runtime::task": "tokio::task",

@@ -7,3 +7,7 @@
 mod v0_1_0 {
     include!("v0_1_0.rs");
 }
+
+mod v0_2_0 {
+    include!("v0_2_0.rs");
+}
