@@ -1,4 +1,4 @@
-//! Bodies of API requests: JSON, YAML and Kubernetes protobuf, up to the valid object.
+//! API request bodies in JSON, YAML and Kubernetes protobuf, through decoding and validation.
 
 use guideway_model::kind::Kind;
 use guideway_model::object::FieldValidation;
@@ -10,8 +10,8 @@ const MEDIA_TYPES: [&str; 3] = [
     "application/vnd.kubernetes.protobuf",
 ];
 
-/// An object that is taken is read again as the same from what it is answered with.
-pub(crate) fn enter(bytes: &[u8]) {
+/// An accepted object round-trips through its response encoding.
+pub(crate) fn check(bytes: &[u8]) {
     for media_type in MEDIA_TYPES {
         let Ok(json) = guideway_api::read_body(media_type, bytes) else {
             continue;
@@ -23,13 +23,13 @@ pub(crate) fn enter(bytes: &[u8]) {
             let written = decoded.object.encode(kind.info().version);
             match Object::decode(kind, written, FieldValidation::Strict) {
                 Ok(again) => assert_eq!(again.object, decoded.object),
-                Err(causes) => panic!("{} is not taken again: {causes:?}", key(&decoded.object)),
+                Err(causes) => panic!("{} is rejected after encoding: {causes:?}", key(&decoded.object)),
             }
         }
     }
 }
 
-/// The kind that the body names; of a body that names none, one of each shape.
+/// The kind in the body, or a representative set if it has no known kind.
 fn kinds(json: &serde_json::Value) -> Vec<Kind> {
     let named = json.get("kind").and_then(serde_json::Value::as_str);
     match named.and_then(|name| Kind::all().find(|kind| kind.info().name == name)) {

@@ -1,12 +1,12 @@
-//! What a client of a TLS port says first.
+//! The TLS ClientHello parser.
 
 use guideway_dataplane::core::client_hello::{HELLO_BYTES, Hello, HelloReader};
 
-/// However the bytes are cut into pieces, they say the same; and what a hello was read from is kept to the byte.
-pub(crate) fn enter(bytes: &[u8]) {
+/// The result does not depend on how the input is chunked, and the buffered bytes are preserved exactly.
+pub(crate) fn check(bytes: &[u8]) {
     let whole = read(bytes, bytes.len().max(1));
-    for piece in [1, 5, 1000] {
-        assert_eq!(read(bytes, piece), whole, "in pieces of {piece} bytes");
+    for chunk in [1, 5, 1000] {
+        assert_eq!(read(bytes, chunk), whole, "in chunks of {chunk} bytes");
     }
     let name = Hello::parse_leniently(bytes).and_then(|hello| hello.name);
     let is_printable = name
@@ -15,36 +15,36 @@ pub(crate) fn enter(bytes: &[u8]) {
     assert!(is_printable, "{name:?} would go into logs");
 }
 
-/// How the bytes end: with what is asked for, refused, or still unfinished.
+/// The parser's result at the end of the input.
 #[derive(Debug, PartialEq, Eq)]
-enum End {
-    Asked(Hello),
+enum ParseResult {
+    Complete(Hello),
     Refused,
-    Unfinished,
+    Incomplete,
 }
 
-fn read(bytes: &[u8], piece: usize) -> End {
+fn read(bytes: &[u8], chunk: usize) -> ParseResult {
     let mut reader = HelloReader::default();
-    let mut given = 0;
-    for piece in bytes.chunks(piece) {
-        // As the relay does: no more than there is room for.
-        for piece in piece.chunks(reader.room().max(1)) {
-            given += piece.len();
-            match reader.read(piece) {
+    let mut consumed = 0;
+    for chunk in bytes.chunks(chunk) {
+        // Like the relay, never feed more than the buffer has room for.
+        for chunk in chunk.chunks(reader.room().max(1)) {
+            consumed += chunk.len();
+            match reader.read(chunk) {
                 Ok(None) => {
                     assert!(reader.taken() <= HELLO_BYTES, "{} bytes are kept", reader.taken());
                 }
-                Ok(Some(greeting)) => {
+                Ok(Some(preread)) => {
                     assert_eq!(
-                        greeting.bytes,
-                        bytes[..given],
+                        preread.bytes,
+                        bytes[..consumed],
                         "the bytes for the endpoint have changed"
                     );
-                    return End::Asked(greeting.hello);
+                    return ParseResult::Complete(preread.hello);
                 }
-                Err(_) => return End::Refused,
+                Err(_) => return ParseResult::Refused,
             }
         }
     }
-    End::Unfinished
+    ParseResult::Incomplete
 }

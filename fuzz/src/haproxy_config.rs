@@ -5,10 +5,10 @@ use std::io;
 
 use guideway_haproxy::{Host, import};
 
-/// Every file is the same list of networks.
-struct Fixed;
+/// A host on which every file is the same list of CIDRs.
+struct FixedHost;
 
-impl Host for Fixed {
+impl Host for FixedHost {
     fn read(&self, _path: &str) -> io::Result<Vec<u8>> {
         Ok(b"# office\n10.0.0.0/8\n2001:db8::/32\n".to_vec())
     }
@@ -22,9 +22,9 @@ impl Host for Fixed {
     }
 }
 
-/// Diagnostics name lines of the file, errors go with services that are left out, and no two objects have one name.
-pub(crate) fn enter(bytes: &[u8]) {
-    let Ok(import) = import(bytes, &Fixed) else { return };
+/// Diagnostics have valid line numbers, there are errors exactly if services are omitted, and object names are unique.
+pub(crate) fn check(bytes: &[u8]) {
+    let Ok(import) = import(bytes, &FixedHost) else { return };
     let lines = bytes.split(|byte| matches!(byte, b'\n' | b'\r')).count();
     assert!(import.diagnostics.iter().all(|found| (1..=lines).contains(&found.line)));
     let has_error = import.diagnostics.iter().any(|found| found.is_error);

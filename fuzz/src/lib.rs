@@ -1,9 +1,8 @@
-//! The readers of bytes that come from outside, each behind one function that takes any bytes at all.
+//! Fuzz targets for the parsers of external input.
 //!
-//! A function reads its input as the product does and then holds the result against a property: that pieces give what the
-//! whole gives, or that what was read is read the same when it is written again. It panics if that does not hold; an input that
-//! is refused is none of its business. `tests/replay.rs` runs every function on its corpus and on mutations of that, on the
-//! stable toolchain; `libfuzzer/` has the same functions as targets of `cargo fuzz`.
+//! Each target parses arbitrary bytes as the product does, and panics if a property fails, such as independence of
+//! chunking or a round trip. Rejecting an input is not a failure. `tests/replay.rs` runs every target on its corpus and
+//! on mutations of it, on the stable toolchain; `libfuzzer/` wraps the same targets for `cargo fuzz`.
 #![forbid(unsafe_code)]
 
 mod api_body;
@@ -15,63 +14,63 @@ mod raft;
 mod snapshot;
 mod ssl_request;
 
-/// One reader: its name, which is also that of its corpus, and its function.
+/// A named fuzz target.
 #[derive(Clone, Copy, Debug)]
 pub struct Target {
-    /// Name of the folder in `corpus/`.
+    /// The target's name, and its directory in `corpus/`.
     pub name: &'static str,
-    /// Reads any bytes; panics where a property does not hold.
-    pub enter: fn(&[u8]),
+    /// The entry point. Panics if a property fails.
+    pub check: fn(&[u8]),
 }
 
-/// Every reader.
+/// All fuzz targets.
 pub const TARGETS: [Target; 9] = [
     Target {
         name: "client_hello",
-        enter: client_hello::enter,
+        check: client_hello::check,
     },
     Target {
         name: "proxy_header",
-        enter: proxy_header::enter,
+        check: proxy_header::check,
     },
     Target {
         name: "api_body",
-        enter: api_body::enter,
+        check: api_body::check,
     },
     Target {
         name: "raft_append",
-        enter: raft::append,
+        check: raft::append,
     },
     Target {
         name: "raft_frames",
-        enter: raft::frames,
+        check: raft::frames,
     },
     Target {
         name: "snapshot",
-        enter: snapshot::enter,
+        check: snapshot::check,
     },
     Target {
         name: "neighbour",
-        enter: neighbour::enter,
+        check: neighbour::check,
     },
     Target {
         name: "haproxy_config",
-        enter: haproxy_config::enter,
+        check: haproxy_config::check,
     },
     Target {
         name: "ssl_request",
-        enter: ssl_request::enter,
+        check: ssl_request::check,
     },
 ];
 
-/// Runs the reader of this name on some bytes.
+/// Runs the named target on one input.
 ///
 /// # Panics
-/// Where a property does not hold, and where there is no such reader.
+/// If a property fails, or the target does not exist.
 pub fn run(name: &str, bytes: &[u8]) {
     let target = TARGETS.iter().find(|target| target.name == name);
     let Some(target) = target else {
-        panic!("there is no reader {name:?}; add it to TARGETS");
+        panic!("unknown fuzz target {name:?}; add it to TARGETS");
     };
-    (target.enter)(bytes);
+    (target.check)(bytes);
 }

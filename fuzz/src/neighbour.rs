@@ -1,11 +1,11 @@
-//! What any host on the segment can send to a node with floating addresses: ARP, ICMPv6 and would-be heartbeats.
+//! Frames that any host on the segment can send to a node with floating addresses: ARP, ICMPv6 and forged heartbeats.
 
 use std::net::{IpAddr, Ipv6Addr};
 
 use guideway_vip::wire::{self, HeartbeatKey};
 
-/// Nothing passes for a heartbeat without the key, and a sender that was read is read the same from its own announcement.
-pub(crate) fn enter(bytes: &[u8]) {
+/// No input authenticates as a heartbeat without the key, and a parsed sender round-trips through an announcement.
+pub(crate) fn check(bytes: &[u8]) {
     assert_eq!(HeartbeatKey::new(b"not in the corpus").open(bytes), None);
     let (own, source) = ([2; 6], Ipv6Addr::LOCALHOST);
     for read in wire::parse_arp(bytes, own)

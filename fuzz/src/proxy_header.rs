@@ -4,60 +4,62 @@ use guideway_dataplane::core::proxy_protocol::{
     self, Header, HeaderReader, Message, Parsed, Reading, Tlvs, Transport, Version, tlv,
 };
 
-/// As a listener takes them unless its policy says otherwise.
-const BOUND: usize = 1024;
-/// Longer than what any header of [`BOUND`] bytes becomes when it is written.
-const ROOM: usize = 2 * BOUND;
+/// The default maximum header size.
+const MAX_HEADER_BYTES: usize = 1024;
+/// Large enough for any re-encoded header of [`MAX_HEADER_BYTES`] bytes.
+const MAX_ENCODED_BYTES: usize = 2 * MAX_HEADER_BYTES;
 
-/// However the bytes are cut into pieces, they say the same; what comes after a header, or instead of one, is kept to the
-/// byte; and a header that is passed on says there what it said here.
-pub(crate) fn enter(bytes: &[u8]) {
+/// The result does not depend on chunking, payload bytes are preserved exactly, and a parsed header round-trips.
+pub(crate) fn check(bytes: &[u8]) {
     let whole = read(bytes, bytes.len().max(1));
-    for piece in [1, 7, 100] {
-        assert_eq!(read(bytes, piece), whole, "in pieces of {piece} bytes");
+    for chunk in [1, 7, 100] {
+        assert_eq!(read(bytes, chunk), whole, "in chunks of {chunk} bytes");
     }
-    if let End::Whole(header, _) = &whole {
-        pass_on(header, Transport::Stream);
+    if let ParseResult::Whole(header, _) = &whole {
+        check_round_trip(header, Transport::Stream);
     }
-    if let Ok(Parsed::Whole(header, length)) = proxy_protocol::parse(bytes, Transport::Datagram, BOUND) {
-        assert!(length <= bytes.len().min(BOUND), "a header of {length} bytes");
-        pass_on(&header, Transport::Datagram);
+    if let Ok(Parsed::Whole(header, length)) = proxy_protocol::parse(bytes, Transport::Datagram, MAX_HEADER_BYTES) {
+        assert!(
+            length <= bytes.len().min(MAX_HEADER_BYTES),
+            "a header of {length} bytes"
+        );
+        check_round_trip(&header, Transport::Datagram);
     }
 }
 
-/// What the bytes of a connection come to.
+/// The parser's result at the end of the input.
 #[derive(Debug, PartialEq, Eq)]
-enum End {
-    /// A header, and how many bytes are its own.
+enum ParseResult {
+    /// A header and its length.
     Whole(Header, usize),
     Absent,
     Refused,
-    Unfinished,
+    Incomplete,
 }
 
-fn read(bytes: &[u8], piece: usize) -> End {
-    let mut reader = HeaderReader::new(BOUND);
-    let mut given = 0;
-    for piece in bytes.chunks(piece) {
-        match reader.read(piece) {
+fn read(bytes: &[u8], chunk: usize) -> ParseResult {
+    let mut reader = HeaderReader::new(MAX_HEADER_BYTES);
+    let mut consumed = 0;
+    for chunk in bytes.chunks(chunk) {
+        match reader.read(chunk) {
             Ok(Reading::More) => {
-                given += piece.len();
-                assert_eq!(reader.held(), &bytes[..given], "the bytes of a header have changed");
-                assert!(given <= BOUND, "{given} bytes are kept");
+                consumed += chunk.len();
+                assert_eq!(reader.held(), &bytes[..consumed], "the bytes of a header have changed");
+                assert!(consumed <= MAX_HEADER_BYTES, "{consumed} bytes are kept");
             }
-            Ok(Reading::Whole(header, own)) => return End::Whole(header, given + own),
+            Ok(Reading::Whole(header, own)) => return ParseResult::Whole(header, consumed + own),
             Ok(Reading::Absent(_)) => {
-                assert_eq!(reader.held(), &bytes[..given], "the first bytes have changed");
-                return End::Absent;
+                assert_eq!(reader.held(), &bytes[..consumed], "the first bytes have changed");
+                return ParseResult::Absent;
             }
-            Err(_) => return End::Refused,
+            Err(_) => return ParseResult::Refused,
         }
     }
-    End::Unfinished
+    ParseResult::Incomplete
 }
 
-/// Writes the header as for an endpoint, and reads it there.
-fn pass_on(header: &Header, transport: Transport) {
+/// Encodes the header for an endpoint, and checks that it parses back.
+fn check_round_trip(header: &Header, transport: Transport) {
     let Some(addresses) = header.addresses else { return };
     let message = Message {
         addresses,
@@ -72,18 +74,21 @@ fn pass_on(header: &Header, transport: Transport) {
     for version in [Version::V1, Version::V2] {
         let mut bytes = Vec::new();
         proxy_protocol::encode(version, &message, &mut bytes);
-        let read = match proxy_protocol::parse(&bytes, transport, ROOM) {
+        let read = match proxy_protocol::parse(&bytes, transport, MAX_ENCODED_BYTES) {
             Ok(Parsed::Whole(read, length)) if length == bytes.len() => read,
             other => panic!("a header that was written is read as {other:?}"),
         };
         assert_eq!(read.addresses, header.addresses);
         if read.version == Version::V2 {
-            assert!(said(&read.tlvs).eq(said(&header.tlvs)), "TLVs are lost or changed");
+            assert!(
+                client_tlvs(&read.tlvs).eq(client_tlvs(&header.tlvs)),
+                "TLVs are lost or changed"
+            );
         }
     }
 }
 
-/// What concerns the client, and not the header that it stands in.
-fn said(tlvs: &Tlvs) -> impl Iterator<Item = (u8, &[u8])> {
+/// The TLVs that describe the client, without checksum and padding.
+fn client_tlvs(tlvs: &Tlvs) -> impl Iterator<Item = (u8, &[u8])> {
     tlvs.iter().filter(|(kind, _)| ![tlv::CRC32C, tlv::NOOP].contains(kind))
 }

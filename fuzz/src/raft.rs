@@ -1,9 +1,9 @@
-//! What members say to each other: append calls with the proposals in them, and the frames of a snapshot.
+//! Peer RPC parsers: AppendEntries requests with their proposals, and snapshot frames.
 
 use guideway_consensus::readers::{read_append, read_frames};
 use guideway_model::wire::{decode_proposal, encode_proposal};
 
-/// A call that is taken has proposals that are either refused, or read again as the same.
+/// Each proposal in an accepted request is either rejected or round-trips.
 pub(crate) fn append(bytes: &[u8]) {
     let Ok(proposals) = read_append(bytes) else { return };
     for proposal in proposals {
@@ -12,10 +12,10 @@ pub(crate) fn append(bytes: &[u8]) {
     }
 }
 
-/// However the bytes arrive, the frames are the same.
+/// The frames do not depend on how the input is chunked.
 pub(crate) fn frames(bytes: &[u8]) {
     let whole = read_frames(bytes, bytes.len().max(1));
-    for piece in [1, 7] {
-        assert_eq!(read_frames(bytes, piece), whole, "in pieces of {piece} bytes");
+    for chunk in [1, 7] {
+        assert_eq!(read_frames(bytes, chunk), whole, "in chunks of {chunk} bytes");
     }
 }

@@ -2,8 +2,8 @@
 
 use guideway_model::State;
 
-/// A state that is read is written and read again as the same.
-pub(crate) fn enter(bytes: &[u8]) {
+/// An accepted snapshot round-trips.
+pub(crate) fn check(bytes: &[u8]) {
     let records = bytes.split(|byte| *byte == b'\n').filter(|record| !record.is_empty());
     let Ok(state) = State::from_snapshot_records(records) else {
         return;
@@ -14,6 +14,6 @@ pub(crate) fn enter(bytes: &[u8]) {
             again.snapshot_records().eq(written.iter().cloned()),
             "a state is not the same after a snapshot"
         ),
-        Err(error) => panic!("a snapshot of a state that was read cannot be read: {error}"),
+        Err(error) => panic!("a re-encoded snapshot fails to decode: {error}"),
     }
 }

@@ -3,7 +3,7 @@
 use guideway_dataplane::core::postgres::{GSSENC_REQUEST, Negotiation, SSL_REQUEST, Step};
 
 /// Only the exact request is accepted, at once or byte by byte.
-pub(crate) fn enter(bytes: &[u8]) {
+pub(crate) fn check(bytes: &[u8]) {
     let at_once = Negotiation::default().read(bytes);
     assert_eq!(at_once == Step::AcceptSsl, bytes == SSL_REQUEST);
 

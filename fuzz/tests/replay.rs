@@ -1,6 +1,6 @@
-//! Every reader on its corpus, and on what becomes of that by chance: the same chance each time.
+//! Runs every fuzz target on its corpus and on deterministic mutations of it.
 //!
-//! With `GUIDEWAY_SOAK` set each reader is tried for ten minutes.
+//! With `GUIDEWAY_SOAK` set, each target runs for ten minutes.
 
 use std::panic::catch_unwind;
 use std::path::Path;
@@ -9,32 +9,32 @@ use std::time::{Duration, Instant};
 use guideway_dataplane::core::proxy_protocol::{HeaderReader, Reading};
 use guideway_fuzz::{TARGETS, Target};
 
-/// Whether a reader takes an input.
-type IsTaken = fn(&[u8]) -> bool;
+/// Whether a parser accepts an input.
+type Accepts = fn(&[u8]) -> bool;
 
-/// Mutations of each input in the short form.
+/// Mutations per corpus input and round.
 const MUTATIONS: usize = 2000;
-/// How long each reader is tried in the long form.
+/// Run time per target in soak mode.
 const SOAK: Duration = Duration::from_secs(600);
-/// An input does not grow beyond this.
-const LONGEST: usize = 128 << 10;
+/// Maximum size of a mutated input.
+const MAX_INPUT_BYTES: usize = 128 << 10;
 
 #[test]
-fn every_reader_takes_its_corpus_and_what_becomes_of_it() {
+fn targets_survive_corpus_and_mutations() {
     let soak = std::env::var_os("GUIDEWAY_SOAK").is_some();
     std::thread::scope(|scope| {
         for target in TARGETS {
             scope.spawn(move || {
                 let corpus = corpus(&target);
                 for input in &corpus {
-                    tried(&target, input);
+                    run_input(&target, input);
                 }
-                let mut chance = Chance::new(target.name);
+                let mut rng = Rng::new(target.name);
                 let started = Instant::now();
                 loop {
                     for input in &corpus {
                         for _ in 0..MUTATIONS {
-                            tried(&target, &chance.mutation(input, &corpus));
+                            run_input(&target, &rng.mutation(input, &corpus));
                         }
                     }
                     if !soak || started.elapsed() >= SOAK {
@@ -47,9 +47,9 @@ fn every_reader_takes_its_corpus_and_what_becomes_of_it() {
 }
 
 #[test]
-fn every_corpus_has_inputs_that_are_taken() {
-    // A reader that refuses everything would pass the other test.
-    let taken: [(&str, IsTaken); 5] = [
+fn corpora_contain_accepted_inputs() {
+    // A parser that rejects everything would pass the other test.
+    let parsers: [(&str, Accepts); 5] = [
         ("neighbour", |input| {
             guideway_vip::wire::parse_arp(input, [2; 6]).is_some()
         }),
@@ -68,52 +68,55 @@ fn every_corpus_has_inputs_that_are_taken() {
             guideway_model::State::from_snapshot_records(records).is_ok()
         }),
     ];
-    for (name, is_taken) in taken {
-        let target = TARGETS.iter().find(|target| target.name == name).expect("a reader");
-        assert!(corpus(target).iter().any(|input| is_taken(input)), "corpus/{name}");
+    for (name, accepts) in parsers {
+        let target = TARGETS
+            .iter()
+            .find(|target| target.name == name)
+            .expect("a known target");
+        assert!(corpus(target).iter().any(|input| accepts(input)), "corpus/{name}");
     }
     let target = TARGETS[0];
     let is_hello = |input: &Vec<u8>| {
         let mut reader = guideway_dataplane::core::client_hello::HelloReader::default();
-        reader.read(input).is_ok_and(|greeting| greeting.is_some())
+        reader.read(input).is_ok_and(|preread| preread.is_some())
     };
     assert!(corpus(&target).iter().any(is_hello), "corpus/{}", target.name);
 }
 
-/// Runs a reader; a failure says on what.
-fn tried(target: &Target, input: &[u8]) {
-    let enter = target.enter;
-    if catch_unwind(|| enter(input)).is_err() {
-        let shown: String = input
+/// Runs a target, and prints the input if it panics.
+fn run_input(target: &Target, input: &[u8]) {
+    let check = target.check;
+    if catch_unwind(|| check(input)).is_err() {
+        let escaped: String = input
             .iter()
             .flat_map(|byte| std::ascii::escape_default(*byte))
             .map(char::from)
             .collect();
         panic!(
-            "{} fails on b\"{shown}\"; keep it in fuzz/corpus/{}/",
+            "{} fails on b\"{escaped}\"; keep it in fuzz/corpus/{}/",
             target.name, target.name
         );
     }
 }
 
 fn corpus(target: &Target) -> Vec<Vec<u8>> {
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("corpus").join(target.name);
-    let entries = std::fs::read_dir(&folder).unwrap_or_else(|error| panic!("{}: {error}", folder.display()));
+    let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("corpus").join(target.name);
+    let entries = std::fs::read_dir(&directory).unwrap_or_else(|error| panic!("{}: {error}", directory.display()));
     let mut paths: Vec<_> = entries.map(|entry| entry.expect("an entry").path()).collect();
     paths.sort();
-    assert!(!paths.is_empty(), "{} is empty", folder.display());
+    assert!(!paths.is_empty(), "{} is empty", directory.display());
     paths.iter().map(|path| std::fs::read(path).expect("a file")).collect()
 }
 
-/// Numbers that look like chance and are the same each time (xorshift64, Marsaglia 2003).
-struct Chance(u64);
+/// A deterministic PRNG (xorshift64, Marsaglia 2003).
+struct Rng(u64);
 
-impl Chance {
-    fn new(name: &str) -> Chance {
+impl Rng {
+    fn new(name: &str) -> Rng {
         let seed = name.bytes().fold(0x9e37_79b9_7f4a_7c15_u64, |seed, byte| {
             seed.rotate_left(7) ^ u64::from(byte)
         });
-        Chance(seed | 1)
+        Rng(seed | 1)
     }
 
     fn next(&mut self) -> u64 {
@@ -124,36 +127,36 @@ impl Chance {
     }
 
     fn below(&mut self, bound: usize) -> usize {
-        let bound = u64::try_from(bound.max(1)).expect("it fits");
-        usize::try_from(self.next() % bound).expect("it fits")
+        let bound = u64::try_from(bound.max(1)).expect("value in range");
+        usize::try_from(self.next() % bound).expect("value in range")
     }
 
     fn byte(&mut self) -> u8 {
         self.next().to_le_bytes()[0]
     }
 
-    /// The input with a few changes, of the kinds that readers trip over.
+    /// Applies a few random truncations, bit flips, byte edits and splices.
     fn mutation(&mut self, input: &[u8], corpus: &[Vec<u8>]) -> Vec<u8> {
         let mut bytes = input.to_vec();
         for _ in 0..=self.below(4) {
-            let place = self.below(bytes.len());
+            let offset = self.below(bytes.len());
             match self.below(7) {
-                0 => bytes.truncate(place),
-                1 if !bytes.is_empty() => bytes[place] ^= 1 << self.below(8),
-                2 if !bytes.is_empty() => bytes[place] = self.byte(),
-                3 if !bytes.is_empty() => bytes[place] = [0, 0xff, 0x7f, 0x80, b'"', b'{', b'\n'][self.below(7)],
+                0 => bytes.truncate(offset),
+                1 if !bytes.is_empty() => bytes[offset] ^= 1 << self.below(8),
+                2 if !bytes.is_empty() => bytes[offset] = self.byte(),
+                3 if !bytes.is_empty() => bytes[offset] = [0, 0xff, 0x7f, 0x80, b'"', b'{', b'\n'][self.below(7)],
                 4 if !bytes.is_empty() => {
-                    bytes.remove(place);
+                    bytes.remove(offset);
                 }
                 5 => {
                     let other = &corpus[self.below(corpus.len())];
                     let from = self.below(other.len());
-                    let piece = &other[from..from + self.below(other.len() - from + 1).min(64)];
-                    bytes.splice(place..place, piece.iter().copied());
+                    let chunk = &other[from..from + self.below(other.len() - from + 1).min(64)];
+                    bytes.splice(offset..offset, chunk.iter().copied());
                 }
-                _ => bytes.insert(place, self.byte()),
+                _ => bytes.insert(offset, self.byte()),
             }
-            bytes.truncate(LONGEST);
+            bytes.truncate(MAX_INPUT_BYTES);
         }
         bytes
     }
