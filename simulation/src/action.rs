@@ -1,4 +1,4 @@
-//! What happens in a run, and how a seed draws it.
+//! Simulation actions, and their generation from a seed.
 
 use std::time::Duration;
 
@@ -6,184 +6,180 @@ use guideway_dataplane::core::flow::ERRORS_LIMIT;
 use guideway_health::core::random::Random;
 use serde::{Deserialize, Serialize};
 
-/// Nodes of a cluster.
+/// The number of nodes.
 pub const NODES: usize = 3;
-/// Clients, each with one address and so one flow key.
+/// The number of clients. Each has one address, and so one flow key.
 pub const CLIENTS: usize = 16;
-/// Endpoints that may be in the set; the first [`AT_FIRST`] are at the beginning.
+/// The number of possible endpoints. The pool starts with the first [`INITIAL_ENDPOINTS`].
 pub const ENDPOINTS: usize = 6;
-/// Endpoints at the beginning.
-pub const AT_FIRST: usize = 3;
+/// The initial number of endpoints.
+pub const INITIAL_ENDPOINTS: usize = 3;
 
-/// One thing that happens. Numbers of nodes, clients and endpoints begin at 0; what cannot be done then does nothing, so that
-/// any part of a list is a list.
+/// One step of a run. Nodes, clients and endpoints are indexed from 0. An inapplicable action does nothing, so every
+/// subsequence of a run is a valid run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Action {
     /// A client sends a datagram, which reaches this node.
     Send {
-        /// Who sends.
+        /// The sending client.
         client: usize,
-        /// Who receives.
+        /// The receiving node.
         node: usize,
     },
-    /// Every client sends one, each to the node that had its last if that serves, else to the next that does.
+    /// Every client sends a datagram to its previous node, or to the next one that serves.
     SendAll,
-    /// The network rehashes, as ECMP does: every client sends one through another node, though the last may live.
+    /// An ECMP rehash: every client sends a datagram through another node, even if its previous one is up.
     Reroute {
-        /// How many nodes further.
+        /// The offset from the previous node's index.
         shift: usize,
     },
-    /// An endpoint comes into the set, or gets another weight.
+    /// Adds an endpoint, or changes its weight.
     Add {
-        /// Which.
+        /// The endpoint's index.
         endpoint: usize,
-        /// From 1.
+        /// The weight; at least 1.
         weight: u32,
     },
-    /// An endpoint leaves the set.
+    /// Removes an endpoint.
     Remove {
-        /// Which.
+        /// The endpoint's index.
         endpoint: usize,
     },
     /// A drain of an endpoint begins, or is cancelled.
     Drain {
-        /// Which.
+        /// The endpoint's index.
         endpoint: usize,
-        /// Whether it begins.
+        /// True to start the drain, false to cancel it.
         begins: bool,
     },
-    /// A drain of an endpoint begins that closes its flows after a second.
+    /// Drains an endpoint, and closes its flows after one second.
     DrainAndClose {
-        /// Which.
+        /// The endpoint's index.
         endpoint: usize,
     },
-    /// An endpoint dies, or answers again.
+    /// An endpoint fails or recovers.
     Answer {
-        /// Which.
+        /// The endpoint's index.
         endpoint: usize,
-        /// Whether it answers from here on.
+        /// Whether it responds from now on.
         answers: bool,
     },
-    /// A node loses its way to an endpoint, or finds it again; others have theirs.
+    /// Breaks or restores the path from one node to one endpoint.
     Reach {
-        /// Which node.
+        /// The node's index.
         node: usize,
-        /// Which endpoint.
+        /// The endpoint's index.
         endpoint: usize,
-        /// Whether there is a way.
+        /// Whether the path works.
         reaches: bool,
     },
-    /// The process of a node ends.
+    /// Kills a node's process.
     Kill {
-        /// Which.
+        /// The node's index.
         node: usize,
     },
-    /// It starts again.
+    /// Restarts a killed node.
     Start {
-        /// Which.
+        /// The node's index.
         node: usize,
-        /// From a snapshot of the others rather than from where it was.
+        /// Whether it starts from a peer's snapshot instead of its own disk.
         from_snapshot: bool,
     },
-    /// Nothing passes between a node and the others, or all does again. Clients and endpoints reach it.
+    /// Partitions a node from its peers, or heals the partition. Clients and endpoints still reach it.
     Connect {
-        /// Which.
+        /// The node's index.
         node: usize,
-        /// Whether all passes.
+        /// False to partition, true to heal.
         connected: bool,
     },
-    /// The control side of a node stands still; what it serves goes on.
+    /// Stalls a node's control plane. Its data plane keeps serving.
     Stall {
-        /// Which.
+        /// The node's index.
         node: usize,
-        /// For so long.
+        /// The duration of the stall.
         millis: u64,
     },
-    /// Another node leads, if it can.
+    /// Transfers leadership to a node, if it is eligible.
     Lead {
-        /// Which.
+        /// The node's index.
         node: usize,
     },
-    /// Time passes.
+    /// Advances the clock.
     Wait {
-        /// So much.
+        /// The duration.
         millis: u64,
     },
 }
 
-/// Draws one sort of action.
-type Draw = fn(&mut Dice) -> Action;
+/// Generates one kind of action.
+type Draw = fn(&mut Rng) -> Action;
 
-/// How often each sort of action is drawn.
-const GRAMMAR: [(u64, Draw); 17] = [
-    (10, |dice| Action::Send {
-        client: dice.below(CLIENTS),
-        node: dice.below(NODES),
+/// The relative frequency of each kind of action.
+const ACTION_WEIGHTS: [(u64, Draw); 17] = [
+    (10, |rng| Action::Send {
+        client: rng.below(CLIENTS),
+        node: rng.below(NODES),
     }),
     (14, |_| Action::SendAll),
-    (10, |dice| Action::Reroute { shift: dice.of([1, 2]) }),
-    (3, |dice| Action::DrainAndClose {
-        endpoint: dice.below(ENDPOINTS),
+    (10, |rng| Action::Reroute { shift: rng.of([1, 2]) }),
+    (3, |rng| Action::DrainAndClose {
+        endpoint: rng.below(ENDPOINTS),
     }),
-    (14, |dice| Action::Add {
-        endpoint: dice.below(ENDPOINTS),
-        weight: dice.of([1, 1, 3]),
+    (14, |rng| Action::Add {
+        endpoint: rng.below(ENDPOINTS),
+        weight: rng.of([1, 1, 3]),
     }),
-    (7, |dice| Action::Remove {
-        endpoint: dice.below(ENDPOINTS),
+    (7, |rng| Action::Remove {
+        endpoint: rng.below(ENDPOINTS),
     }),
-    (3, |dice| Action::Drain {
-        endpoint: dice.below(ENDPOINTS),
+    (3, |rng| Action::Drain {
+        endpoint: rng.below(ENDPOINTS),
         begins: true,
     }),
-    (3, |dice| Action::Drain {
-        endpoint: dice.below(ENDPOINTS),
+    (3, |rng| Action::Drain {
+        endpoint: rng.below(ENDPOINTS),
         begins: false,
     }),
-    (2, |dice| Action::Answer {
-        endpoint: dice.below(ENDPOINTS),
+    (2, |rng| Action::Answer {
+        endpoint: rng.below(ENDPOINTS),
         answers: false,
     }),
-    (5, |dice| Action::Answer {
-        endpoint: dice.below(ENDPOINTS),
+    (5, |rng| Action::Answer {
+        endpoint: rng.below(ENDPOINTS),
         answers: true,
     }),
-    (3, |dice| Action::Reach {
-        node: dice.below(NODES),
-        endpoint: dice.below(ENDPOINTS),
-        reaches: dice.of([true, false]),
+    (3, |rng| Action::Reach {
+        node: rng.below(NODES),
+        endpoint: rng.below(ENDPOINTS),
+        reaches: rng.of([true, false]),
     }),
-    (7, |dice| Action::Kill {
-        node: dice.below(NODES),
+    (7, |rng| Action::Kill { node: rng.below(NODES) }),
+    (9, |rng| Action::Start {
+        node: rng.below(NODES),
+        from_snapshot: rng.of([true, false]),
     }),
-    (9, |dice| Action::Start {
-        node: dice.below(NODES),
-        from_snapshot: dice.of([true, false]),
+    (6, |rng| Action::Connect {
+        node: rng.below(NODES),
+        connected: rng.of([true, true, false]),
     }),
-    (6, |dice| Action::Connect {
-        node: dice.below(NODES),
-        connected: dice.of([true, true, false]),
+    (4, |rng| Action::Stall {
+        node: rng.below(NODES),
+        millis: rng.of([60, 400, 2_000]),
     }),
-    (4, |dice| Action::Stall {
-        node: dice.below(NODES),
-        millis: dice.of([60, 400, 2_000]),
-    }),
-    (3, |dice| Action::Lead {
-        node: dice.below(NODES),
-    }),
-    (24, |dice| Action::Wait {
-        millis: dice.of([20, 60, 200, 1_000, 7_000, 7_000, 15_000]),
+    (3, |rng| Action::Lead { node: rng.below(NODES) }),
+    (24, |rng| Action::Wait {
+        millis: rng.of([20, 60, 200, 1_000, 7_000, 7_000, 15_000]),
     }),
 ];
 
-/// The actions of a seed: every client has a flow that has lasted, and then `length` things happen. Half of the seeds also have a
-/// detour among them, which single draws would hardly ever put together.
+/// Generates a seed's actions: a prefix that establishes a flow for every client, then `length` random actions. Half of
+/// the seeds also get a scripted detour, which independent draws would rarely produce.
 pub fn draw(seed: u64, length: usize) -> Vec<Action> {
-    let mut dice = Dice(Random::new(seed));
-    let mut drawn: Vec<Action> = std::iter::repeat_with(|| dice.action()).take(length).collect();
-    if dice.of([true, false]) {
-        let place = dice.below(length / 4 + 1);
-        drawn.splice(place..place, dice.detour());
+    let mut rng = Rng(Random::new(seed));
+    let mut drawn: Vec<Action> = std::iter::repeat_with(|| rng.action()).take(length).collect();
+    if rng.of([true, false]) {
+        let index = rng.below(length / 4 + 1);
+        drawn.splice(index..index, rng.detour());
     }
     [vec![Action::SendAll, SETTLE], drawn].concat()
 }
@@ -191,13 +187,13 @@ pub fn draw(seed: u64, length: usize) -> Vec<Action> {
 /// Long enough for a flow to have the pin that it needs.
 const SETTLE: Action = Action::Wait { millis: 7_000 };
 
-struct Dice(Random);
+struct Rng(Random);
 
-impl Dice {
+impl Rng {
     fn action(&mut self) -> Action {
-        let all: u64 = GRAMMAR.iter().map(|(weight, _)| weight).sum();
+        let all: u64 = ACTION_WEIGHTS.iter().map(|(weight, _)| weight).sum();
         let mut left = self.number(all);
-        for (weight, make) in GRAMMAR {
+        for (weight, make) in ACTION_WEIGHTS {
             if left < weight {
                 return make(self);
             }
@@ -206,9 +202,10 @@ impl Dice {
         Action::SendAll
     }
 
-    /// Flows go to other nodes, lose an endpoint there by a deadline or by errors, and come back after one more thing has happened.
+    /// Reroutes flows to other nodes, where a drain deadline or errors move them off an endpoint, and routes them back
+    /// after one random action.
     fn detour(&mut self) -> Vec<Action> {
-        let (shift, endpoint) = (self.of([1, 2]), self.below(AT_FIRST));
+        let (shift, endpoint) = (self.of([1, 2]), self.below(INITIAL_ENDPOINTS));
         let answers = |answers| Action::Answer { endpoint, answers };
         let loss = if self.of([true, false]) {
             vec![Action::DrainAndClose { endpoint }, SETTLE, Action::SendAll]

@@ -1,5 +1,5 @@
-//! The UDP flows of one node: the machines of the data plane, put together as its relay threads do, with numbers of clients
-//! where those have sockets.
+//! One node's UDP flows. Drives the data plane's state machines as a worker does, with client indices instead of
+//! sockets.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -17,11 +17,11 @@ use guideway_model::plan::{KeyKind, Pool, Standing, UdpSettings, Why};
 
 use crate::manifests::{self, LISTENER};
 
-/// How long a flow lasts without a datagram: the default of a node.
+/// The product's default flow idle timeout.
 pub(crate) const IDLE: Duration = Duration::from_secs(60);
 
-/// Flows looked at in one turn after a change of plan.
-const SWEEP: usize = 5;
+/// Flows to scan per tick after a plan change.
+const SWEEP_BATCH: usize = 5;
 
 /// The pace at which a node closes flows past a drain's deadline: slow, so that nodes get to the same flow at different times.
 const CLOSING_INTERVAL: Duration = Duration::from_secs(4);
@@ -35,11 +35,11 @@ pub(crate) struct Flows {
     pins: Pins,
     records: BTreeMap<usize, Record>,
     needs: Needs,
-    /// Plans taken so far.
+    /// The number of plans installed so far.
     plans: u64,
-    /// Which client is looked at next after a change of plan.
+    /// The scan cursor after a plan change.
     sweep: Option<usize>,
-    /// Pins have a new conflict, and when pinned entries are next checked for an earlier one.
+    /// Whether a new pin conflict needs another sweep for stale entries.
     has_conflict: bool,
     stale_sweep: Option<Micros>,
     /// When it may next close a flow for a drain.
@@ -53,7 +53,7 @@ struct Record {
     opened: Micros,
     pin: Pin,
     pin_serial: u64,
-    /// The pool and the plan that it was last looked at with.
+    /// The pool at its last refresh. The next field identifies that plan.
     pool: Arc<Pool>,
     seen: u64,
 }
@@ -61,17 +61,17 @@ struct Record {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Pin {
     None,
-    /// It was redispatched, and is looked at again when it has lived for a while.
-    Later,
+    /// The flow was redispatched, and is pinned only if it stays in use.
+    Deferred,
     Needed,
 }
 
-/// What a node finds of endpoints.
+/// A node's view of endpoint health.
 pub(crate) trait Endpoints {
     /// Whether an endpoint answers this node.
     fn answers(&self, endpoint: SocketAddr) -> bool;
 
-    /// Whether new flows pass it by on this node.
+    /// Whether this node skips the endpoint for new flows.
     fn avoids(&self, endpoint: SocketAddr) -> bool;
 }
 
@@ -93,13 +93,13 @@ impl Flows {
         }
     }
 
-    /// From here on these are the pins.
+    /// Installs a new pin table.
     pub(crate) fn set_pins(&mut self, pins: Pins) {
         self.has_conflict |= stale::has_new_conflict(&pins, &self.pins, self.holder);
         self.pins = pins;
     }
 
-    /// From here on this is the plan. Flows learn of it with their next datagram, the others a few each turn.
+    /// Installs a new plan. A flow is refreshed by its next datagram or by the incremental scan.
     pub(crate) fn adopt(&mut self, plan: Arc<Plan>) {
         let listener = plan.listeners.iter().find(|listener| listener.socket == LISTENER);
         let routes = listener.map(|listener| listener.service.routes()).unwrap_or_default();
@@ -109,19 +109,19 @@ impl Flows {
         self.sweep = Some(0);
     }
 
-    /// Looks at some flows after a change of plan, and at those whose time has come.
-    pub(crate) fn turn(&mut self, now: Micros) {
+    /// Continues the scan after a plan change, and runs due flow timers.
+    pub(crate) fn tick(&mut self, now: Micros) {
         if let Some(start) = self.sweep {
             let next: Vec<usize> = self
                 .records
                 .range(start..)
                 .map(|(client, _)| *client)
-                .take(SWEEP)
+                .take(SWEEP_BATCH)
                 .collect();
             for client in &next {
                 self.refresh(*client, now);
             }
-            self.sweep = next.last().filter(|_| next.len() == SWEEP).map(|last| last + 1);
+            self.sweep = next.last().filter(|_| next.len() == SWEEP_BATCH).map(|last| last + 1);
         }
         self.sweep_stale(now);
         let due = self.records.iter().filter(|(_, record)| record.is_due(now));
@@ -134,7 +134,7 @@ impl Flows {
             if is_idle {
                 self.close(client);
             } else {
-                self.pin_again(client, false);
+                self.update_pin(client, false);
             }
         }
     }
@@ -157,38 +157,40 @@ impl Flows {
         Some(client)
     }
 
-    /// The generation that every flow has been looked at for.
-    pub(crate) fn walked(&self) -> Option<u64> {
+    /// The generation for which all flows have been scanned.
+    pub(crate) fn scanned_generation(&self) -> Option<u64> {
         let plan = self.plan.as_ref().filter(|_| self.sweep.is_none())?;
         Some(plan.prepared.unwrap_or(plan.generation))
     }
 
-    /// What is needed otherwise than was last taken.
-    pub(crate) fn take_needs(&mut self) -> Vec<(PinKey, Option<SocketAddr>)> {
+    /// Takes the changes to the desired pins since the last call.
+    pub(crate) fn take_pin_changes(&mut self) -> Vec<(PinKey, Option<SocketAddr>)> {
         let mut changes = Vec::new();
         self.needs.take_changes(usize::MAX, &mut changes);
         changes
     }
 
-    /// Flows there are, and pins that they need.
-    pub(crate) fn figures(&self) -> [usize; 2] {
+    /// The number of flows and of desired pins.
+    pub(crate) fn counts(&self) -> [usize; 2] {
         [self.records.len(), self.needs.len()]
     }
 
-    /// Whether a client's flow was redispatched, and has no pin before it is used for longer than a question takes.
+    /// Whether a client's flow was redispatched, and stays unpinned until it outlasts a single request.
     pub(crate) fn is_unproven(&self, client: usize) -> bool {
-        self.records.get(&client).is_some_and(|record| record.pin == Pin::Later)
+        self.records
+            .get(&client)
+            .is_some_and(|record| record.pin == Pin::Deferred)
     }
 
-    /// Where a client's next datagram goes, if that is settled: it has a flow whose endpoint has not left.
+    /// The endpoint of a client's flow, unless that endpoint has been removed.
     pub(crate) fn endpoint_of(&self, client: usize) -> Option<SocketAddr> {
         let record = self.records.get(&client)?;
         Some(record.endpoint).filter(|_| record.flow.state() != State::Removed)
     }
 
-    /// A client sends a datagram: gives the endpoint that it is passed to.
+    /// Handles a client's datagram, and returns the endpoint that gets it.
     pub(crate) fn receive(&mut self, client: usize, endpoints: &dyn Endpoints, now: Micros) -> Option<SocketAddr> {
-        self.meet(client, endpoints, now)?;
+        self.find_or_open(client, endpoints, now)?;
         let record = self.records.get_mut(&client)?;
         record.pin_serial = self.pins.last_serial();
         let reply = if endpoints.answers(record.endpoint) {
@@ -199,12 +201,12 @@ impl Flows {
         record.flow.on(reply, now);
         let (endpoint, is_proven) = (record.endpoint, record.is_proven(now));
         if is_proven {
-            self.pin_again(client, false);
+            self.update_pin(client, false);
         }
         Some(endpoint)
     }
 
-    fn meet(&mut self, client: usize, endpoints: &dyn Endpoints, now: Micros) -> Option<()> {
+    fn find_or_open(&mut self, client: usize, endpoints: &dyn Endpoints, now: Micros) -> Option<()> {
         if !self.records.contains_key(&client) {
             let first = self.first(client, self.pins.get(&self.key(client)?), endpoints)?;
             return self.open(client, first, now);
@@ -232,7 +234,7 @@ impl Flows {
             record.flow.on(Event::Kept, now);
             record.flow.on(Event::Datagrams(1), now);
             let had = record.pin == Pin::Needed;
-            self.pin_again(client, had);
+            self.update_pin(client, had);
             return Some(());
         }
         self.close(client);
@@ -248,8 +250,8 @@ impl Flows {
 
     fn open(&mut self, client: usize, attempt: Attempt, now: Micros) -> Option<()> {
         let pool = self.pool.clone()?;
-        let terms = Terms::new(&UdpSettings::default(), IDLE);
-        let mut flow = Flow::open(terms, now);
+        let settings = Terms::new(&UdpSettings::default(), IDLE);
+        let mut flow = Flow::open(settings, now);
         flow.on(Event::Datagrams(1), now);
         let record = Record {
             flow,
@@ -264,9 +266,9 @@ impl Flows {
         self.records.insert(client, record);
         if self.needs_pin(client) {
             if attempt.why == Why::Redispatch {
-                self.records.get_mut(&client)?.pin = Pin::Later;
+                self.records.get_mut(&client)?.pin = Pin::Deferred;
             } else {
-                self.pin_again(client, false);
+                self.update_pin(client, false);
             }
         }
         Some(())
@@ -277,11 +279,11 @@ impl Flows {
             return;
         };
         if record.pin == Pin::Needed {
-            self.tell(client, record.endpoint, false);
+            self.record_pin_change(client, record.endpoint, false);
         }
     }
 
-    /// Tells a flow what the plan says of its endpoint.
+    /// Updates a flow for the current plan.
     fn refresh(&mut self, client: usize, now: Micros) {
         let (Some(pool), plans) = (self.pool.clone(), self.plans) else {
             return;
@@ -307,7 +309,7 @@ impl Flows {
             }
         }
         let had = record.pin == Pin::Needed;
-        self.pin_again(client, had);
+        self.update_pin(client, had);
     }
 
     fn sweep_stale(&mut self, now: Micros) {
@@ -336,12 +338,12 @@ impl Flows {
         if self.detects_stale && stale::is_stale(&entry, &record.pool, &self.pins, self.holder) {
             record.flow.on(Event::Removed, now);
             let had = record.pin == Pin::Needed;
-            self.pin_again(client, had);
+            self.update_pin(client, had);
         }
     }
 
-    /// Finds out whether a flow needs a pin; `had` says whether it has needed one so far.
-    fn pin_again(&mut self, client: usize, had: bool) {
+    /// Re-evaluates whether a flow needs a pin; `had` is the previous result.
+    fn update_pin(&mut self, client: usize, had: bool) {
         let needs = self.needs_pin(client);
         let Some(record) = self.records.get_mut(&client) else {
             return;
@@ -349,7 +351,7 @@ impl Flows {
         record.pin = if needs { Pin::Needed } else { Pin::None };
         let endpoint = record.endpoint;
         if needs != had {
-            self.tell(client, endpoint, needs);
+            self.record_pin_change(client, endpoint, needs);
         }
     }
 
@@ -364,7 +366,7 @@ impl Flows {
         needs().unwrap_or(false)
     }
 
-    fn tell(&mut self, client: usize, endpoint: SocketAddr, needed: bool) {
+    fn record_pin_change(&mut self, client: usize, endpoint: SocketAddr, needed: bool) {
         let Some(key) = self.key(client) else { return };
         let [from, to] = if needed {
             [None, Some(endpoint)]
@@ -387,7 +389,7 @@ impl Flows {
 
 impl Record {
     fn is_proven(&self, now: Micros) -> bool {
-        self.pin == Pin::Later && is_proven(self.opened, self.flow.touched(), now)
+        self.pin == Pin::Deferred && is_proven(self.opened, self.flow.touched(), now)
     }
 
     fn is_due(&self, now: Micros) -> bool {

@@ -23,19 +23,19 @@ pub(crate) const LISTENER: SocketKey = SocketKey {
 
 /// Address of an endpoint by its number.
 pub(crate) fn endpoint(number: usize) -> SocketAddr {
-    SocketAddr::from(([10, 0, 0, small(number)], ENDPOINT_PORT))
+    SocketAddr::from(([10, 0, 0, last_octet(number)], ENDPOINT_PORT))
 }
 
 /// Address of a client by its number.
 pub(crate) fn client(number: usize) -> SocketAddr {
-    SocketAddr::from(([192, 0, 2, small(number)], 40_000))
+    SocketAddr::from(([192, 0, 2, last_octet(number)], 40_000))
 }
 
-fn small(number: usize) -> u8 {
+fn last_octet(number: usize) -> u8 {
     u8::try_from(number + 1).unwrap_or(u8::MAX)
 }
 
-/// What a member says of itself, by its number.
+/// The metadata of the member with this index.
 pub(crate) fn facts(number: usize) -> NodeFacts {
     NodeFacts {
         name: format!("n{number}"),
@@ -48,8 +48,8 @@ pub(crate) fn facts(number: usize) -> NodeFacts {
     }
 }
 
-/// The first commands of a log: the cluster, its members, and what is configured.
-pub(crate) fn founding(
+/// The bootstrap commands: cluster, members and configuration.
+pub(crate) fn bootstrap_commands(
     configuration: impl IntoIterator<Item = Command>,
     weights: &BTreeMap<usize, u32>,
 ) -> Vec<Command> {
@@ -64,7 +64,7 @@ pub(crate) fn founding(
     std::iter::once(cluster).chain(others).chain(configured).collect()
 }
 
-/// What makes the listener and its route.
+/// The commands that create the listener and its route.
 pub(crate) fn listener_and_route() -> [Command; 2] {
     let gateway = json!({
         "kind": "Gateway",
@@ -83,7 +83,7 @@ pub(crate) fn listener_and_route() -> [Command; 2] {
     [create(gateway), create(route)]
 }
 
-/// The Backend with these weights by number of endpoint.
+/// The Backend, with weights by endpoint index.
 pub(crate) fn backend(weights: &BTreeMap<usize, u32>) -> Value {
     let endpoints = weights.iter().map(|(number, weight)| {
         let address = endpoint(*number);
@@ -149,7 +149,7 @@ fn drain_name(number: usize) -> String {
     format!("d{number}")
 }
 
-#[expect(clippy::expect_used, reason = "the manifests are those of this file")]
+#[expect(clippy::expect_used, reason = "the manifests are constants")]
 fn object(json: Value) -> Object {
-    serde_json::from_value(json).expect("an object of this file")
+    serde_json::from_value(json).expect("a valid manifest")
 }

@@ -1,5 +1,4 @@
-//! Negative controls: nodes with one faulty part, put together through the same ports as the product. An oracle that finds
-//! nothing in any of them would find nothing ever.
+//! Negative controls: nodes with one injected bug each. They prove that every oracle can fail.
 
 use std::net::SocketAddr;
 
@@ -9,95 +8,95 @@ use guideway_model::meta::UnixMillis;
 use guideway_model::pin::PinKey;
 use guideway_model::{Command, Incarnation, NodeId, Plan, Proposal, State};
 
-use crate::parts::Parts;
+use crate::hooks::Hooks;
 
-/// A faulty composition, and the oracles that must find it out.
+/// An injected bug, and the oracles that must detect it.
 pub struct Mutant {
     /// Its name.
     pub name: &'static str,
-    /// The faulty part.
-    pub parts: &'static dyn Parts,
-    /// Each of these finds it out, with one seed or another.
-    pub found_by: &'static [&'static str],
+    /// The hooks that inject the bug.
+    pub hooks: &'static dyn Hooks,
+    /// The oracles that must each detect it with some seed.
+    pub detected_by: &'static [&'static str],
 }
 
 /// Every mutant.
 pub static MUTANTS: [Mutant; 10] = [
     Mutant {
         name: "pins-off",
-        parts: &PinsOff,
-        found_by: &["activation"],
+        hooks: &PinsOff,
+        detected_by: &["activation"],
     },
     Mutant {
         name: "grace-off",
-        parts: &GraceOff,
-        found_by: &["activation"],
+        hooks: &GraceOff,
+        detected_by: &["activation"],
     },
     Mutant {
         name: "stale-flows",
-        parts: &StaleFlows,
-        found_by: &["flows"],
+        hooks: &StaleFlows,
+        detected_by: &["flows"],
     },
     Mutant {
         name: "seeds-differ",
-        parts: &SeedsDiffer,
-        found_by: &["equality"],
+        hooks: &SeedsDiffer,
+        detected_by: &["equality"],
     },
     Mutant {
         name: "quorum-of-one",
-        parts: &QuorumOfOne,
-        found_by: &["verdicts"],
+        hooks: &QuorumOfOne,
+        detected_by: &["verdicts"],
     },
     Mutant {
         name: "prepared-early",
-        parts: &PreparedEarly,
-        found_by: &["activation"],
+        hooks: &PreparedEarly,
+        detected_by: &["activation"],
     },
     Mutant {
         name: "own-clock",
-        parts: &OwnClock,
-        found_by: &["equality"],
+        hooks: &OwnClock,
+        detected_by: &["equality"],
     },
     Mutant {
         name: "pins-kept",
-        parts: &PinsKept,
-        found_by: &["bounds"],
+        hooks: &PinsKept,
+        detected_by: &["bounds"],
     },
     Mutant {
         name: "never-expires",
-        parts: &NeverExpires,
-        found_by: &["rest"],
+        hooks: &NeverExpires,
+        detected_by: &["rest"],
     },
     Mutant {
         name: "entry-lost",
-        parts: &EntryLost,
-        found_by: &["generations"],
+        hooks: &EntryLost,
+        detected_by: &["generations"],
     },
 ];
 
 /// No flow ever needs a pin.
 struct PinsOff;
 
-impl Parts for PinsOff {
+impl Hooks for PinsOff {
     fn needs(&self, _changes: Vec<(PinKey, Option<SocketAddr>)>) -> Vec<(PinKey, Option<SocketAddr>)> {
         Vec::new()
     }
 }
 
-/// What is needed no more is not told.
+/// Pins are never released.
 struct PinsKept;
 
-impl Parts for PinsKept {
+impl Hooks for PinsKept {
     fn needs(&self, mut changes: Vec<(PinKey, Option<SocketAddr>)>) -> Vec<(PinKey, Option<SocketAddr>)> {
         changes.retain(|(_, endpoint)| endpoint.is_some());
         changes
     }
 }
 
-/// Nothing of what lost nodes had counts.
+/// Failover grace tables are ignored.
 struct GraceOff;
 
-impl Parts for GraceOff {
+impl Hooks for GraceOff {
     fn serve(&self, _node: NodeId, plan: Plan) -> Plan {
         plan.without_past()
     }
@@ -106,7 +105,7 @@ impl Parts for GraceOff {
 /// A flow entry is used again although its flow has changed its endpoint on another node.
 struct StaleFlows;
 
-impl Parts for StaleFlows {
+impl Hooks for StaleFlows {
     fn detects_stale_flows(&self) -> bool {
         false
     }
@@ -115,22 +114,22 @@ impl Parts for StaleFlows {
 /// Each node hashes with a seed of its own.
 struct SeedsDiffer;
 
-impl Parts for SeedsDiffer {
+impl Hooks for SeedsDiffer {
     fn serve(&self, node: NodeId, mut plan: Plan) -> Plan {
         plan.seed = Seed([u8::try_from(node.0).unwrap_or(u8::MAX); 16]);
         plan
     }
 }
 
-/// What one node finds of an endpoint counts for all.
+/// One node's health vote counts for all nodes.
 struct QuorumOfOne;
 
-impl Parts for QuorumOfOne {
-    fn health(&self, found: Command, agreed: &State) -> Vec<Command> {
-        let Command::ReportHealth { changes, .. } = found else {
-            return vec![found];
+impl Hooks for QuorumOfOne {
+    fn health(&self, report: Command, committed: &State) -> Vec<Command> {
+        let Command::ReportHealth { changes, .. } = report else {
+            return vec![report];
         };
-        let starts = agreed
+        let starts = committed
             .nodes()
             .filter_map(|(node, record)| Some((node, record.incarnation?)));
         let reports = starts.map(|(node, incarnation)| Command::ReportHealth {
@@ -142,11 +141,11 @@ impl Parts for QuorumOfOne {
     }
 }
 
-/// A node says that it has prepared as soon as it is asked, before its pins are committed.
+/// A node acknowledges a generation before its pins are committed.
 struct PreparedEarly;
 
-impl Parts for PreparedEarly {
-    fn pins(&self, start: (NodeId, Incarnation), view: &View, said: Option<Command>) -> Option<Command> {
+impl Hooks for PreparedEarly {
+    fn pins(&self, start: (NodeId, Incarnation), view: &View, pin_command: Option<Command>) -> Option<Command> {
         let (node, incarnation) = start;
         let generation = view.prepared.filter(|_| view.awaited);
         let early = generation.map(|generation| Command::Prepared {
@@ -154,14 +153,14 @@ impl Parts for PreparedEarly {
             incarnation,
             generation,
         });
-        early.or(said)
+        early.or(pin_command)
     }
 }
 
 /// Nodes apply entries with their own clocks, not with the leader's.
 struct OwnClock;
 
-impl Parts for OwnClock {
+impl Hooks for OwnClock {
     fn entry(&self, node: NodeId, entry: &Proposal) -> Proposal {
         Proposal {
             time: UnixMillis(entry.time.0 + node.0),
@@ -170,19 +169,19 @@ impl Parts for OwnClock {
     }
 }
 
-/// Nobody ends what ends by time.
+/// The leader never proposes `Expire`.
 struct NeverExpires;
 
-impl Parts for NeverExpires {
+impl Hooks for NeverExpires {
     fn expiry(&self, _ended: Option<Command>) -> Option<Command> {
         None
     }
 }
 
-/// One node does not apply what others have prepared.
+/// One node skips `Prepared` entries.
 struct EntryLost;
 
-impl Parts for EntryLost {
+impl Hooks for EntryLost {
     fn entry(&self, node: NodeId, entry: &Proposal) -> Proposal {
         let is_lost = node == NodeId(2) && matches!(entry.command, Command::Prepared { .. });
         let command = if is_lost {

@@ -1,4 +1,4 @@
-//! One start of a simulated node: its state, its plan, its flows, its pins and its opinions.
+//! One incarnation of a simulated node: its state, plan, flows, pins and local health status.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -17,72 +17,72 @@ use guideway_model::state::Applied;
 use guideway_model::{Command, Plan, Proposal, State};
 
 use crate::flows::{Endpoints, Flows};
-use crate::parts::Parts;
+use crate::hooks::Hooks;
 
-/// From one probe of all endpoints to the next, in milliseconds.
+/// The health probe interval.
 const PROBE_MS: u64 = 500;
 
-/// How long a node waits for what it has said of itself or of endpoints, in milliseconds.
-const SAID_MS: u64 = 100;
+/// The retry interval for liveness and health reports.
+const REPORT_RETRY_MS: u64 = 100;
 
-/// One moment, as the cores name it.
+/// A point in virtual time.
 #[derive(Clone, Copy, Debug)]
-pub struct Moment {
+pub struct SimTime {
     /// Milliseconds since the run began.
     pub millis: u64,
-    /// What stands for the beginning.
+    /// The `Instant` that represents time zero.
     pub origin: Instant,
 }
 
-impl Moment {
-    /// For machines that compare moments.
+impl SimTime {
+    /// The time as an `Instant`, for the reconcilers.
     pub fn instant(self) -> Instant {
         self.origin + Duration::from_millis(self.millis)
     }
 
-    /// For the data plane.
+    /// The time in the data plane's unit.
     pub fn micros(self) -> Micros {
         Micros(self.millis * 1_000)
     }
 }
 
-/// One start of a node.
+/// One incarnation of a node.
 pub(crate) struct Process {
     pub(crate) holder: Holder,
     pub(crate) applied: Applied,
     pub(crate) flows: Flows,
     /// It serves no clients before it has applied this index.
     pub(crate) serves_from: u64,
-    /// Until when its control side stands still.
+    /// When its control plane's stall ends.
     pub(crate) stalled_until: u64,
     plan: Option<Arc<Plan>>,
-    /// What the next plan is compiled from.
+    /// The previous plan, for incremental compilation.
     compiled: Option<Plan>,
     /// The index that the plan was compiled at.
     planned: Option<u64>,
     pins: Pins,
     core: Reconciler,
-    machines: BTreeMap<Watched, Machine>,
+    health_states: BTreeMap<Watched, Machine>,
     probed: u64,
-    said: u64,
+    last_report: u64,
 }
 
-/// What a node asks the log for in one turn.
+/// The commands that a node proposes in one tick.
 #[derive(Default)]
-pub(crate) struct Said {
-    /// Of its pins; it waits for an answer.
+pub(crate) struct Proposals {
+    /// The pin reconciler's command, which awaits a response.
     pub(crate) pins: Option<Command>,
-    /// Of itself and of endpoints; it says so again until the state has it.
-    pub(crate) others: Vec<Command>,
+    /// Liveness and health reports, which are repeated until they are applied.
+    pub(crate) reports: Vec<Command>,
 }
 
 impl Process {
-    /// Starts with a state that it had, or was sent.
-    pub(crate) fn start(holder: Holder, applied: Applied, serves_from: u64, parts: &dyn Parts) -> Process {
+    /// Starts from a persisted state or a snapshot.
+    pub(crate) fn start(holder: Holder, applied: Applied, serves_from: u64, hooks: &dyn Hooks) -> Process {
         Process {
             holder,
             applied,
-            flows: Flows::new(holder, parts.detects_stale_flows()),
+            flows: Flows::new(holder, hooks.detects_stale_flows()),
             serves_from,
             stalled_until: 0,
             plan: None,
@@ -90,13 +90,13 @@ impl Process {
             planned: None,
             pins: Pins::default(),
             core: Reconciler::new(holder),
-            machines: BTreeMap::new(),
+            health_states: BTreeMap::new(),
             probed: 0,
-            said: 0,
+            last_report: 0,
         }
     }
 
-    /// Whether clients reach it.
+    /// Whether it serves clients.
     pub(crate) fn serves(&self) -> bool {
         self.plan.is_some() && self.applied.index >= self.serves_from
     }
@@ -106,85 +106,87 @@ impl Process {
         self.compiled.as_ref()
     }
 
-    /// The plan that it serves by, if it is that of the index that is applied.
+    /// The installed plan, if it is current for the applied index.
     pub(crate) fn plan_now(&self) -> Option<&Arc<Plan>> {
         self.plan.as_ref().filter(|_| self.planned == Some(self.applied.index))
     }
 
     /// Whether this node finds an endpoint down.
-    pub(crate) fn finds_down(&self, endpoint: SocketAddr) -> bool {
+    pub(crate) fn is_locally_down(&self, endpoint: SocketAddr) -> bool {
         let mut down = self
-            .machines
+            .health_states
             .iter()
             .filter(|(_, machine)| machine.standing() == Standing::Down);
         down.any(|(watched, _)| watched.endpoint == endpoint)
     }
 
-    /// Applies entries of the log, those after what it has.
-    pub(crate) fn apply(&mut self, entries: &[Proposal], parts: &dyn Parts) {
+    /// Applies the next log entries.
+    pub(crate) fn apply(&mut self, entries: &[Proposal], hooks: &dyn Hooks) {
         for entry in entries {
-            let entry = parts.entry(self.holder.node, entry);
+            let entry = hooks.entry(self.holder.node, entry);
             Arc::make_mut(&mut self.applied.state).apply(entry);
             self.applied.index += 1;
         }
     }
 
-    /// One round of everything that the node does beside serving.
-    pub(crate) fn turn(
+    /// Runs one tick of the control plane.
+    pub(crate) fn tick(
         &mut self,
-        now: Moment,
+        now: SimTime,
         facts: &NodeFacts,
         silent: &BTreeSet<SocketAddr>,
-        parts: &dyn Parts,
-    ) -> Said {
-        self.follow_state(parts);
-        self.flows.turn(now.micros());
+        hooks: &dyn Hooks,
+    ) -> Proposals {
+        self.follow_state(hooks);
+        self.flows.tick(now.micros());
         self.probe(now, silent);
         let view = View::of(&self.applied, &self.pins, self.holder);
         self.pins = self.applied.state.pins().clone();
         self.core.handle_view(view.clone(), now.instant());
-        // Asked first, as the node does: what a walk needs is there before the walk is said to be complete.
-        let walked = self.flows.walked();
+        // Read this first, as the real node does, so that a scan's pins are reported before its completion.
+        let scanned_generation = self.flows.scanned_generation();
         self.core
-            .handle_needs(parts.needs(self.flows.take_needs()), now.instant());
-        walked
+            .handle_needs(hooks.needs(self.flows.take_pin_changes()), now.instant());
+        scanned_generation
             .into_iter()
             .for_each(|generation| self.core.handle_walked(generation));
-        let said = self.core.next_command(now.instant());
-        Said {
-            pins: parts.pins((self.holder.node, self.holder.incarnation), &view, said),
-            others: self.others(now, facts),
+        let pin_command = self.core.next_command(now.instant());
+        Proposals {
+            pins: hooks.pins((self.holder.node, self.holder.incarnation), &view, pin_command),
+            reports: self.reports(now, facts),
         }
     }
 
-    /// A client sends a datagram: gives the endpoint that it is passed to.
-    pub(crate) fn receive(&mut self, client: usize, silent: &BTreeSet<SocketAddr>, now: Moment) -> Option<SocketAddr> {
+    /// Handles a client's datagram, and returns the endpoint that gets it.
+    pub(crate) fn receive(&mut self, client: usize, silent: &BTreeSet<SocketAddr>, now: SimTime) -> Option<SocketAddr> {
         let down = self
-            .machines
+            .health_states
             .iter()
             .filter(|(_, machine)| machine.standing() == Standing::Down);
         let down = down.map(|(watched, _)| watched.endpoint).collect();
-        self.flows.receive(client, &Found { silent, down }, now.micros())
+        self.flows.receive(client, &EndpointView { silent, down }, now.micros())
     }
 
-    /// The index of the state whose plan it serves by.
+    /// The log index of the installed plan.
     pub(crate) fn planned(&self) -> Option<u64> {
         self.planned
     }
 
-    /// What became of what it said of its pins.
-    pub(crate) fn answer(&mut self, answer: Answer, now: Moment) {
+    /// Delivers the result of its pin proposal.
+    pub(crate) fn answer(&mut self, answer: Answer, now: SimTime) {
         self.core.handle_answer(answer, now.instant());
     }
 
-    /// Whether something is under way that takes turns rather than time.
+    /// Whether it has work that needs more ticks, as opposed to a timer.
     pub(crate) fn is_busy(&self) -> bool {
         let [needed, held] = [self.core.figures().0, self.core.figures().1];
-        self.flows.walked().is_none() || needed != held || self.applied.state.prepared_generation().is_some()
+        self.flows.scanned_generation().is_none()
+            || needed != held
+            || self.applied.state.prepared_generation().is_some()
     }
 
-    /// The plan of a state comes with the pins that were committed before it.
-    fn follow_state(&mut self, parts: &dyn Parts) {
+    /// Installs the current state's plan, together with the pins committed before it.
+    fn follow_state(&mut self, hooks: &dyn Hooks) {
         if self.planned == Some(self.applied.index) {
             return;
         }
@@ -194,7 +196,7 @@ impl Process {
             self.flows.set_pins(state.pins().clone());
         }
         let compiled = compile_with(state, self.compiled.as_ref(), TableSize::SMALLEST);
-        let plan = parts.serve(self.holder.node, compiled.clone());
+        let plan = hooks.serve(self.holder.node, compiled.clone());
         self.compiled = Some(compiled);
         if self.plan.as_deref() != Some(&plan) {
             let plan = Arc::new(plan);
@@ -204,31 +206,31 @@ impl Process {
         }
     }
 
-    fn probe(&mut self, now: Moment, silent: &BTreeSet<SocketAddr>) {
+    fn probe(&mut self, now: SimTime, silent: &BTreeSet<SocketAddr>) {
         if now.millis < self.probed + PROBE_MS {
             return;
         }
         self.probed = now.millis;
-        let before = std::mem::take(&mut self.machines);
+        let before = std::mem::take(&mut self.health_states);
         for watched in self.applied.state.watched() {
             let mut machine = before.get(watched).copied().unwrap_or_default();
             machine.on(!silent.contains(&watched.endpoint), &watched.check);
-            self.machines.insert(watched.clone(), machine);
+            self.health_states.insert(watched.clone(), machine);
         }
     }
 
-    fn others(&mut self, now: Moment, facts: &NodeFacts) -> Vec<Command> {
-        if now.millis < self.said + SAID_MS {
+    fn reports(&mut self, now: SimTime, facts: &NodeFacts) -> Vec<Command> {
+        if now.millis < self.last_report + REPORT_RETRY_MS {
             return Vec::new();
         }
         let Holder { node, incarnation } = self.holder;
         let record = self.applied.state.node(node);
         let is_known = record.is_some_and(|record| record.incarnation == Some(incarnation));
         let is_live = record.is_some_and(|record| record.live);
-        let mut others = Vec::new();
+        let mut reports = Vec::new();
         if !is_known || !is_live {
             let facts = facts.clone();
-            others.push(Command::NodeUp {
+            reports.push(Command::NodeUp {
                 node,
                 incarnation,
                 facts,
@@ -236,22 +238,22 @@ impl Process {
         }
         let changes = if is_known { self.health_changes() } else { Vec::new() };
         if !changes.is_empty() {
-            others.push(Command::ReportHealth {
+            reports.push(Command::ReportHealth {
                 node,
                 incarnation,
                 changes,
             });
         }
-        if !others.is_empty() {
-            self.said = now.millis;
+        if !reports.is_empty() {
+            self.last_report = now.millis;
         }
-        others
+        reports
     }
 
     fn health_changes(&self) -> Vec<(Watched, Option<Opinion>)> {
-        let machines = &self.machines;
-        let standing = |watched: &Watched| machines.get(watched).map(|machine| machine.standing());
-        let down = machines
+        let health_states = &self.health_states;
+        let standing = |watched: &Watched| health_states.get(watched).map(|machine| machine.standing());
+        let down = health_states
             .iter()
             .filter(|(_, machine)| machine.standing() == Standing::Down);
         let opinion = Opinion {
@@ -266,23 +268,20 @@ impl Process {
     }
 }
 
-/// Snapshot of a state, and what is read from it.
-#[expect(
-    clippy::expect_used,
-    reason = "a state that does not survive its own snapshot is found out by this"
-)]
-pub(crate) fn through_snapshot(state: &State) -> State {
+/// Round-trips a state through a snapshot.
+#[expect(clippy::expect_used, reason = "a snapshot that fails to load must fail the run")]
+pub(crate) fn snapshot_round_trip(state: &State) -> State {
     let records: Vec<Vec<u8>> = state.snapshot_records().collect();
-    State::from_snapshot_records(records.iter().map(Vec::as_slice)).expect("a snapshot of a state is one")
+    State::from_snapshot_records(records.iter().map(Vec::as_slice)).expect("a valid snapshot")
 }
 
-/// How a node finds endpoints when a datagram comes.
-struct Found<'a> {
+/// A node's view of endpoint health while it handles a datagram.
+struct EndpointView<'a> {
     silent: &'a BTreeSet<SocketAddr>,
     down: BTreeSet<SocketAddr>,
 }
 
-impl Endpoints for Found<'_> {
+impl Endpoints for EndpointView<'_> {
     fn answers(&self, endpoint: SocketAddr) -> bool {
         !self.silent.contains(&endpoint)
     }

@@ -1,4 +1,4 @@
-//! What must hold in every run: one file for each invariant, with its source.
+//! The invariants of every run: one file each, citing its source.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -16,18 +16,18 @@ mod generations;
 mod rest;
 mod verdicts;
 
-/// An invariant that does not hold.
+/// An invariant violation.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Broken {
-    /// Which: the name of its file.
+pub struct Violation {
+    /// The oracle's name, which is that of its file.
     pub oracle: &'static str,
-    /// What was found.
+    /// A description of the violation.
     pub found: String,
     /// When, in milliseconds since the run began.
     pub millis: u64,
 }
 
-/// Every oracle, by the name that [`Broken`] says.
+/// The names of all oracles, as in [`Violation`].
 pub const ORACLES: [&str; 7] = [
     "activation",
     "bounds",
@@ -38,7 +38,7 @@ pub const ORACLES: [&str; 7] = [
     "verdicts",
 ];
 
-/// The oracles of one run, with what they remember.
+/// The oracles of one run, with their state.
 #[derive(Default)]
 pub(crate) struct Oracles {
     bounds: bounds::Bounds,
@@ -56,16 +56,16 @@ impl Oracles {
         client: usize,
         node: usize,
         endpoint: SocketAddr,
-    ) -> Result<(), Broken> {
+    ) -> Result<(), Violation> {
         self.flows.reached(cluster, client, node, endpoint)
     }
 
-    /// A datagram of a client reached nobody.
-    pub(crate) fn dropped(&self, cluster: &Cluster<'_>, client: usize, node: usize) -> Result<(), Broken> {
+    /// A client's datagram was dropped.
+    pub(crate) fn dropped(&self, cluster: &Cluster<'_>, client: usize, node: usize) -> Result<(), Violation> {
         let found = cluster
             .can_serve(node)
-            .then(|| format!("client {client} reached nobody through node {node}, which has endpoints"));
-        holds(cluster, "flows", found)
+            .then(|| format!("client {client} was dropped by node {node}, which has endpoints"));
+        fail_if(cluster, "flows", found)
     }
 
     /// A node has closed a client's flow for a drain.
@@ -74,48 +74,48 @@ impl Oracles {
     }
 
     /// A command was committed; `before` was the state until then.
-    pub(crate) fn committed(&mut self, cluster: &Cluster<'_>, before: &State) -> Result<(), Broken> {
-        self.flows.committed(cluster);
-        self.verdicts.committed(cluster, before)?;
+    pub(crate) fn on_commit(&mut self, cluster: &Cluster<'_>, before: &State) -> Result<(), Violation> {
+        self.flows.on_commit(cluster);
+        self.verdicts.on_commit(cluster, before)?;
         let generations = |state: &State| (state.active_generation(), state.prepared_generation());
-        if generations(before) != generations(&cluster.agreed.state) {
+        if generations(before) != generations(&cluster.committed.state) {
             activation::check(cluster, &self.flows)?;
         }
         Ok(())
     }
 
-    /// Everything had its turn.
-    pub(crate) fn turn(&mut self, cluster: &Cluster<'_>) -> Result<(), Broken> {
-        self.flows.turn(cluster);
-        self.verdicts.turn(cluster);
+    /// Called after each tick.
+    pub(crate) fn tick(&mut self, cluster: &Cluster<'_>) -> Result<(), Violation> {
+        self.flows.tick(cluster);
+        self.verdicts.tick(cluster);
         self.generations.check(cluster)?;
         self.bounds.check(cluster)
     }
 
-    /// Nodes that have applied as much are compared.
-    pub(crate) fn compare(&mut self, cluster: &Cluster<'_>) -> Result<(), Broken> {
-        self.equality.look(cluster)
+    /// Compares nodes that have the same applied index.
+    pub(crate) fn compare(&mut self, cluster: &Cluster<'_>) -> Result<(), Violation> {
+        self.equality.check_if_due(cluster)
     }
 
-    /// An endpoint begins to be drained, or ends.
+    /// An endpoint's drain has started or ended.
     pub(crate) fn drains(&mut self, endpoint: usize, millis: u64) {
         self.flows.unsettle(manifests::endpoint(endpoint), millis);
     }
 
-    /// All faults are healed, and nobody has sent anything for long.
-    pub(crate) fn at_rest(&self, cluster: &Cluster<'_>) -> Result<(), Broken> {
+    /// Called after the final quiescence period.
+    pub(crate) fn check_quiescent(&self, cluster: &Cluster<'_>) -> Result<(), Violation> {
         equality::check(cluster)?;
         rest::check(cluster)
     }
 
-    /// Flows that moved within the limits.
+    /// Counts of flow moves that a documented exception allows.
     pub(crate) fn exceptions(&self) -> BTreeMap<&'static str, u64> {
         self.flows.exceptions.clone()
     }
 }
 
-/// Says what is broken if `found` says so.
-fn holds(cluster: &Cluster<'_>, oracle: &'static str, found: Option<String>) -> Result<(), Broken> {
+/// Turns an optional error message into a violation.
+fn fail_if(cluster: &Cluster<'_>, oracle: &'static str, found: Option<String>) -> Result<(), Violation> {
     let millis = cluster.now.millis;
-    found.map_or(Ok(()), |found| Err(Broken { oracle, found, millis }))
+    found.map_or(Ok(()), |found| Err(Violation { oracle, found, millis }))
 }

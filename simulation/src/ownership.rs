@@ -27,7 +27,7 @@ pub enum Control {
     NoWitness,
 }
 
-/// What happens to one node.
+/// A fault on one node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Fault {
     /// Its process and its addresses are gone.
@@ -50,7 +50,7 @@ pub enum Fault {
     OnePath,
     /// It is drained.
     Drain,
-    /// It applies nothing of the log, which goes on.
+    /// It stops applying the log, while the others continue.
     Stall,
 }
 
@@ -68,12 +68,12 @@ const FAULTS: [Fault; 11] = [
     Fault::Stall,
 ];
 
-/// What the oracle found, with the nodes that have the address.
+/// An ownership violation, with the nodes that have the address.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Violation {
     /// More than one node answers.
     TwoOwners(IpAddr, Vec<usize>),
-    /// None answers, and one could.
+    /// No node answers, although one could.
     NoOwner(IpAddr),
     /// An address moved without a cause.
     Moved(IpAddr, Vec<usize>),
@@ -82,7 +82,7 @@ pub enum Violation {
 /// A violation, and the faults and repairs (`None`) of each node that led to it.
 pub type Failure = (Violation, Vec<(usize, Option<Fault>)>);
 
-/// Runs so many steps on three or five nodes, as the seed decides. Returns how many times an address changed its owner.
+/// Runs `steps` steps on three or five nodes, depending on the seed. Returns the number of ownership changes.
 ///
 /// # Errors
 /// The first violation.
@@ -95,7 +95,7 @@ pub fn run(seed: u64, steps: u64, control: Option<Control>) -> Result<usize, Fai
     let mut network = Network::new(count, control);
     let (mut history, mut moves) = (Vec::new(), 0);
     network.run(ONE_FAULT);
-    judge(&network).map_err(|violation| (violation, Vec::new()))?;
+    check_ownership(&network).map_err(|violation| (violation, Vec::new()))?;
     for step in 1..=steps {
         let node = draw(step, 0, count);
         let repaired = network.fault(node);
@@ -111,7 +111,7 @@ pub fn run(seed: u64, steps: u64, control: Option<Control>) -> Result<usize, Fai
         // At a different phase of the heartbeats each time.
         let phase = Duration::from_millis(draw(step, 2, 100) as u64);
         network.run(if others == 0 { ONE_FAULT } else { SEVERAL_FAULTS });
-        judge(&network).map_err(|violation| (violation, history.clone()))?;
+        check_ownership(&network).map_err(|violation| (violation, history.clone()))?;
         for ((address, was), (_, is)) in before.into_iter().zip(network.holders()).filter(|(was, is)| was != is) {
             moves += 1;
             let is_harmless = fault.is_none() || fault == Some(Fault::OnePath) || !was.contains(&node);
@@ -125,7 +125,7 @@ pub fn run(seed: u64, steps: u64, control: Option<Control>) -> Result<usize, Fai
 }
 
 /// The oracle.
-fn judge(network: &Network) -> Result<(), Violation> {
+fn check_ownership(network: &Network) -> Result<(), Violation> {
     let reachable = |node: &usize| !matches!(network.fault(*node), Some(Fault::Cut | Fault::Deaf | Fault::Mute));
     let could_serve = |node| {
         reachable(&node)

@@ -1,4 +1,4 @@
-//! Many seeds, one after the other.
+//! Runs a range of seeds.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -7,24 +7,24 @@ use serde::Serialize;
 
 use crate::action::{Action, draw};
 use crate::cluster::{Summary, run};
-use crate::oracle::Broken;
-use crate::parts::Parts;
+use crate::hooks::Hooks;
+use crate::oracle::Violation;
 use crate::shrink::shrink;
-use crate::sticky::{self, Visits};
+use crate::sticky::{self, AffinityStats};
 
-/// Actions of a run.
+/// The number of random actions per run.
 pub const LENGTH: usize = 60;
 
-/// What runs did together.
+/// Statistics summed over runs.
 #[derive(Clone, Debug, Default, Serialize)]
 pub struct Total {
-    /// Runs.
+    /// The number of runs.
     pub seeds: u64,
-    /// What they did, added up.
+    /// Statistics of the UDP flow simulation.
     #[serde(flatten)]
     pub all: Summary,
-    /// What clients with ClientIP affinity met.
-    pub visits: Visits,
+    /// Statistics of the ClientIP affinity simulation.
+    pub visits: AffinityStats,
 }
 
 /// A seed that breaks an invariant.
@@ -32,49 +32,56 @@ pub struct Total {
 pub struct Failure {
     /// The seed.
     pub seed: u64,
-    /// What the shortened run breaks.
-    pub broken: Broken,
-    /// The actions that are left of those that the seed draws.
+    /// The violation in the shrunk run.
+    pub violation: Violation,
+    /// The shrunk actions.
     pub actions: Vec<Action>,
 }
 
-/// Carries actions out in the cluster, and in the small one whose clients have ClientIP affinity.
+/// Runs the actions in both the UDP flow and the ClientIP affinity simulation.
 ///
 /// # Errors
-/// An invariant does not hold in one of them.
-pub fn run_both(actions: &[Action], parts: &dyn Parts) -> Result<(Summary, Visits), Broken> {
-    Ok((run(actions, parts)?, sticky::run(actions, parts)?))
+/// If either violates an invariant.
+pub fn run_both(actions: &[Action], hooks: &dyn Hooks) -> Result<(Summary, AffinityStats), Violation> {
+    Ok((run(actions, hooks)?, sticky::run(actions, hooks)?))
 }
 
-/// Runs seeds until one breaks an invariant, and shortens that.
-pub fn run_all(seeds: Range<u64>, parts: &dyn Parts) -> (Total, Option<Failure>) {
+/// Runs seeds until one violates an invariant, and shrinks that run.
+pub fn run_all(seeds: Range<u64>, hooks: &dyn Hooks) -> (Total, Option<Failure>) {
     let mut total = Total::default();
     for seed in seeds {
         let actions = draw(seed, LENGTH);
         total.seeds += 1;
-        match run_both(&actions, parts) {
+        match run_both(&actions, hooks) {
             Ok((summary, visits)) => {
                 total.all.add(&summary);
                 total.visits.add(&visits);
             }
-            Err(broken) => {
+            Err(violation) => {
                 let actions = shrink(&actions, |actions| {
-                    run_both(actions, parts).is_err_and(|found| found.oracle == broken.oracle)
+                    run_both(actions, hooks).is_err_and(|found| found.oracle == violation.oracle)
                 });
-                let broken = run_both(&actions, parts).err().unwrap_or(broken);
-                return (total, Some(Failure { seed, broken, actions }));
+                let violation = run_both(&actions, hooks).err().unwrap_or(violation);
+                return (
+                    total,
+                    Some(Failure {
+                        seed,
+                        violation,
+                        actions,
+                    }),
+                );
             }
         }
     }
     (total, None)
 }
 
-/// The oracles of `wanted` that seeds break, each with the first seed that does; ends when all are.
-pub fn found_by(seeds: Range<u64>, parts: &dyn Parts, wanted: &[&'static str]) -> BTreeMap<&'static str, u64> {
+/// The first seed that each oracle rejects. Stops once all `wanted` oracles have one.
+pub fn detected_by(seeds: Range<u64>, hooks: &dyn Hooks, wanted: &[&'static str]) -> BTreeMap<&'static str, u64> {
     let mut found = BTreeMap::new();
     for seed in seeds {
-        if let Err(broken) = run(&draw(seed, LENGTH), parts) {
-            found.entry(broken.oracle).or_insert(seed);
+        if let Err(violation) = run(&draw(seed, LENGTH), hooks) {
+            found.entry(violation.oracle).or_insert(seed);
         }
         if wanted.iter().all(|oracle| found.contains_key(oracle)) {
             break;
@@ -92,8 +99,8 @@ impl Summary {
     }
 }
 
-impl Visits {
-    fn add(&mut self, other: &Visits) {
+impl AffinityStats {
+    fn add(&mut self, other: &AffinityStats) {
         self.served += other.served;
         self.pinned += other.pinned;
         add_each(&mut self.exceptions, &other.exceptions);

@@ -1,18 +1,17 @@
-//! Clients with ClientIP affinity, in a cluster that is as small as that takes: every node has the whole log at once, and nothing
-//! happens but changes of the set, drains, visits of clients, and nodes that end and start. What is looked at is what a node does
-//! with affinity entries, pins and tables.
+//! A simpler simulation for ClientIP affinity, which tests affinity entries, pins and tables. Every node applies the
+//! log instantly, and the only actions are endpoint changes, drains, client sessions, kills and restarts.
 //!
-//! Invariant: a client's next session reaches the endpoint of its last one, through whichever node it comes, while that endpoint
-//! takes new sessions. Source: docs/sessions.md. The honest limits are exceptions, which are counted:
+//! Invariant: through any node, a client's next session reaches its previous endpoint, as long as that accepts new
+//! sessions. Source: docs/sessions.md. The documented limits are exceptions, which are counted:
 //!
 //! | exception | limit |
 //! |---|---|
-//! | `hurried` | the client came to its endpoint in the last moments before its node was lost |
-//! | `silent` | it stayed away for almost as long as it is remembered, or as a grace lasts |
+//! | `hurried` | the client got its endpoint just before its node was lost |
+//! | `silent` | it was idle for almost the affinity timeout or the grace period |
 //! | `overlapping` | another node was lost before it came back |
-//! | `divided` | it went elsewhere in the moments that a pin takes, and a node through which it came before did not know |
+//! | `divided` | it moved before a pin was committed, and a node that it had used earlier missed the move |
 
-mod start;
+mod process;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -29,12 +28,12 @@ use guideway_model::{Command, Incarnation, NodeId, Outcome, Proposal};
 use serde::Serialize;
 use serde_json::json;
 
-use self::start::Start;
-use crate::action::{AT_FIRST, Action, CLIENTS, ENDPOINTS, NODES};
+use self::process::Process;
+use crate::action::{Action, CLIENTS, ENDPOINTS, INITIAL_ENDPOINTS, NODES};
+use crate::hooks::Hooks;
 use crate::manifests;
-use crate::node::Moment;
-use crate::oracle::Broken;
-use crate::parts::Parts;
+use crate::node::SimTime;
+use crate::oracle::Violation;
 
 const PORT: u16 = 80;
 
@@ -45,86 +44,86 @@ const LISTENER: SocketKey = SocketKey {
     port: PORT,
 };
 
-/// The cluster's first moment, in milliseconds since 1970.
-const BEGINNING_MS: u64 = 1_700_000_000_000;
+/// The simulation's start time, in Unix milliseconds.
+const START_TIME_MS: u64 = 1_700_000_000_000;
 
-/// From one turn of everything to the next.
-const TURN_MS: u64 = 40;
+/// The tick length.
+const TICK_MS: u64 = 40;
 
-/// A node that is silent for so long is down.
-const SILENCE_MS: u64 = 1_000;
+/// A dead node is marked down after this long.
+const FAILURE_TIMEOUT_MS: u64 = 1_000;
 
-/// A client that has been at its endpoint for so long has the pin that it needs.
+/// A client has its pin after this long on an endpoint.
 const SETTLING_MS: u64 = 1_000;
 
-/// A client is remembered for a minute after its last session, which is also how long a grace lasts: less a margin.
-const KEPT_MS: u64 = 55_000;
+/// The affinity timeout and the grace period, both one minute, minus a margin.
+const RETAINED_MS: u64 = 55_000;
 
-/// No node knows anything more of a client that stays away from it for so long.
-const FORGOTTEN_MS: u64 = 65_000;
+/// After this idle time, a client's affinity entry is certainly gone.
+const EXPIRED_MS: u64 = 65_000;
 
-/// What runs did.
+/// Statistics of a run.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
-pub struct Visits {
+pub struct AffinityStats {
     /// Sessions that reached an endpoint.
     pub served: u64,
-    /// Those that met another endpoint than before although theirs takes sessions, by the limit that allows it.
+    /// Sessions that moved off an available endpoint, by the documented exception that allows it.
     pub exceptions: BTreeMap<&'static str, u64>,
-    /// Clients that were held by a pin at some time.
+    /// The peak number of desired pins.
     pub pinned: u64,
 }
 
-struct Seat {
+struct Member {
     facts: NodeFacts,
     id: NodeId,
     starts: u64,
-    start: Option<Start>,
+    process: Option<Process>,
     /// Since when it has been dead.
     ended: u64,
 }
 
-/// Where a client was last.
+/// A client's last endpoint and node.
 #[derive(Clone, Copy, Debug)]
-struct Stay {
+struct Placement {
     endpoint: SocketAddr,
     holder: Holder,
-    /// Since when it has been there, and when it was last there.
+    /// The time of its first session there.
     since: u64,
     last: u64,
-    /// Until when another node may keep it to another endpoint.
+    /// Until when another node may have a conflicting affinity entry.
     divided: u64,
 }
 
 /// A time in which an endpoint took no new sessions.
 #[derive(Clone, Copy, Debug)]
-struct Away {
+struct Outage {
     since: u64,
     last: u64,
     is_over: bool,
 }
 
 struct World<'a> {
-    parts: &'a dyn Parts,
-    now: Moment,
+    hooks: &'a dyn Hooks,
+    now: SimTime,
     applied: Applied,
-    seats: Vec<Seat>,
+    members: Vec<Member>,
     term: Term,
     weights: BTreeMap<usize, u32>,
     drained: BTreeSet<usize>,
-    stays: BTreeMap<usize, Stay>,
-    /// Those of each endpoint, the last one last.
-    away: BTreeMap<SocketAddr, Vec<Away>>,
-    /// Starts of nodes that have ended, with when.
-    ends: Vec<(Holder, u64)>,
-    visits: Visits,
+    placements: BTreeMap<usize, Placement>,
+    /// Each endpoint's outages, oldest first.
+    outages: BTreeMap<SocketAddr, Vec<Outage>>,
+    /// Killed incarnations, with the time of the kill.
+    kills: Vec<(Holder, u64)>,
+    visits: AffinityStats,
 }
 
-/// Carries out those of the actions that there are here: what concerns clients, the set, drains, time, and nodes that end and start.
+/// Runs the actions, ignoring network faults, endpoint failures, stalls and leader changes.
 ///
 /// # Errors
-/// A client met another endpoint, and no limit allows it.
-pub fn run(actions: &[Action], parts: &dyn Parts) -> Result<Visits, Broken> {
-    let mut world = World::new(parts);
+/// If a client changed its endpoint without a documented exception.
+pub fn run(actions: &[Action], hooks: &dyn Hooks) -> Result<AffinityStats, Violation> {
+    let mut world = World::new(hooks);
     world.wait(SETTLING_MS);
     for action in actions {
         world.act(*action)?;
@@ -133,46 +132,46 @@ pub fn run(actions: &[Action], parts: &dyn Parts) -> Result<Visits, Broken> {
 }
 
 impl<'a> World<'a> {
-    fn new(parts: &'a dyn Parts) -> World<'a> {
+    fn new(hooks: &'a dyn Hooks) -> World<'a> {
         let mut world = World {
-            parts,
-            now: Moment {
+            hooks,
+            now: SimTime {
                 millis: 0,
                 origin: Instant::now(),
             },
             applied: Applied::default(),
-            seats: (0..NODES).map(Seat::new).collect(),
+            members: (0..NODES).map(Member::new).collect(),
             term: Term::new(1),
-            weights: (0..AT_FIRST).map(|endpoint| (endpoint, 1)).collect(),
+            weights: (0..INITIAL_ENDPOINTS).map(|endpoint| (endpoint, 1)).collect(),
             drained: BTreeSet::new(),
-            stays: BTreeMap::new(),
-            away: BTreeMap::new(),
-            ends: Vec::new(),
-            visits: Visits::default(),
+            placements: BTreeMap::new(),
+            outages: BTreeMap::new(),
+            kills: Vec::new(),
+            visits: AffinityStats::default(),
         };
-        world.found();
+        world.bootstrap();
         world
     }
 
-    fn found(&mut self) {
-        for command in manifests::founding(configuration().map(manifests::create), &self.weights) {
+    fn bootstrap(&mut self) {
+        for command in manifests::bootstrap_commands(configuration().map(manifests::create), &self.weights) {
             let outcome = self.commit(command);
             assert!(!matches!(outcome, Outcome::Refused(_)), "{outcome:?}");
         }
-        self.seats.iter_mut().for_each(Seat::begin);
+        self.members.iter_mut().for_each(Member::begin);
     }
 
-    fn act(&mut self, action: Action) -> Result<(), Broken> {
+    fn act(&mut self, action: Action) -> Result<(), Violation> {
         match action {
-            Action::Send { client, node } => self.visit(client, node)?,
+            Action::Send { client, node } => self.open_session(client, node)?,
             Action::SendAll => {
                 for client in 0..CLIENTS {
-                    self.visit(client, client)?;
+                    self.open_session(client, client)?;
                 }
             }
             Action::Reroute { shift } => {
                 for client in 0..CLIENTS {
-                    self.visit(client, client + shift)?;
+                    self.open_session(client, client + shift)?;
                 }
             }
             Action::DrainAndClose { endpoint } => self.drain(endpoint, true),
@@ -187,82 +186,82 @@ impl<'a> World<'a> {
             }
             Action::Drain { endpoint, begins } => self.drain(endpoint, begins),
             Action::Kill { node } => {
-                let seat = &mut self.seats[node];
-                if let Some(start) = seat.start.take() {
-                    seat.ended = self.now.millis;
-                    self.ends.push((start.holder, self.now.millis));
+                let member = &mut self.members[node];
+                if let Some(process) = member.process.take() {
+                    member.ended = self.now.millis;
+                    self.kills.push((process.holder, self.now.millis));
                 }
             }
-            Action::Start { node, .. } => self.seats[node].begin(),
+            Action::Start { node, .. } => self.members[node].begin(),
             Action::Wait { millis } => self.wait(millis),
-            // All nodes reach one another and every endpoint, and none stands still.
+            // This simulation has no network faults or stalls.
             Action::Answer { .. }
             | Action::Reach { .. }
             | Action::Connect { .. }
             | Action::Stall { .. }
             | Action::Lead { .. } => {}
         }
-        // One that leaves and comes back at once has been away all the same.
-        self.note_away();
+        // Record outages that last less than a tick too.
+        self.record_outages();
         Ok(())
     }
 
     fn wait(&mut self, millis: u64) {
         let end = self.now.millis + millis;
         while self.now.millis < end {
-            self.now.millis = (self.now.millis + TURN_MS).min(end);
-            self.turn();
+            self.now.millis = (self.now.millis + TICK_MS).min(end);
+            self.tick();
         }
     }
 
-    fn turn(&mut self) {
+    fn tick(&mut self) {
         let now = self.now;
         for node in 0..NODES {
-            let seat = &mut self.seats[node];
-            let Some(start) = &mut seat.start else { continue };
-            let Holder { node: id, incarnation } = start.holder;
-            let said = start.turn(&self.applied, now, self.parts);
+            let member = &mut self.members[node];
+            let Some(process) = &mut member.process else { continue };
+            let Holder { node: id, incarnation } = process.holder;
+            let pin_command = process.tick(&self.applied, now, self.hooks);
             let record = self.applied.state.node(id);
             let is_known = record.is_some_and(|record| record.live && record.incarnation == Some(incarnation));
             let arrival = (!is_known).then(|| Command::NodeUp {
                 node: id,
                 incarnation,
-                facts: seat.facts.clone(),
+                facts: member.facts.clone(),
             });
             arrival.into_iter().for_each(|command| drop(self.commit(command)));
-            if let Some(command) = said {
+            if let Some(command) = pin_command {
                 let answer = match self.commit(command) {
                     Outcome::Refused(_) => Answer::Refused,
                     _ => Answer::Committed {
                         index: self.applied.index,
                     },
                 };
-                if let Some(start) = &mut self.seats[node].start {
-                    start.answer(answer, now);
+                if let Some(process) = &mut self.members[node].process {
+                    process.answer(answer, now);
                 }
             }
         }
         self.lead();
-        self.note_away();
-        let needed = self.seats.iter().filter_map(|seat| seat.start.as_ref());
-        let needed: usize = needed.map(|start| start.figures()[1]).sum();
+        self.record_outages();
+        let needed = self.members.iter().filter_map(|member| member.process.as_ref());
+        let needed: usize = needed.map(|process| process.counts()[1]).sum();
         self.visits.pinned = self.visits.pinned.max(needed as u64);
     }
 
-    fn note_away(&mut self) {
+    fn record_outages(&mut self) {
         let now = self.now.millis;
-        let begun = Away {
+        let begun = Outage {
             since: now,
             last: now,
             is_over: false,
         };
         for endpoint in 0..ENDPOINTS {
-            let takes = self.takes(endpoint);
-            let times = self.away.entry(manifests::endpoint(endpoint)).or_default();
-            match times.last_mut().filter(|away| !away.is_over) {
-                Some(away) if takes => away.is_over = true,
-                Some(away) => away.last = now,
-                None if takes => {}
+            let accepts_sessions = self.accepts_sessions(endpoint);
+            let times = self.outages.entry(manifests::endpoint(endpoint)).or_default();
+            match times.last_mut().filter(|outage| !outage.is_over) {
+                Some(outage) if accepts_sessions => outage.is_over = true,
+                Some(outage) => outage.last = now,
+                None if accepts_sessions => {}
                 None => times.push(begun),
             }
         }
@@ -270,23 +269,26 @@ impl<'a> World<'a> {
 
     fn lead(&mut self) {
         let (now, state) = (self.now, Arc::clone(&self.applied.state));
-        let silent = self.seats.iter().filter(|seat| seat.start.is_none());
-        let silent = silent.filter(|seat| seat.ended + SILENCE_MS <= now.millis);
+        let silent = self.members.iter().filter(|member| member.process.is_none());
+        let silent = silent.filter(|member| member.ended + FAILURE_TIMEOUT_MS <= now.millis);
         let mut commands: Vec<Command> = silent
-            .filter_map(|seat| {
-                let record = state.node(seat.id).filter(|record| record.live)?;
+            .filter_map(|member| {
+                let record = state.node(member.id).filter(|record| record.live)?;
                 Some(Command::NodeDown {
-                    node: seat.id,
+                    node: member.id,
                     incarnation: record.incarnation?,
                 })
             })
             .collect();
         commands.extend(self.term.lost(&state, now.instant()));
-        commands.extend(self.parts.expiry(expiry(&state, UnixMillis(BEGINNING_MS + now.millis))));
+        commands.extend(
+            self.hooks
+                .expiry(expiry(&state, UnixMillis(START_TIME_MS + now.millis))),
+        );
         commands.into_iter().for_each(|command| drop(self.commit(command)));
     }
 
-    fn takes(&self, endpoint: usize) -> bool {
+    fn accepts_sessions(&self, endpoint: usize) -> bool {
         self.weights.contains_key(&endpoint) && !self.drained.contains(&endpoint)
     }
 
@@ -313,32 +315,32 @@ impl<'a> World<'a> {
         }
     }
 
-    /// A client comes to a node, or to the next one that runs.
-    fn visit(&mut self, client: usize, node: usize) -> Result<(), Broken> {
+    /// Opens a client session on a node, or on the next running one.
+    fn open_session(&mut self, client: usize, node: usize) -> Result<(), Violation> {
         let now = self.now;
         let next = (node..node + NODES).map(|node| node % NODES);
-        let mut next = next.filter(|node| self.seats[*node].start.is_some());
-        let Some(start) = next.next().and_then(|node| self.seats[node].start.as_mut()) else {
+        let mut next = next.filter(|node| self.members[*node].process.is_some());
+        let Some(process) = next.next().and_then(|node| self.members[node].process.as_mut()) else {
             return Ok(());
         };
-        let holder = start.holder;
-        let Some(endpoint) = start.visit(client, now.micros()) else {
+        let holder = process.holder;
+        let Some(endpoint) = process.open_session(client, now.micros()) else {
             return Ok(());
         };
         self.visits.served += 1;
-        let before = self.stays.get(&client).copied();
-        // Where the endpoint has been away since, or the client for too long, nothing that was settled there counts.
+        let before = self.placements.get(&client).copied();
+        // An endpoint outage or a long idle time voids the previous placement.
         let before = before.filter(|before| {
-            let mut away = self.times_away(before.endpoint);
-            away.all(|away| away.last < before.last)
+            let mut outage = self.outages_of(before.endpoint);
+            outage.all(|outage| outage.last < before.last)
         });
         let stayed = before.filter(|before| before.endpoint == endpoint && before.holder == holder);
-        let stayed = stayed.filter(|before| now.millis < before.last + KEPT_MS);
+        let stayed = stayed.filter(|before| now.millis < before.last + RETAINED_MS);
         let since = stayed.map_or(now.millis, |before| before.since);
         let last = now.millis;
-        self.stays.insert(
+        self.placements.insert(
             client,
-            Stay {
+            Placement {
                 endpoint,
                 holder,
                 since,
@@ -349,30 +351,30 @@ impl<'a> World<'a> {
         let Some(before) = before.filter(|before| before.endpoint != endpoint) else {
             return Ok(());
         };
-        if let Some(excuse) = self.excuse(&before, endpoint) {
-            *self.visits.exceptions.entry(excuse).or_default() += 1;
-            if let Some(stay) = self.stays.get_mut(&client) {
-                stay.divided = last + FORGOTTEN_MS;
+        if let Some(exception) = self.exception(&before, endpoint) {
+            *self.visits.exceptions.entry(exception).or_default() += 1;
+            if let Some(placement) = self.placements.get_mut(&client) {
+                placement.divided = last + EXPIRED_MS;
             }
             return Ok(());
         }
-        Err(Broken {
+        Err(Violation {
             oracle: "affinity",
-            found: format!("client {client} came to {endpoint} through {holder:?}; it was {before:?}"),
+            found: format!("client {client} moved to {endpoint} through {holder:?}; it was {before:?}"),
             millis: now.millis,
         })
     }
 
-    /// The limit that allows a client to come to `next`.
-    fn excuse(&self, before: &Stay, next: SocketAddr) -> Option<&'static str> {
-        let ended = self.ends.iter().find(|(holder, _)| *holder == before.holder);
+    /// The exception that allows a client to move to `next`.
+    fn exception(&self, before: &Placement, next: SocketAddr) -> Option<&'static str> {
+        let ended = self.kills.iter().find(|(holder, _)| *holder == before.holder);
         let lost = ended.map(|(_, lost)| *lost);
         let is_later = |end: &(Holder, u64)| end.0 != before.holder && lost.is_some_and(|lost| end.1 >= lost);
-        if self.now.millis >= before.last + KEPT_MS {
+        if self.now.millis >= before.last + RETAINED_MS {
             Some("silent")
         } else if lost.unwrap_or(self.now.millis) < before.since + SETTLING_MS {
             Some("hurried")
-        } else if self.ends.iter().any(is_later) {
+        } else if self.kills.iter().any(is_later) {
             Some("overlapping")
         } else if self.now.millis < before.divided || self.was_missed(before, next) {
             Some("divided")
@@ -381,41 +383,41 @@ impl<'a> World<'a> {
         }
     }
 
-    /// Whether a client left an endpoint that was away for moments only, so that a node may not have looked at its entries.
-    fn was_missed(&self, before: &Stay, endpoint: SocketAddr) -> bool {
-        self.times_away(endpoint).any(|away| {
-            let moments = away.since..away.last + SETTLING_MS;
-            away.last < away.since + SETTLING_MS && moments.contains(&before.since)
+    /// Whether a client moved during an outage so short that a node may not have scanned its entries.
+    fn was_missed(&self, before: &Placement, endpoint: SocketAddr) -> bool {
+        self.outages_of(endpoint).any(|outage| {
+            let moments = outage.since..outage.last + SETTLING_MS;
+            outage.last < outage.since + SETTLING_MS && moments.contains(&before.since)
         })
     }
 
-    fn times_away(&self, endpoint: SocketAddr) -> impl Iterator<Item = &Away> {
-        self.away.get(&endpoint).into_iter().flatten()
+    fn outages_of(&self, endpoint: SocketAddr) -> impl Iterator<Item = &Outage> {
+        self.outages.get(&endpoint).into_iter().flatten()
     }
 
     fn commit(&mut self, command: Command) -> Outcome {
-        let time = UnixMillis(BEGINNING_MS + self.now.millis);
+        let time = UnixMillis(START_TIME_MS + self.now.millis);
         self.applied.index += 1;
         Arc::make_mut(&mut self.applied.state).apply(Proposal { time, command })
     }
 }
 
-impl Seat {
-    fn new(number: usize) -> Seat {
-        Seat {
+impl Member {
+    fn new(number: usize) -> Member {
+        Member {
             facts: manifests::facts(number),
             id: NodeId(number as u64 + 1),
             starts: 0,
-            start: None,
+            process: None,
             ended: 0,
         }
     }
 
     /// Starts the node if it is dead.
     fn begin(&mut self) {
-        if self.start.is_none() {
+        if self.process.is_none() {
             self.starts += 1;
-            self.start = Some(Start::new(Holder {
+            self.process = Some(Process::new(Holder {
                 node: self.id,
                 incarnation: Incarnation(self.starts),
             }));
@@ -423,7 +425,7 @@ impl Seat {
     }
 }
 
-/// A listener, its route, and the policy that keeps clients to their endpoint.
+/// A listener, its route, and a policy with ClientIP affinity.
 fn configuration() -> [serde_json::Value; 3] {
     let gateway = json!({
         "kind": "Gateway",

@@ -23,11 +23,11 @@ fn violations(control: Control) -> impl Iterator<Item = Violation> {
 }
 
 #[test]
-fn addresses_that_outlive_their_process_are_found_as_two_owners() {
+fn missing_lease_is_detected_as_two_owners() {
     assert!(violations(Control::NoLease).any(|found| matches!(found, Violation::TwoOwners(..))));
 }
 
 #[test]
-fn a_survivor_that_takes_nothing_is_found_as_no_owner() {
+fn missing_witness_is_detected_as_no_owner() {
     assert!(violations(Control::NoWitness).any(|found| matches!(found, Violation::NoOwner(_))));
 }

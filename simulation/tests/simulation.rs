@@ -1,5 +1,4 @@
-//! Promise: in clusters made of the pure cores no seed breaks an invariant, what once broke one does not any more, and each
-//! oracle finds out a node with a faulty part.
+//! No seed or saved regression violates an invariant of the pure cores, and each oracle detects a mutant.
 //!
 //! `GUIDEWAY_SOAK` runs many more seeds.
 
@@ -9,12 +8,12 @@ use std::path::Path;
 use std::thread;
 
 use guideway_simulation::action::Action;
+use guideway_simulation::hooks::Product;
 use guideway_simulation::mutants::MUTANTS;
 use guideway_simulation::oracle::ORACLES;
-use guideway_simulation::parts::Product;
 use guideway_simulation::seeds;
 
-/// Seeds that a mutant has to be found out.
+/// Each mutant must be detected within this many seeds.
 const CONTROL_SEEDS: u64 = 60;
 
 #[test]
@@ -24,13 +23,13 @@ fn no_seed_breaks_an_invariant() {
     } else {
         (2, 120)
     };
-    let parts: Vec<Range<u64>> = (0..threads).map(|part| part * each..(part + 1) * each).collect();
+    let ranges: Vec<Range<u64>> = (0..threads).map(|part| part * each..(part + 1) * each).collect();
     thread::scope(|scope| {
-        for seeds in parts {
+        for seeds in ranges {
             scope.spawn(move || {
                 let (total, failure) = seeds::run_all(seeds, &Product);
                 assert!(failure.is_none(), "{}", describe(failure.as_ref()));
-                // A run that changed and lost nothing would prove nothing.
+                // Guard against vacuous runs without table changes or traffic.
                 assert!(
                     total.all.generations > total.seeds && total.all.datagrams > 100 * total.seeds,
                     "{total:?}"
@@ -41,22 +40,22 @@ fn no_seed_breaks_an_invariant() {
 }
 
 #[test]
-fn what_broke_once_holds() {
-    for (path, actions) in kept_in("regressions") {
-        let broken = seeds::run_both(&actions, &Product).err();
-        assert_eq!(broken, None, "{path}");
+fn saved_regressions_pass() {
+    for (path, actions) in load_runs("regressions") {
+        let violation = seeds::run_both(&actions, &Product).err();
+        assert_eq!(violation, None, "{path}");
     }
 }
 
 #[test]
-fn every_faulty_part_is_found_out() {
+fn every_mutant_is_detected() {
     thread::scope(|scope| {
         for half in MUTANTS.chunks(MUTANTS.len().div_ceil(2)) {
             scope.spawn(move || {
                 for mutant in half {
-                    let found = seeds::found_by(0..CONTROL_SEEDS, mutant.parts, mutant.found_by);
-                    let missed = mutant.found_by.iter().find(|oracle| !found.contains_key(*oracle));
-                    assert_eq!(missed, None, "{} was found out by {found:?} only", mutant.name);
+                    let found = seeds::detected_by(0..CONTROL_SEEDS, mutant.hooks, mutant.detected_by);
+                    let missed = mutant.detected_by.iter().find(|oracle| !found.contains_key(*oracle));
+                    assert_eq!(missed, None, "{} was detected only by {found:?}", mutant.name);
                 }
             });
         }
@@ -64,15 +63,15 @@ fn every_faulty_part_is_found_out() {
 }
 
 #[test]
-fn every_oracle_has_a_mutant_to_find_out() {
-    let controlled: BTreeSet<&str> = MUTANTS.iter().flat_map(|mutant| mutant.found_by).copied().collect();
+fn every_oracle_has_a_mutant() {
+    let controlled: BTreeSet<&str> = MUTANTS.iter().flat_map(|mutant| mutant.detected_by).copied().collect();
     assert_eq!(controlled, ORACLES.into_iter().collect());
 }
 
-fn kept_in(folder: &str) -> Vec<(String, Vec<Action>)> {
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join(folder);
-    let files = std::fs::read_dir(&folder).expect("a folder of this crate");
-    let kept = files.map(|file| {
+fn load_runs(directory: &str) -> Vec<(String, Vec<Action>)> {
+    let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join(directory);
+    let files = std::fs::read_dir(&directory).expect("a readable directory");
+    let runs = files.map(|file| {
         let path = file.expect("an entry").path();
         let text = std::fs::read_to_string(&path).expect("text");
         (
@@ -80,12 +79,12 @@ fn kept_in(folder: &str) -> Vec<(String, Vec<Action>)> {
             serde_json::from_str(&text).expect("actions"),
         )
     });
-    kept.collect()
+    runs.collect()
 }
 
 fn describe(failure: Option<&seeds::Failure>) -> String {
     failure.map_or_else(String::new, |failure| {
         let actions = serde_json::to_string(&failure.actions).expect("JSON");
-        format!("seed {}: {:?}\n{actions}", failure.seed, failure.broken)
+        format!("seed {}: {:?}\n{actions}", failure.seed, failure.violation)
     })
 }

@@ -1,30 +1,30 @@
-//! Promise: a client with ClientIP affinity meets its endpoint again while that takes new sessions, whatever is changed and whichever
-//! node is lost; and where pins or graces are missing, that is found out.
+//! A client with ClientIP affinity keeps its endpoint through any change or node loss, as long as the endpoint accepts
+//! new sessions. Missing pins or grace tables are detected.
 
+use guideway_simulation::hooks::{Hooks, Product};
 use guideway_simulation::mutants::MUTANTS;
-use guideway_simulation::parts::{Parts, Product};
-use guideway_simulation::sticky::{Visits, run};
-use guideway_simulation::{Broken, draw};
+use guideway_simulation::sticky::{AffinityStats, run};
+use guideway_simulation::{Violation, draw};
 
-/// Actions of a run.
+/// The number of random actions per run.
 const LENGTH: usize = 60;
 
 const SEEDS: u64 = 100;
 
-fn run_seed(seed: u64, parts: &dyn Parts) -> Result<Visits, Broken> {
-    run(&draw(seed, LENGTH), parts)
+fn run_seed(seed: u64, hooks: &dyn Hooks) -> Result<AffinityStats, Violation> {
+    run(&draw(seed, LENGTH), hooks)
 }
 
 #[test]
-fn no_seed_moves_a_client_whose_endpoint_is_there() {
+fn clients_keep_their_available_endpoint() {
     let (mut served, mut excused, mut pinned) = (0, 0, 0);
     for seed in 0..SEEDS {
-        let visits = run_seed(seed, &Product).unwrap_or_else(|broken| panic!("seed {seed}: {broken:?}"));
+        let visits = run_seed(seed, &Product).unwrap_or_else(|violation| panic!("seed {seed}: {violation:?}"));
         served += visits.served;
         excused += visits.exceptions.values().sum::<u64>();
         pinned += visits.pinned;
     }
-    // A run in which nobody comes, or nothing holds anybody, would prove nothing.
+    // Guard against vacuous runs without sessions or pins.
     assert!(
         served > 50 * SEEDS && pinned > SEEDS,
         "{served} served, {pinned} pinned"
@@ -33,10 +33,10 @@ fn no_seed_moves_a_client_whose_endpoint_is_there() {
 }
 
 #[test]
-fn missing_pins_and_graces_are_found_out() {
+fn missing_pins_and_graces_are_detected() {
     for name in ["pins-off", "grace-off"] {
         let mutant = MUTANTS.iter().find(|mutant| mutant.name == name).expect("a mutant");
-        let found = (0..SEEDS).any(|seed| run_seed(seed, mutant.parts).is_err());
+        let found = (0..SEEDS).any(|seed| run_seed(seed, mutant.hooks).is_err());
         assert!(found, "{name}");
     }
 }

@@ -1,5 +1,5 @@
-//! When tables change, a node that knows nothing of a flow would still send it to its endpoint: by a pin, by a grace, or because
-//! the tables agree. So it does not matter which node is lost next.
+//! When tables change, a node that has never seen a flow would still select its endpoint: by a pin, by a grace table,
+//! or because the tables agree. So any node may be lost next.
 //!
 //! Source: docs/sessions.md.
 
@@ -7,24 +7,24 @@ use guideway_maglev::TableSize;
 use guideway_model::plan::{KeyKind, Standing, compile_with};
 
 use super::flows::Flows;
-use super::{Broken, holds};
+use super::{Violation, fail_if};
 use crate::cluster::Cluster;
 use crate::manifests::{self, LISTENER};
 
-pub(super) fn check(cluster: &Cluster<'_>, flows: &Flows) -> Result<(), Broken> {
-    let state = &cluster.agreed.state;
+pub(super) fn check(cluster: &Cluster<'_>, flows: &Flows) -> Result<(), Violation> {
+    let state = &cluster.committed.state;
     let plan = compile_with(state, cluster.newest_plan(), TableSize::SMALLEST);
     let routes = plan.listeners.iter().flat_map(|listener| listener.service.routes());
     let Some(pool) = routes.map(|route| &route.pool).next() else {
         return Ok(());
     };
-    for (client, stay) in &flows.stays {
-        if flows.left(stay) || flows.excuse(cluster, stay).is_some() {
+    for (client, placement) in &flows.placements {
+        if flows.endpoint_was_unavailable(placement) || flows.exception(cluster, placement).is_some() {
             continue;
         }
-        let entry = pool.entry(stay.endpoint);
+        let entry = pool.entry(placement.endpoint);
         let is_draining = entry.and_then(|entry| pool.standing(entry)) == Some(Standing::Draining);
-        if is_draining && !flows.drains(stay.endpoint) {
+        if is_draining && !flows.drains(placement.endpoint) {
             continue;
         }
         let key = pool.flow_key(LISTENER, manifests::client(*client));
@@ -33,11 +33,11 @@ pub(super) fn check(cluster: &Cluster<'_>, flows: &Flows) -> Result<(), Broken> 
         let found = match choice {
             Ok(choice) if Some(choice.entry) == entry => None,
             Ok(_) | Err(_) => Some(format!(
-                "with generation {} client {client} would come to {choice:?} (pin {pinned:?}); it was {stay:?}",
+                "with generation {} client {client} would select {choice:?} (pin {pinned:?}); it was {placement:?}",
                 plan.generation
             )),
         };
-        holds(cluster, "activation", found)?;
+        fail_if(cluster, "activation", found)?;
     }
     Ok(())
 }

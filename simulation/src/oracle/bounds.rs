@@ -1,5 +1,5 @@
-//! Every table is bounded by what it is about: a node needs no more pins than it has flows, holds no more than it needs as soon
-//! as it could say so, and no more graces are kept than there may be.
+//! State is bounded: a node needs at most one pin per flow and releases surplus pins once it can, and grace periods
+//! stay within their limit.
 //!
 //! Source: docs/sessions.md.
 
@@ -8,42 +8,46 @@ use std::collections::BTreeMap;
 use guideway_model::State;
 use guideway_model::pin::Holder;
 
-use super::{Broken, holds};
+use super::{Violation, fail_if};
 use crate::action::CLIENTS;
 use crate::cluster::Cluster;
 
-/// A node that can speak has told what it needs after so long, in milliseconds.
-const TOLD_MS: u64 = 3_000;
+/// The time within which a connected node must release surplus pins.
+const REPORT_DELAY_MS: u64 = 3_000;
 
-/// What each start of a node has needed, and since when.
+/// Each incarnation's desired pin count, and when it last changed.
 #[derive(Default)]
 pub(super) struct Bounds(BTreeMap<Holder, (usize, u64)>);
 
 impl Bounds {
-    pub(super) fn check(&mut self, cluster: &Cluster<'_>) -> Result<(), Broken> {
+    pub(super) fn check(&mut self, cluster: &Cluster<'_>) -> Result<(), Violation> {
         let now = cluster.now.millis;
-        let state = &cluster.agreed.state;
+        let state = &cluster.committed.state;
         let graces = state.graces().count();
         let found = (graces > State::GRACES).then(|| format!("{graces} graces"));
-        holds(cluster, "bounds", found)?;
-        for seat in &cluster.seats {
-            let Some(process) = &seat.process else { continue };
-            let [flows, needed] = process.flows.figures();
-            let found = (flows > CLIENTS || needed > flows)
-                .then(|| format!("{} needs {needed} pins for {flows} flows of {CLIENTS} clients", seat.id));
-            holds(cluster, "bounds", found)?;
+        fail_if(cluster, "bounds", found)?;
+        for member in &cluster.members {
+            let Some(process) = &member.process else { continue };
+            let [flows, needed] = process.flows.counts();
+            let found = (flows > CLIENTS || needed > flows).then(|| {
+                format!(
+                    "{} needs {needed} pins for {flows} flows of {CLIENTS} clients",
+                    member.id
+                )
+            });
+            fail_if(cluster, "bounds", found)?;
             let noted = self.0.entry(process.holder).or_insert((needed, now));
-            let calm = seat
-                .calm_since
-                .zip(cluster.led_since())
-                .map(|(calm, led)| calm.max(led));
-            match calm {
-                Some(calm) if noted.0 == needed => {
+            let stable = member
+                .stable_since
+                .zip(cluster.leader_since())
+                .map(|(stable, led)| stable.max(led));
+            match stable {
+                Some(stable) if noted.0 == needed => {
                     let held = state.pins().holds_by(process.holder);
-                    let is_told = now >= noted.1.max(calm) + TOLD_MS;
-                    let found =
-                        (is_told && held > needed).then(|| format!("{} holds {held} pins and needs {needed}", seat.id));
-                    holds(cluster, "bounds", found)?;
+                    let is_overdue = now >= noted.1.max(stable) + REPORT_DELAY_MS;
+                    let found = (is_overdue && held > needed)
+                        .then(|| format!("{} holds {held} pins and needs {needed}", member.id));
+                    fail_if(cluster, "bounds", found)?;
                 }
                 Some(_) | None => *noted = (needed, now),
             }

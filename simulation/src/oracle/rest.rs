@@ -1,15 +1,15 @@
-//! Nothing is left when nothing is left to do: without flows there are no pins, no graces and nothing prepared.
+//! A quiescent cluster has no flows, pins, grace periods or prepared generation.
 //!
 //! Source: docs/sessions.md.
 
-use super::{Broken, holds};
+use super::{Violation, fail_if};
 use crate::cluster::Cluster;
 
-pub(super) fn check(cluster: &Cluster<'_>) -> Result<(), Broken> {
-    let state = &cluster.agreed.state;
-    let flows = cluster.seats.iter().filter_map(|seat| seat.process.as_ref());
-    let flows: usize = flows.map(|process| process.flows.figures().iter().sum::<usize>()).sum();
-    let figures = [
+pub(super) fn check(cluster: &Cluster<'_>) -> Result<(), Violation> {
+    let state = &cluster.committed.state;
+    let flows = cluster.members.iter().filter_map(|member| member.process.as_ref());
+    let flows: usize = flows.map(|process| process.flows.counts().iter().sum::<usize>()).sum();
+    let counts = [
         ("flows or needs", flows),
         ("holds", state.pins().holds()),
         ("graces", state.graces().count()),
@@ -22,12 +22,12 @@ pub(super) fn check(cluster: &Cluster<'_>) -> Result<(), Broken> {
             state.nodes().filter(|(_, record)| !record.live).count(),
         ),
     ];
-    let left: Vec<String> = figures
+    let left: Vec<String> = counts
         .iter()
         .filter(|(_, count)| *count > 0)
         .map(|(what, count)| format!("{count} {what}"))
         .collect();
-    holds(
+    fail_if(
         cluster,
         "rest",
         (!left.is_empty()).then(|| format!("left at rest: {}", left.join(", "))),

@@ -91,7 +91,7 @@ impl Network {
                 address,
                 announce: Announce::Layer2,
                 interface: None,
-                order: (0..count).map(|place| id((first + place) % count)).collect(),
+                order: (0..count).map(|index| id((first + index) % count)).collect(),
                 impaired: Vec::new(),
                 owner: None,
                 epoch: 0,

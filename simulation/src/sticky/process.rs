@@ -1,4 +1,4 @@
-//! One start of a node that keeps clients to endpoints: its tables, its affinity entries and its pins.
+//! One node incarnation in the affinity simulation: its tables, affinity entries and pins.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -15,37 +15,37 @@ use guideway_model::state::Applied;
 use guideway_model::{Command, Plan};
 
 use super::LISTENER;
+use crate::hooks::Hooks;
 use crate::manifests;
-use crate::node::Moment;
-use crate::parts::Parts;
+use crate::node::SimTime;
 
-/// More entries than there are clients.
-const ROOM: usize = 1_000;
+/// The affinity table's capacity, which exceeds the number of clients.
+const CAPACITY: usize = 1_000;
 
-/// Entries looked at in one turn after a change of plan.
-const WALK: u32 = 5;
+/// Entries to scan per tick after a plan change.
+const SCAN_BATCH: u32 = 5;
 
-pub(super) struct Start {
+pub(super) struct Process {
     pub(super) holder: Holder,
-    /// The index that its plan is of.
+    /// The log index of its plan.
     index: Option<u64>,
-    /// What the next plan is compiled from.
+    /// The previous plan, for incremental compilation.
     compiled: Option<Plan>,
     plan: Option<Plan>,
     pools: Pools,
-    /// For choices; and those that the core has seen.
+    /// The pins for endpoint selection. `seen` has those that the reconciler last saw.
     pins: Pins,
     seen: Pins,
     entries: Affinities,
     needs: Needs,
-    /// Which entry is looked at next after a change of plan.
+    /// The scan cursor after a plan change.
     walk: Option<u32>,
     core: Reconciler,
 }
 
-impl Start {
-    pub(super) fn new(holder: Holder) -> Start {
-        Start {
+impl Process {
+    pub(super) fn new(holder: Holder) -> Process {
+        Process {
             holder,
             index: None,
             compiled: None,
@@ -53,48 +53,48 @@ impl Start {
             pools: Pools::new(),
             pins: Pins::default(),
             seen: Pins::default(),
-            entries: Affinities::new(ROOM),
+            entries: Affinities::new(CAPACITY),
             needs: Needs::default(),
             walk: None,
             core: Reconciler::new(holder),
         }
     }
 
-    /// One round of everything that it does beside serving; gives what it has to say of its pins.
-    pub(super) fn turn(&mut self, applied: &Applied, now: Moment, parts: &dyn Parts) -> Option<Command> {
-        self.follow(applied, parts);
-        self.entries.expire(now.micros(), ROOM);
+    /// Runs one tick of the control plane, and returns the pin command to propose.
+    pub(super) fn tick(&mut self, applied: &Applied, now: SimTime, hooks: &dyn Hooks) -> Option<Command> {
+        self.follow(applied, hooks);
+        self.entries.expire(now.micros(), CAPACITY);
         let pins = &self.pins;
         let disputes = |key: &PinKey, endpoint| pins.is_disputed(key, endpoint);
         self.entries.prove(now.micros(), &self.pools, &disputes);
-        if let Some(place) = self.walk {
-            self.walk = self.entries.walk(place, WALK, &self.pools, &disputes);
+        if let Some(slot) = self.walk {
+            self.walk = self.entries.walk(slot, SCAN_BATCH, &self.pools, &disputes);
         }
-        self.pass_on();
+        self.flush_pin_changes();
         let view = View::of(applied, &self.seen, self.holder);
         self.seen = applied.state.pins().clone();
         self.core.handle_view(view, now.instant());
         let mut changes = Vec::new();
         self.needs.take_changes(usize::MAX, &mut changes);
-        self.core.handle_needs(parts.needs(changes), now.instant());
+        self.core.handle_needs(hooks.needs(changes), now.instant());
         if let Some(plan) = self.plan.as_ref().filter(|_| self.walk.is_none()) {
             self.core.handle_walked(plan.prepared.unwrap_or(plan.generation));
         }
         self.core.next_command(now.instant())
     }
 
-    /// What became of what it has said.
-    pub(super) fn answer(&mut self, answer: Answer, now: Moment) {
+    /// Delivers the result of its pin proposal.
+    pub(super) fn answer(&mut self, answer: Answer, now: SimTime) {
         self.core.handle_answer(answer, now.instant());
     }
 
-    /// A client opens a session, which is over at once; gives its endpoint.
-    pub(super) fn visit(&mut self, client: usize, now: Micros) -> Option<SocketAddr> {
+    /// Opens and immediately closes a client session. Returns its endpoint.
+    pub(super) fn open_session(&mut self, client: usize, now: Micros) -> Option<SocketAddr> {
         let pool = Arc::clone(self.pools.values().next()?);
         let flow = pool.flow_key(LISTENER, manifests::client(client));
         let hash = flow.hash(self.plan.as_ref()?.seed);
         let key = pool.pin_key(flow);
-        let asker = Asker {
+        let request = Asker {
             pool: &pool,
             key,
             hash,
@@ -103,30 +103,30 @@ impl Start {
         };
         let taken = self
             .entries
-            .take(asker, now, &|key, endpoint| self.pins.is_disputed(key, endpoint))
+            .take(request, now, &|key, endpoint| self.pins.is_disputed(key, endpoint))
             .ok()?;
         let endpoint = selection::address(&pool, taken.choice.entry)?;
-        if let Some(place) = taken.place {
-            self.entries.settle(place, endpoint, false, now);
-            self.entries.release(place, now);
+        if let Some(slot) = taken.place {
+            self.entries.settle(slot, endpoint, false, now);
+            self.entries.release(slot, now);
         }
-        self.pass_on();
+        self.flush_pin_changes();
         Some(endpoint)
     }
 
-    /// Entries, and pins that they need.
-    pub(super) fn figures(&self) -> [usize; 2] {
+    /// The number of affinity entries and of desired pins.
+    pub(super) fn counts(&self) -> [usize; 2] {
         [self.entries.len(), self.needs.len()]
     }
 
-    fn follow(&mut self, applied: &Applied, parts: &dyn Parts) {
+    fn follow(&mut self, applied: &Applied, hooks: &dyn Hooks) {
         if self.index == Some(applied.index) {
             return;
         }
         self.index = Some(applied.index);
         self.pins = applied.state.pins().clone();
         let compiled = compile_with(&applied.state, self.compiled.as_ref(), TableSize::SMALLEST);
-        let plan = parts.serve(self.holder.node, compiled.clone());
+        let plan = hooks.serve(self.holder.node, compiled.clone());
         self.compiled = Some(compiled);
         if self.plan.as_ref() != Some(&plan) {
             self.pools = pools(&plan);
@@ -135,7 +135,7 @@ impl Start {
         }
     }
 
-    fn pass_on(&mut self) {
+    fn flush_pin_changes(&mut self) {
         for change in self.entries.moves.drain(..) {
             self.needs.change(change);
         }
