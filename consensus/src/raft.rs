@@ -1,12 +1,16 @@
 //! Runs Raft: proposals, reads, the state machine and its supervision.
 
+mod applied;
+pub(crate) mod context;
 pub(crate) mod disk_space;
+pub(crate) mod group;
+pub(crate) mod instance;
+pub(crate) mod leadership;
 pub(crate) mod messages;
-mod node_names;
 pub(crate) mod propose;
 pub(crate) mod quorum;
 pub(crate) mod read;
-pub(crate) mod shared;
+pub(crate) mod rebuild;
 pub(crate) mod state_machine;
 pub(crate) mod status;
 #[cfg(test)]

@@ -4,4 +4,5 @@ pub(crate) mod clock;
 pub(crate) mod metrics;
 pub(crate) mod raft_clock;
 pub(crate) mod raft_types;
+pub(crate) mod shutdown;
 pub(crate) mod tasks;

@@ -1,5 +1,6 @@
 //! One running node of the cluster.
 
+mod admin;
 mod handler;
 pub(crate) mod handover;
 pub(crate) mod join_tokens;
@@ -9,7 +10,6 @@ pub(crate) mod rpc;
 
 use std::net::SocketAddr;
 use std::os::fd::OwnedFd;
-use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
@@ -22,24 +22,32 @@ use guideway_model::state::Applied;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 
+use crate::backup::recover::Recovery;
 use crate::config::Config;
 use crate::config::error::StartError;
 use crate::identity::credentials::{Credentials, CredentialsError, directory};
 use crate::identity::file::{self, Identity};
+use crate::membership;
 use crate::membership::finalize::{FinalizeError, Finalized};
-use crate::membership::renewal::RotateError;
-use crate::membership::{MembershipError, TransferError};
-use crate::membership::{finalize, key_rotation, leader, refresh, registration, renewal};
-use crate::raft::propose::Handover;
-use crate::raft::propose::{Committed, ProposeError};
+use crate::membership::key_rotation::ClusterKeyRotator;
+use crate::membership::renewal::{NodeKeyRotator, RotateError};
+use crate::membership::{MembershipError, finalize, key_rotation, leader, refresh, registration, renewal};
+use crate::raft::context::{Context, blocking};
+use crate::raft::group::Handover;
+use crate::raft::leadership::TransferError;
+use crate::raft::propose::{Committed, ProposeError, Proposer};
 use crate::raft::quorum::Quorum;
 use crate::raft::read::ReadError;
-use crate::raft::shared::{Engine, blocking};
+use crate::raft::state_machine::SnapshotPressure;
 use crate::raft::status::Status;
-use crate::raft::{supervisor, timeouts};
+use crate::raft::supervisor::{RebuildRequest, Supervisor};
+use crate::raft::{leadership, quorum, read, status, supervisor, timeouts};
 use crate::runtime::metrics;
 use crate::runtime::tasks::Tasks;
-use crate::server::rpc::AskError;
+use crate::server::admin::Admin;
+use crate::server::handler::Handler;
+use crate::server::rpc::{ApplicationRpc, AskError};
+use crate::store::Store;
 use crate::transport::authentication::MemberList;
 use crate::transport::{self, Listener, PeerAcceptor};
 
@@ -55,13 +63,23 @@ pub struct Consensus {
 /// Who lives here: the tasks of a node. All of them end by themselves when the engine says `stopping`; one that panics
 /// says so, and [`Consensus::panicked`] tells.
 struct Node {
-    engine: Arc<Engine>,
+    context: Arc<Context>,
+    components: Components,
     peer_address: SocketAddr,
     /// A duplicate of the transport's listening socket, until the shutdown.
     peer_socket: Mutex<Option<OwnedFd>>,
     suspensions: mpsc::Sender<supervisor::Suspension>,
     tasks: Mutex<Option<JoinSet<()>>>,
     panicked: watch::Sender<Option<&'static str>>,
+}
+
+/// The stateful components, which the public API, the transport and the background tasks share.
+struct Components {
+    proposer: Arc<Proposer>,
+    node_key: Arc<NodeKeyRotator>,
+    cluster_keys: Arc<ClusterKeyRotator>,
+    rpc: Arc<ApplicationRpc>,
+    handler: Arc<Handler>,
 }
 
 /// How long the tasks of a node may take to end.
@@ -89,31 +107,23 @@ impl Consensus {
             .await
             .map_err(|source| StartError::Bind { address, source })?;
         let peer_address = listener.address();
-        let fresh = !identity.started;
-        let (engine, rebuilds) = blocking(move || open(identity, config)).await??;
-        if engine.space.guard_log(engine.id()).is_err() {
-            // The disk was filled while nobody looked, and the store needs some of it to open.
-            let full = engine.clone();
-            blocking(move || full.space.drop_ballast()).await?;
-        }
-        let store = engine.open(fresh).await?;
-        if let Err(error) = check_sealing_key(&engine) {
-            engine.close(store, None).await;
-            return Err(error);
-        }
-        if fresh {
-            let mut started = engine.identity.clone();
-            started.started = true;
-            if let Err(source) = started.write(&data_dir) {
-                engine.close(store, None).await;
-                let path = data_dir.join(file::FILE);
-                return Err(StartError::Io { path, source });
-            }
-        }
-        let doorway = PeerAcceptor::new(engine.credentials.clone(), engine.trust.clone());
+
+        let context = blocking(move || open(identity, config)).await??;
+        let pressure = SnapshotPressure::new(context.config.tuning.snapshot_log_bytes);
+        let supervisor = Supervisor::new(context.clone(), pressure.clone());
+        let store = open_store(&context, &supervisor).await?;
+        let (rebuild, rebuilds) = mpsc::channel(1);
+        let components = Components::new(&context, rebuild);
+
+        let doorway = PeerAcceptor::new(context.credentials.clone(), context.trust.clone());
         let panicked = watch::Sender::new(None);
         let mut tasks = Tasks::new(panicked.clone());
-        let server = transport::serve(listener, doorway, engine.clone(), engine.stopping.subscribe());
+        let server = transport::serve(
+            listener,
+            doorway,
+            components.handler.clone(),
+            context.shutdown.subscribe(),
+        );
         tasks.spawn("transport", async move {
             let may_serve = serving.wait_for(|serving| *serving).await.is_ok();
             if may_serve {
@@ -121,24 +131,11 @@ impl Consensus {
             }
         });
         let (suspensions, suspended) = mpsc::channel(1);
-        tasks.spawn("liveness", leader::watch_members(engine.clone()));
-        tasks.spawn("timeouts", timeouts::adapt(engine.clone()));
-        tasks.spawn("heartbeats", timeouts::send_heartbeats(engine.clone()));
-        tasks.spawn("membership", leader::follow_members(engine.clone()));
-        tasks.spawn("strangers", refresh::keep_members(engine.clone()));
-        tasks.spawn("renewal", renewal::renew(engine.clone()));
-        tasks.spawn("keyring", key_rotation::follower::follow_keys(engine.clone()));
-        tasks.spawn("key rotation", key_rotation::leader::lead_rotation(engine.clone()));
-        tasks.spawn("announcement", registration::announce(engine.clone()));
-        tasks.spawn("format version", finalize::mark_data_directory(engine.clone()));
-        tasks.spawn("snapshots", registration::snapshots(engine.clone()));
-        tasks.spawn("measurement", registration::measure(engine.clone()));
-        tasks.spawn(
-            "supervisor",
-            supervisor::supervise(engine.clone(), store, rebuilds, suspended),
-        );
+        components.spawn_tasks(&context, pressure, &mut tasks);
+        tasks.spawn("supervisor", supervisor.supervise(store, rebuilds, suspended));
         let node = Node {
-            engine,
+            context,
+            components,
             peer_address,
             peer_socket: Mutex::new(peer_socket),
             suspensions,
@@ -148,13 +145,9 @@ impl Consensus {
         Ok(Consensus { node: Arc::new(node) })
     }
 
-    pub(crate) fn engine(&self) -> &Engine {
-        &self.node.engine
-    }
-
     /// This node's number.
     pub fn node_id(&self) -> NodeId {
-        self.node.engine.node_id()
+        self.node.context.node_id()
     }
 
     /// Where the transport between nodes listens.
@@ -164,7 +157,7 @@ impl Consensus {
 
     /// What this node proves itself with, for whoever serves or calls in its name.
     pub fn credentials(&self) -> &Credentials {
-        &self.node.engine.credentials
+        &self.node.context.credentials
     }
 
     /// Gives this node another key; returns its fingerprint.
@@ -172,80 +165,82 @@ impl Consensus {
     /// # Errors
     /// The cluster was not told of it; the node keeps the one it has.
     pub async fn rotate(&self) -> Result<guideway_identity::Digest, RotateError> {
-        self.node.engine.rotate().await
+        self.node.components.node_key.rotate().await
     }
 
     /// An error or a refusal as text, with the names of members in place of their IDs.
     pub fn named(&self, message: &dyn std::fmt::Display) -> String {
-        self.node.engine.named(message)
+        self.node.context.applied.named(message)
     }
 
     /// The state as it is applied here: always the last, never lost, also while Raft is stopped.
     pub fn watch(&self) -> watch::Receiver<Applied> {
-        self.node.engine.applied.subscribe()
+        self.node.context.applied.subscribe()
     }
 
     /// Waits until this node can decrypt the Secrets of a state: at once, unless it has missed a key rotation. Gives up after some seconds.
     pub async fn await_keys(&self, state: &guideway_model::State) {
-        self.node.engine.await_keys(state).await;
+        read::await_keys(&self.node.context, state).await;
     }
 
     /// Has `command` committed and applied, through whichever node leads. See [`ProposeError`] for what an error says.
     pub async fn propose(&self, command: Command) -> Result<Committed, ProposeError> {
-        self.node.engine.propose(&command).await
+        self.node.components.proposer.propose(&command).await
     }
 
     /// A state that has every write acknowledged, by any node, before the call.
     pub async fn linearizable(&self) -> Result<Applied, ReadError> {
-        let engine = &self.node.engine;
-        engine.linearizable(engine.request_timeout()).await
+        let context = &self.node.context;
+        read::linearizable(context, context.request_timeout()).await
     }
 
     /// What this node knows about the Raft group.
     pub fn status(&self) -> Status {
-        self.node.engine.status()
+        status::status(&self.node.context)
     }
 
     /// The voters that this node reaches, and what keeps them from having a leader.
     pub fn quorum(&self) -> Quorum {
-        self.node.engine.quorum()
+        quorum::quorum(&self.node.context)
     }
 
     /// A timeout for something that waits for the log: `base`, and more while disks or links are slow.
     pub fn timeout(&self, base: Duration) -> Duration {
-        self.node.engine.timeouts.for_log(base)
+        self.node.context.timeouts.for_log(base)
     }
 
     /// Every member with its own figures, asked for in parallel and for at most 500 ms and two round trips.
     pub async fn nodes(&self) -> Vec<NodeView> {
-        self.node.engine.nodes().await
+        status::nodes(&self.node.context).await
     }
 
     /// Asks a member, which may be this node, what its [`Config::answers`] answers. A question has at most 1 MiB and an
     /// answer 32 MiB.
     pub async fn ask(&self, node: NodeId, question: Bytes, patience: Duration) -> Result<Bytes, AskError> {
-        self.node.engine.ask(node, question, patience).await
+        self.node.components.rpc.ask(node, question, patience).await
     }
 
     /// Hands leadership to the other live voter that is furthest in the log, rather to one that no Drain empties; returns it when it
     /// leads. A node that is emptied itself hands it to no other such node.
     pub async fn transfer_leadership(&self) -> Result<NodeId, TransferError> {
-        self.node.engine.transfer_leadership(Handover::Wanted).await
+        leadership::transfer_leadership(&self.node.context, Handover::Wanted).await
     }
 
     /// The time of the cluster as this node would tell it if it led: that of its clock, or later if the state is.
     pub fn time(&self) -> UnixMillis {
-        self.node.engine.time()
+        self.node.components.proposer.time()
     }
 
     /// Makes a learner that has caught up a voter. The leader does this by itself; this call says why it has not.
     pub async fn promote(&self, node: NodeId) -> Result<(), MembershipError> {
-        self.node.engine.promote(node).await
+        membership::promote(&self.node.context, node).await
     }
 
     /// Removes a member for good: from the replicated state, then, by the leader, from the Raft group.
     pub async fn remove_node(&self, node: NodeId) -> Result<(), MembershipError> {
-        self.node.engine.remove_node(node).await.map(drop)
+        membership::remove_node(&self.node.context, &self.node.components.proposer, node)
+            .await
+            .map(drop)
     }
 
     /// Raises the cluster level to this binary's, after which no node can go back to an older one. A dry run only checks.
@@ -253,14 +248,14 @@ impl Consensus {
     /// # Errors
     /// Some member is down or runs an older binary, or there is no quorum.
     pub async fn finalize(&self, dry_run: bool) -> Result<Finalized, FinalizeError> {
-        self.node.engine.finalize(dry_run).await.map(|(finalized, _)| finalized)
+        finalize::finalize(&self.node.context, &self.node.components.proposer, dry_run)
+            .await
+            .map(|(finalized, _)| finalized)
     }
 
     /// Waits until this node has applied the commit index that a leader named after the start of this call; returns it.
     pub async fn caught_up(&self, patience: Duration) -> Result<u64, ReadError> {
-        self.node
-            .engine
-            .linearizable(patience)
+        read::linearizable(&self.node.context, patience)
             .await
             .map(|applied| applied.index)
     }
@@ -282,15 +277,15 @@ impl Consensus {
     /// Hands leadership over if this node has it, before a [`Consensus::shutdown`]: from now on other nodes that stop,
     /// too, do not hand theirs to this one. Without a possible successor the answer comes at once.
     pub async fn resign(&self) -> Result<NodeId, TransferError> {
-        self.node.engine.resigned.store(true, Ordering::Relaxed);
-        self.node.engine.transfer_leadership(Handover::Needed).await
+        self.node.components.handler.resign();
+        leadership::transfer_leadership(&self.node.context, Handover::Needed).await
     }
 
     /// Stops Raft and the transport and closes the store. Leadership is not handed over; that is
     /// [`Consensus::resign`]'s.
     pub async fn shutdown(self) {
         *self.node.peer_socket.lock().unwrap_or_else(PoisonError::into_inner) = None;
-        self.node.engine.stopping.send_replace(true);
+        self.node.context.shutdown.begin();
         let tasks = self.node.tasks.lock().unwrap_or_else(PoisonError::into_inner).take();
         if let Some(tasks) = tasks
             && tokio::time::timeout(STOP_TIMEOUT, tasks.join_all()).await.is_err()
@@ -300,31 +295,116 @@ impl Consensus {
     }
 }
 
+impl Components {
+    fn new(context: &Arc<Context>, rebuild: mpsc::Sender<RebuildRequest>) -> Components {
+        let proposer = Arc::new(Proposer::new(context.clone()));
+        let rotation_lock = Arc::new(tokio::sync::Mutex::new(()));
+        let node_key = Arc::new(NodeKeyRotator::new(
+            context.clone(),
+            proposer.clone(),
+            rotation_lock.clone(),
+        ));
+        let cluster_keys = Arc::new(ClusterKeyRotator::new(context.clone(), proposer.clone(), rotation_lock));
+        let rpc = Arc::new(ApplicationRpc::new(context.clone()));
+        let recovery = Recovery::new(context.clone(), rebuild);
+        let admin = Admin::new(
+            context.clone(),
+            proposer.clone(),
+            node_key.clone(),
+            cluster_keys.clone(),
+            recovery,
+        );
+        let handler = Arc::new(Handler::new(
+            context.clone(),
+            proposer.clone(),
+            cluster_keys.clone(),
+            rpc.clone(),
+            admin,
+        ));
+        Components {
+            proposer,
+            node_key,
+            cluster_keys,
+            rpc,
+            handler,
+        }
+    }
+
+    fn spawn_tasks(&self, context: &Arc<Context>, pressure: Arc<SnapshotPressure>, tasks: &mut Tasks) {
+        tasks.spawn(
+            "liveness",
+            leader::watch_members(context.clone(), self.proposer.clone()),
+        );
+        tasks.spawn("timeouts", timeouts::adapt(context.clone()));
+        tasks.spawn("heartbeats", timeouts::send_heartbeats(context.clone()));
+        tasks.spawn("membership", leader::follow_members(context.clone()));
+        tasks.spawn("strangers", refresh::keep_members(context.clone()));
+        tasks.spawn("renewal", renewal::renew(context.clone()));
+        tasks.spawn(
+            "keyring",
+            key_rotation::follower::follow_keys(self.cluster_keys.clone()),
+        );
+        tasks.spawn(
+            "key rotation",
+            key_rotation::leader::lead_rotation(self.cluster_keys.clone()),
+        );
+        tasks.spawn(
+            "announcement",
+            registration::announce(context.clone(), self.proposer.clone()),
+        );
+        tasks.spawn("format version", finalize::mark_data_directory(context.clone()));
+        tasks.spawn("snapshots", registration::snapshots(context.clone(), pressure));
+        tasks.spawn("measurement", registration::measure(context.clone()));
+    }
+}
+
+/// Opens the store, or creates it on the node's first start, and starts Raft.
+async fn open_store(context: &Arc<Context>, supervisor: &Supervisor) -> Result<Store, StartError> {
+    if context.space.guard_log(context.id()).is_err() {
+        // The disk filled up while the node was stopped, and opening the store needs some space.
+        let context = context.clone();
+        blocking(move || context.space.drop_ballast()).await?;
+    }
+    let fresh = !context.identity.started;
+    let store = supervisor.open(fresh).await?;
+    if let Err(error) = check_sealing_key(context) {
+        context.raft.close(store, None).await;
+        return Err(error);
+    }
+    if fresh {
+        let mut started = context.identity.clone();
+        started.started = true;
+        if let Err(source) = started.write(&context.config.data_dir) {
+            context.raft.close(store, None).await;
+            let path = context.config.data_dir.join(file::FILE);
+            return Err(StartError::Io { path, source });
+        }
+    }
+    Ok(store)
+}
+
 /// A node whose Raft does not run yet, with its credentials. Blocks on the disk.
-fn open(
-    identity: Identity,
-    config: Config,
-) -> Result<(Arc<Engine>, mpsc::Receiver<crate::raft::shared::Request>), CredentialsError> {
+fn open(identity: Identity, config: Config) -> Result<Arc<Context>, CredentialsError> {
     let subject = config.names.subject(&identity);
     let credentials = Credentials::open(&config.data_dir, subject, config.tuning.certificate_life)?;
     let heard: MemberList = directory::IdentityDirectory::of(&config.data_dir).read_json(directory::MEMBERS)?;
-    Ok(Engine::new(identity, config, credentials, heard))
+    Ok(Arc::new(Context::new(identity, config, credentials, heard)))
 }
 
 /// Refuses a key other than the one that the state knows: what it sealed, no other node could open.
-fn check_sealing_key(engine: &Engine) -> Result<(), StartError> {
-    let applied = engine.applied_now();
-    let found = engine.credentials.sealing().keys().current();
+fn check_sealing_key(context: &Context) -> Result<(), StartError> {
+    let applied = context.applied.current();
+    let found = context.credentials.sealing().keys().current();
     let found = found.map(|id| id.to_string()).unwrap_or_default();
     match applied.state.sealing_key() {
         // After a rotation the node may be behind, and fetches the key.
         Some(wanted)
             if wanted != found
                 && applied.state.cluster_keys().is_none()
-                && !engine.credentials.keyring().is_rotated() =>
+                && !context.credentials.keyring().is_rotated() =>
         {
             Err(StartError::SealingKey {
-                path: engine
+                path: context
                     .config
                     .data_dir
                     .join(directory::FOLDER)
@@ -339,7 +419,7 @@ fn check_sealing_key(engine: &Engine) -> Result<(), StartError> {
 
 impl Drop for Node {
     fn drop(&mut self) {
-        self.engine.stopping.send_replace(true);
+        self.context.shutdown.begin();
         if let Some(tasks) = self.tasks.get_mut().unwrap_or_else(PoisonError::into_inner) {
             tasks.detach_all();
         }

@@ -14,6 +14,7 @@ use self::database::Database;
 pub(crate) use self::log::LogStore;
 pub(crate) use self::snapshot::{CHUNK_LIMIT, Snapshots, StoredSnapshot};
 use self::watermark::WatermarkFile;
+use crate::config::error::StartError;
 
 #[cfg(test)]
 mod bounded;
@@ -95,5 +96,14 @@ impl Store {
     pub(crate) fn close(self) {
         self.writer.stop();
         self.database.close();
+    }
+}
+
+impl From<OpenError> for StartError {
+    fn from(error: OpenError) -> StartError {
+        match error {
+            OpenError::Io { path, source } => StartError::Io { path, source },
+            OpenError::Corrupted { path, index, problem } => StartError::Corrupted { path, index, problem },
+        }
     }
 }

@@ -12,7 +12,7 @@ use tokio::sync::watch;
 
 use crate::config::error::StartError;
 use crate::identity::file::Identity;
-use crate::raft::shared::blocking;
+use crate::raft::context::blocking;
 use crate::raft::state_machine::{Machine, SnapshotPressure};
 use crate::store::Store;
 

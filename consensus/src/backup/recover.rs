@@ -7,25 +7,22 @@
 //!
 //! The lost ones must never start again: a majority of them would be a cluster of its own.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::io;
+use std::sync::Arc;
 use std::time::Duration;
 
-use guideway_model::command::{Command, Proposal};
+use guideway_model::NodeId;
 use guideway_model::state::State;
-use guideway_model::{NodeId, wire};
-use openraft::RaftLogReader;
-use openraft::impls::BasicNode;
-use openraft::storage::{RaftLogStorage, RaftLogStorageExt};
 use serde::{Deserialize, Serialize};
-use tokio::sync::oneshot;
+use tokio::sync::{mpsc, oneshot};
 
 use crate::backup::offline::Stopped;
 use crate::config::error::StartError;
-use crate::raft::shared::{Engine, blocking};
-use crate::runtime::clock;
-use crate::runtime::raft_types::{Entry, EntryPayload, LeaderId, LogId, Membership, Payload, Vote};
-use crate::store::Store;
+use crate::raft::context::Context;
+use crate::raft::rebuild::rebuild;
+use crate::raft::status;
+use crate::raft::supervisor::RebuildRequest;
 
 /// What is known of a loss before anything is done about it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -94,17 +91,27 @@ pub enum RecoverError {
 /// How long the node may take to lead what is left.
 const LEAD_TIMEOUT: Duration = Duration::from_secs(20);
 
-impl Engine {
+/// Forced recovery on a running node.
+pub(crate) struct Recovery {
+    context: Arc<Context>,
+    rebuild: mpsc::Sender<RebuildRequest>,
+}
+
+impl Recovery {
+    pub(crate) fn new(context: Arc<Context>, rebuild: mpsc::Sender<RebuildRequest>) -> Recovery {
+        Recovery { context, rebuild }
+    }
+
     /// What is lost.
     ///
     /// # Errors
     /// A majority answers, or the node is no member.
     pub(crate) async fn loss(&self) -> Result<Loss, RecoverError> {
-        let status = self.status();
-        let views = self.nodes().await;
+        let status = status::status(&self.context);
+        let views = status::nodes(&self.context).await;
         let answers = |id: NodeId| {
             let found = views.iter().find(|view| view.id == id);
-            id == self.node_id() || found.is_some_and(|view| view.figures.is_some())
+            id == self.context.node_id() || found.is_some_and(|view| view.figures.is_some())
         };
         // In the middle of a change a majority is needed of those before and of those after.
         let counted = self.electorates().into_iter().map(|voters| {
@@ -116,12 +123,14 @@ impl Engine {
             return Err(RecoverError::QuorumLives { answering, voters });
         }
         let last = self
+            .context
+            .raft
             .metrics()
             .and_then(|metrics| metrics.last_log_index)
             .unwrap_or_default();
         let voters: BTreeSet<NodeId> = status.voters.iter().copied().collect();
-        let applied = self.applied_now();
-        let mut loss = loss(self.node_id(), (&applied.state, applied.index), last, &voters)?;
+        let applied = self.context.applied.current();
+        let mut loss = loss(self.context.node_id(), (&applied.state, applied.index), last, &voters)?;
         loss.running = true;
         for member in &mut loss.members {
             member.answers = Some(answers(member.node));
@@ -131,7 +140,7 @@ impl Engine {
 
     /// Each set of voters that must agree.
     fn electorates(&self) -> Vec<BTreeSet<NodeId>> {
-        let metrics = self.metrics();
+        let metrics = self.context.raft.metrics();
         let configs = metrics
             .iter()
             .flat_map(|metrics| metrics.membership_config.membership().get_joint_config());
@@ -152,30 +161,13 @@ impl Engine {
             .await
             .map_err(|_| RecoverError::Busy)?
             .map_err(RecoverError::Store)?;
-        let mut applied = self.applied.subscribe();
-        let own = self.node_id();
+        let mut applied = self.context.applied.subscribe();
+        let own = self.context.node_id();
         let alone = applied.wait_for(|applied| applied.state.nodes().all(|(id, _)| id == own));
         match tokio::time::timeout(LEAD_TIMEOUT, alone).await {
             Ok(Ok(_)) => Ok(loss),
             Ok(Err(_)) | Err(_) => Err(RecoverError::NotLeading(LEAD_TIMEOUT)),
         }
-    }
-
-    /// Opens the closed store, rebuilds it and closes it again.
-    pub(crate) async fn rebuild_store(&self) -> io::Result<()> {
-        let data_dir = self.config.data_dir.clone();
-        let opened = blocking(move || Store::open(&data_dir, false)).await;
-        let store = opened.map_err(io::Error::other)?.map_err(io::Error::other)?;
-        let rebuilt = rebuild(
-            &store,
-            self.node_id(),
-            &self.config.facts.peer_address,
-            &self.applied_now().state,
-        )
-        .await;
-        let closed = blocking(move || store.close()).await;
-        rebuilt?;
-        closed.map_err(io::Error::other)
     }
 }
 
@@ -231,31 +223,4 @@ fn loss(
         objects: state.object_count(),
         members: members.collect(),
     })
-}
-
-/// Appends what makes `node` the only voter and member.
-async fn rebuild(store: &Store, node: NodeId, peer_address: &str, state: &State) -> io::Result<()> {
-    let mut log = store.log.clone();
-    let last = log.get_log_state().await?.last_log_id;
-    let vote = log.read_vote().await?;
-    let term = vote.map_or(0, |vote| vote.leader_id.term);
-    let term = term.max(last.map_or(0, |last| last.leader_id.term)) + 1;
-    let leader_id = LeaderId { term, node_id: node.0 };
-    let nodes = BTreeMap::from([(node.0, BasicNode::new(peer_address))]);
-    let membership = Membership::new(vec![BTreeSet::from([node.0])], nodes).map_err(io::Error::other)?;
-    let removals = state.nodes().filter(|(id, _)| *id != node).map(|(id, _)| {
-        let command = Command::RemoveNode { node: id };
-        let time = clock::now();
-        EntryPayload::Normal(Payload(wire::encode_proposal(&Proposal { time, command }).into()))
-    });
-    let payloads = std::iter::once(EntryPayload::Membership(membership)).chain(removals);
-    let first = last.map_or(0, |last| last.index + 1);
-    let entries = (first..).zip(payloads).map(|(index, payload)| Entry {
-        log_id: LogId { leader_id, index },
-        payload,
-    });
-    let entries: Vec<Entry> = entries.collect();
-    // A term that nobody else has voted in, so that these entries are nobody else's.
-    log.save_vote(&Vote::new(term, node.0)).await?;
-    log.blocking_append(entries).await.map_err(io::Error::other)
 }

@@ -19,7 +19,7 @@ use crate::identity::credentials::keyring::Keyring;
 use crate::identity::credentials::{Credentials, CredentialsError};
 use crate::identity::file::Identity;
 use crate::membership::join::{Founding, InitError, clear};
-use crate::raft::shared::blocking;
+use crate::raft::context::blocking;
 use crate::runtime::clock;
 use crate::runtime::raft_types::{LeaderId, LogId, Membership, SnapshotMeta, StoredMembership, Vote};
 use crate::store::{self, Store};

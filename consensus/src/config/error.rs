@@ -72,3 +72,11 @@ pub enum StartError {
         problem: String,
     },
 }
+
+impl StartError {
+    /// An error of a file.
+    pub(crate) fn io(path: impl Into<PathBuf>) -> impl FnOnce(std::io::Error) -> StartError {
+        let path = path.into();
+        move |source| StartError::Io { path, source }
+    }
+}

@@ -11,9 +11,10 @@ use guideway_model::node::NodeRecord;
 use guideway_model::{NodeId, Outcome, Refusal, State};
 use serde::{Deserialize, Serialize};
 
-use crate::raft::propose::ProposeError;
+use crate::raft::context::{Context, blocking};
+use crate::raft::propose::{ProposeError, Proposer};
+use crate::raft::read;
 use crate::raft::read::ReadError;
-use crate::raft::shared::{Engine, blocking};
 
 /// How long a member may take to answer that it runs.
 const PING_TIMEOUT: Duration = Duration::from_secs(2);
@@ -54,68 +55,70 @@ pub enum FinalizeError {
     Propose(#[from] ProposeError),
 }
 
-impl Engine {
-    /// Raises the cluster level to this binary's. Also returns the log index of the change, if there was one.
-    pub(crate) async fn finalize(&self, dry_run: bool) -> Result<(Finalized, Option<u64>), FinalizeError> {
-        let state = self.linearizable(self.request_timeout()).await?.state;
-        let from = state.level();
-        let level = self.config.facts.level.min(State::LEVEL).max(from);
-        let finalized = Finalized { from, to: level };
-        if level == from {
-            return Ok((finalized, None));
-        }
-        let not_ready = |members| FinalizeError::NotReady {
-            level,
-            version: State::first_version_of(level).unwrap_or_default(),
-            members,
-        };
-        let checks = state.nodes().map(|(node, record)| self.obstacle(node, record, level));
-        let members: Vec<String> = join_all(checks).await.into_iter().flatten().collect();
-        if !members.is_empty() {
-            return Err(not_ready(members));
-        }
-        if dry_run {
-            return Ok((finalized, None));
-        }
-        let committed = self.propose(&Command::Finalize { level }).await?;
-        match committed.outcome {
-            Outcome::Refused(Refusal::NodeTooOld { name, version, .. }) => {
-                Err(not_ready(vec![format!("{name} runs {version}")]))
-            }
-            Outcome::Refused(Refusal::NodeNotLive(name)) => Err(not_ready(vec![format!("{name} is down")])),
-            _ => {
-                self.applied_here(committed.index).await;
-                Ok((finalized, Some(committed.index)))
-            }
-        }
+/// Raises the cluster level to this binary's. Also returns the log index of the change, if there was one.
+pub(crate) async fn finalize(
+    context: &Context,
+    proposer: &Proposer,
+    dry_run: bool,
+) -> Result<(Finalized, Option<u64>), FinalizeError> {
+    let state = read::linearizable(context, context.request_timeout()).await?.state;
+    let from = state.level();
+    let level = context.config.facts.level.min(State::LEVEL).max(from);
+    let finalized = Finalized { from, to: level };
+    if level == from {
+        return Ok((finalized, None));
     }
-
-    /// Why a member prevents finalizing, if it does. The state alone is not enough: a node that has just gone back to the
-    /// previous binary is still recorded with the new one, under the incarnation that it had.
-    async fn obstacle(&self, node: NodeId, record: &NodeRecord, level: u32) -> Option<String> {
-        let facts = &record.facts;
-        if facts.level < level {
-            return Some(format!("{} runs {}", facts.name, facts.version));
+    let not_ready = |members| FinalizeError::NotReady {
+        level,
+        version: State::first_version_of(level).unwrap_or_default(),
+        members,
+    };
+    let checks = state
+        .nodes()
+        .map(|(node, record)| obstacle(context, node, record, level));
+    let members: Vec<String> = join_all(checks).await.into_iter().flatten().collect();
+    if !members.is_empty() {
+        return Err(not_ready(members));
+    }
+    if dry_run {
+        return Ok((finalized, None));
+    }
+    let committed = proposer.propose(&Command::Finalize { level }).await?;
+    match committed.outcome {
+        Outcome::Refused(Refusal::NodeTooOld { name, version, .. }) => {
+            Err(not_ready(vec![format!("{name} runs {version}")]))
         }
-        let running = match node == self.node_id() {
-            true => Some(self.config.incarnation),
-            false => self.ping(node, PING_TIMEOUT).await.map(|pong| pong.incarnation),
-        };
-        match running {
-            None => Some(format!("{} is down", facts.name)),
-            Some(_) if !record.live || running != record.incarnation => {
-                Some(format!("{} is still starting", facts.name))
-            }
-            Some(_) => None,
+        Outcome::Refused(Refusal::NodeNotLive(name)) => Err(not_ready(vec![format!("{name} is down")])),
+        _ => {
+            context.applied_here(committed.index).await;
+            Ok((finalized, Some(committed.index)))
         }
     }
 }
 
+/// Why a member prevents finalizing, if it does. The state alone is not enough: a node that has just gone back to the
+/// previous binary is still recorded with the new one, under the incarnation that it had.
+async fn obstacle(context: &Context, node: NodeId, record: &NodeRecord, level: u32) -> Option<String> {
+    let facts = &record.facts;
+    if facts.level < level {
+        return Some(format!("{} runs {}", facts.name, facts.version));
+    }
+    let running = match node == context.node_id() {
+        true => Some(context.config.incarnation),
+        false => context.ping(node, PING_TIMEOUT).await.map(|pong| pong.incarnation),
+    };
+    match running {
+        None => Some(format!("{} is down", facts.name)),
+        Some(_) if !record.live || running != record.incarnation => Some(format!("{} is still starting", facts.name)),
+        Some(_) => None,
+    }
+}
+
 /// Raises the version of the identity file once the cluster level needs it, so that older binaries refuse the data directory.
-pub(crate) async fn mark_data_directory(engine: Arc<Engine>) {
-    let mut applied = engine.applied.subscribe();
-    let mut stopping = engine.stopping.subscribe();
-    let mut identity = engine.identity.clone();
+pub(crate) async fn mark_data_directory(context: Arc<Context>) {
+    let mut applied = context.applied.subscribe();
+    let mut stopping = context.shutdown.subscribe();
+    let mut identity = context.identity.clone();
     identity.started = true;
     loop {
         let level = applied.borrow_and_update().state.level();
@@ -129,12 +132,12 @@ pub(crate) async fn mark_data_directory(engine: Arc<Engine>) {
         }
     }
     loop {
-        let (identity, data_dir) = (identity.clone(), engine.config.data_dir.clone());
+        let (identity, data_dir) = (identity.clone(), context.config.data_dir.clone());
         let Ok(Err(error)) = blocking(move || identity.write(&data_dir)).await else {
             return;
         };
-        tracing::warn!(%error, path = ?engine.config.data_dir, "failed to write the new format version to identity.json; retrying");
-        if engine.pause(RETRY_PAUSE).await {
+        tracing::warn!(%error, path = ?context.config.data_dir, "failed to write the new format version to identity.json; retrying");
+        if context.shutdown.pause(RETRY_PAUSE).await {
             return;
         }
     }

@@ -7,18 +7,21 @@
 pub(crate) mod follower;
 pub(crate) mod leader;
 
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use guideway_model::cluster_keys::{ClusterKeys, KeyIds, RotationPhase};
 use guideway_model::command::Command;
 use guideway_model::{NodeId, State};
 use serde::{Deserialize, Serialize};
+use tokio::sync::watch;
 
 use crate::identity::credentials::CredentialsError;
 use crate::identity::credentials::keyring::Keyring;
-use crate::raft::propose::ProposeError;
+use crate::raft::context::Context;
+use crate::raft::propose::{ProposeError, Proposer};
+use crate::raft::read;
 use crate::raft::read::ReadError;
-use crate::raft::shared::Engine;
 
 /// How long a command waits for a rotation.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(120);
@@ -70,11 +73,36 @@ pub(crate) enum RotateKeysError {
     Propose(#[from] ProposeError),
 }
 
-impl Engine {
+/// Starts rotations of the cluster keys and tracks their progress.
+pub(crate) struct ClusterKeyRotator {
+    context: Arc<Context>,
+    proposer: Arc<Proposer>,
+    /// Serializes rotations of the node key and of the cluster keys.
+    rotation_lock: Arc<tokio::sync::Mutex<()>>,
+    /// Keys that this node has generated for a rotation, until they are in its keyring.
+    new_keys: watch::Sender<Option<Keyring>>,
+}
+
+impl ClusterKeyRotator {
+    pub(crate) fn new(
+        context: Arc<Context>,
+        proposer: Arc<Proposer>,
+        rotation_lock: Arc<tokio::sync::Mutex<()>>,
+    ) -> ClusterKeyRotator {
+        ClusterKeyRotator {
+            context,
+            proposer,
+            rotation_lock,
+            new_keys: watch::Sender::new(None),
+        }
+    }
+
     pub(crate) async fn rotate_keys(&self, extent: Rotation) -> Result<RotatedKeys, RotateKeysError> {
-        let _rotating = self.rotating.lock().await;
+        let _rotating = self.rotation_lock.lock().await;
         // Also makes sure that this node knows of every removal before it has keys to give out.
-        let state = self.linearizable(self.request_timeout()).await?.state;
+        let state = read::linearizable(&self.context, self.context.request_timeout())
+            .await?
+            .state;
         if state.level() < State::KEY_ROTATION {
             return Err(RotateKeysError::Level { level: state.level() });
         }
@@ -82,8 +110,12 @@ impl Engine {
             Rotation::Finish => finishing(&state)?,
             Rotation::Complete | Rotation::Prepare => self.beginning(&state, extent).await?,
         };
-        let index = self.propose(&Command::SetClusterKeys(record.clone())).await?.index;
-        self.applied_here(index).await;
+        let index = self
+            .proposer
+            .propose(&Command::SetClusterKeys(record.clone()))
+            .await?
+            .index;
+        self.context.applied_here(index).await;
         let state = self.rotation_reaches(&record, extent == Rotation::Prepare).await?;
         if state.removed_members() != record.removed_members {
             return Err(RotateKeysError::Exposed);
@@ -97,7 +129,7 @@ impl Engine {
 
     /// The first step of a rotation with fresh keys. It replaces one that has not switched yet, and waits for one that has.
     async fn beginning(&self, state: &State, extent: Rotation) -> Result<ClusterKeys, RotateKeysError> {
-        let keyring = self.credentials.keyring();
+        let keyring = self.context.credentials.keyring();
         let (step, active) = match state.cluster_keys() {
             None => (0, keyring.ids()),
             // Recovered from a node that never fetched the active keys: they are lost, and it starts from its own.
@@ -110,7 +142,7 @@ impl Engine {
             }
             Some(record) => (record.step, record.active.clone()),
         };
-        let keys = Keyring::generate(&self.identity.cluster)?;
+        let keys = Keyring::generate(&self.context.identity.cluster)?;
         let phase = match extent {
             Rotation::Prepare => RotationPhase::Prepared(keys.ids()),
             Rotation::Complete | Rotation::Finish => RotationPhase::Distributing(keys.ids()),
@@ -125,15 +157,11 @@ impl Engine {
     }
 
     /// Waits until every live member has followed this rotation to its end, or with `is_held` to its present phase.
-    async fn rotation_reaches(
-        &self,
-        started: &ClusterKeys,
-        is_held: bool,
-    ) -> Result<std::sync::Arc<State>, RotateKeysError> {
+    async fn rotation_reaches(&self, started: &ClusterKeys, is_held: bool) -> Result<Arc<State>, RotateKeysError> {
         let deadline = Instant::now() + TIMEOUT;
         loop {
-            let state = self.applied_now().state;
-            let mut lagging = vec![self.node_id()];
+            let state = self.context.applied.current().state;
+            let mut lagging = vec![self.context.node_id()];
             if let Some(record) = state.cluster_keys().filter(|record| record.step >= started.step) {
                 if record.newest() != started.newest() {
                     return Err(RotateKeysError::Superseded);
@@ -143,8 +171,11 @@ impl Engine {
                     return Ok(state);
                 }
             }
-            if Instant::now() >= deadline || self.pause(POLL_INTERVAL).await {
-                let names: Vec<String> = lagging.into_iter().map(|node| self.name_of(node)).collect();
+            if Instant::now() >= deadline || self.context.shutdown.pause(POLL_INTERVAL).await {
+                let names: Vec<String> = lagging
+                    .into_iter()
+                    .map(|node| self.context.applied.name_of(node))
+                    .collect();
                 let waiting = if names.is_empty() {
                     "the leader".to_owned()
                 } else {
@@ -157,17 +188,22 @@ impl Engine {
 
     /// The step of rotation that this node has completed; 0 if its keyring does not follow its state.
     pub(crate) fn key_step(&self) -> u64 {
-        let state = self.applied_now().state;
+        let state = self.context.applied.current().state;
         let followed = state
             .cluster_keys()
-            .filter(|record| self.credentials.keyring().follows(record));
+            .filter(|record| self.context.credentials.keyring().follows(record));
         followed.map_or(0, |record| record.step)
     }
 
     fn has_followed(&self, node: NodeId, record: &ClusterKeys) -> bool {
-        let step = match node == self.node_id() {
+        let step = match node == self.context.node_id() {
             true => self.key_step(),
-            false => self.timeouts.peers().get(&node).map_or(0, |peer| peer.pong.key_step),
+            false => self
+                .context
+                .timeouts
+                .peers()
+                .get(&node)
+                .map_or(0, |peer| peer.pong.key_step),
         };
         step >= record.step
     }

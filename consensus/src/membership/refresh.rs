@@ -8,7 +8,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use guideway_model::NodeId;
 
-use crate::raft::shared::Engine;
+use crate::raft::context::Context;
 use crate::transport::authentication::{MemberList, membership};
 use crate::transport::{Call, Target};
 
@@ -18,11 +18,11 @@ const ASK_INTERVAL: Duration = Duration::from_millis(500);
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Follows who is a member; runs until the node stops.
-pub(crate) async fn keep_members(engine: Arc<Engine>) {
-    let mut applied = engine.applied.subscribe();
-    let mut heard = engine.trust.heard();
-    let mut group = engine.trust.group();
-    let mut stopping = engine.stopping.subscribe();
+pub(crate) async fn keep_members(context: Arc<Context>) {
+    let mut applied = context.applied.subscribe();
+    let mut heard = context.trust.heard();
+    let mut group = context.trust.group();
+    let mut stopping = context.shutdown.subscribe();
     let mut known = None;
     loop {
         let doubts = tokio::select! {
@@ -30,11 +30,11 @@ pub(crate) async fn keep_members(engine: Arc<Engine>) {
             changed = applied.changed() => if changed.is_err() { return } else { false },
             changed = heard.changed() => if changed.is_err() { return } else { false },
             changed = group.changed() => if changed.is_err() { return } else { false },
-            () = engine.trust.doubt.notified() => true,
+            () = context.trust.doubt.notified() => true,
         };
         if doubts {
-            ask_members(&engine).await;
-            if engine.pause(ASK_INTERVAL).await {
+            ask_members(&context).await;
+            if context.shutdown.pause(ASK_INTERVAL).await {
                 return;
             }
         }
@@ -45,25 +45,25 @@ pub(crate) async fn keep_members(engine: Arc<Engine>) {
         );
         if known.as_ref() != Some(&now) {
             known = Some(now);
-            engine.members_changed.send_modify(|count| *count += 1);
-            engine.peers.leave_strangers(&engine.trust).await;
+            context.trust.notify_members_changed();
+            context.peers.leave_strangers(&context.trust).await;
         }
     }
 }
 
 /// Asks every member that is known for the members it knows, and takes what is later.
-async fn ask_members(engine: &Engine) {
-    let others = engine
+async fn ask_members(context: &Context) {
+    let others = context
         .trust
         .addresses()
         .into_iter()
-        .filter(|(number, _)| *number != engine.id());
+        .filter(|(number, _)| *number != context.id());
     let asked = others.map(|(number, address)| async move {
         let target = Target {
             address,
             node: Some(number),
         };
-        let answer = engine
+        let answer = context
             .peers
             .call::<_, MemberList>(&target, Call::MemberList, &(), ANSWER_TIMEOUT)
             .await;
@@ -71,9 +71,9 @@ async fn ask_members(engine: &Engine) {
     });
     for (number, roster) in join_all(asked).await.into_iter().flatten() {
         let index = roster.index;
-        if engine.trust.hear(roster) {
+        if context.trust.hear(roster) {
             tracing::info!(
-                node = engine.name_of(NodeId(number)),
+                node = context.applied.name_of(NodeId(number)),
                 index,
                 "updated the member list from a peer"
             );

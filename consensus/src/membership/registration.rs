@@ -9,9 +9,12 @@ use std::time::Duration;
 use guideway_model::Outcome;
 use guideway_model::command::Command;
 
+use crate::raft::context::{Context, blocking};
 use crate::raft::disk_space::SAMPLE_INTERVAL;
-use crate::raft::shared::{Engine, blocking};
+use crate::raft::propose::Proposer;
+use crate::raft::state_machine::SnapshotPressure;
 use crate::raft::status::StoreHealth;
+use crate::raft::{read, status};
 use crate::runtime::metrics;
 
 /// Pause after the cluster refused this node's start.
@@ -21,37 +24,37 @@ const REFUSED_PAUSE: Duration = Duration::from_secs(15);
 const RETRY_PAUSE: Duration = Duration::from_millis(250);
 
 /// Says that this start of the node is up: once it has caught up, and again whenever the state says otherwise.
-pub(crate) async fn announce(engine: Arc<Engine>) {
+pub(crate) async fn announce(context: Arc<Context>, proposer: Arc<Proposer>) {
     let mut met = false;
-    while engine.linearizable(engine.request_timeout()).await.is_err() {
-        met = met || introduce(&engine).await;
-        if engine.pause(RETRY_PAUSE).await {
+    while read::linearizable(&context, context.request_timeout()).await.is_err() {
+        met = met || introduce(&context, &proposer).await;
+        if context.shutdown.pause(RETRY_PAUSE).await {
             return;
         }
     }
-    let mut applied = engine.applied.subscribe();
-    let mut stopping = engine.stopping.subscribe();
+    let mut applied = context.applied.subscribe();
+    let mut stopping = context.shutdown.subscribe();
     loop {
         let known = {
             let now = applied.borrow_and_update();
-            let record = now.state.node(engine.node_id());
+            let record = now.state.node(context.node_id());
             // An in-place upgrade keeps the incarnation, and may change the version and the addresses.
             record.map(|record| {
                 record.live
-                    && record.incarnation == Some(engine.config.incarnation)
-                    && record.facts == engine.config.facts
+                    && record.incarnation == Some(context.config.incarnation)
+                    && record.facts == context.config.facts
             })
         };
         match known {
             None => {
                 tracing::warn!(
-                    node = engine.config.facts.name,
+                    node = context.config.facts.name,
                     "this node is no longer a member of the cluster"
                 );
                 return;
             }
-            Some(false) if !say_up(&engine).await => {
-                if engine.pause(RETRY_PAUSE).await {
+            Some(false) if !say_up(&context, &proposer).await => {
+                if context.shutdown.pause(RETRY_PAUSE).await {
                     return;
                 }
             }
@@ -65,21 +68,21 @@ pub(crate) async fn announce(engine: Arc<Engine>) {
 
 /// Tells the others where this node is, if they know another address: the leader cannot reach it there, so this node
 /// cannot learn who leads, and asks each member in turn. Returns whether a leader has taken the news.
-async fn introduce(engine: &Engine) -> bool {
-    let state = engine.applied_now().state;
-    let own = state.node(engine.node_id());
-    if own.is_none_or(|record| record.facts.peer_address == engine.config.facts.peer_address) {
+async fn introduce(context: &Context, proposer: &Proposer) -> bool {
+    let state = context.applied.current().state;
+    let own = state.node(context.node_id());
+    if own.is_none_or(|record| record.facts.peer_address == context.config.facts.peer_address) {
         return false;
     }
     let others = state
         .nodes()
         .map(|(node, _)| node)
-        .filter(|node| *node != engine.node_id());
+        .filter(|node| *node != context.node_id());
     for node in others {
-        if engine.propose_through(node, &up(engine)).await {
+        if proposer.propose_through(node, &up(context)).await {
             tracing::info!(
-                leader = engine.name_of(node),
-                address = engine.config.facts.peer_address,
+                leader = context.applied.name_of(node),
+                address = context.config.facts.peer_address,
                 "registered this node's new peer address"
             );
             return true;
@@ -88,50 +91,50 @@ async fn introduce(engine: &Engine) -> bool {
     false
 }
 
-fn up(engine: &Engine) -> Command {
+fn up(context: &Context) -> Command {
     Command::NodeUp {
-        node: engine.node_id(),
-        incarnation: engine.config.incarnation,
-        facts: engine.config.facts.clone(),
+        node: context.node_id(),
+        incarnation: context.config.incarnation,
+        facts: context.config.facts.clone(),
     }
 }
 
-async fn say_up(engine: &Engine) -> bool {
-    match engine.propose(&up(engine)).await.map(|committed| committed.outcome) {
+async fn say_up(context: &Context, proposer: &Proposer) -> bool {
+    match proposer.propose(&up(context)).await.map(|committed| committed.outcome) {
         Ok(Outcome::Refused(refusal)) => {
             tracing::error!(
-                reason = engine.named(&refusal),
+                reason = context.applied.named(&refusal),
                 "node registration rejected by the cluster"
             );
             // Each try is written to every log, and only somebody can change the answer.
-            engine.pause(REFUSED_PAUSE).await;
+            context.shutdown.pause(REFUSED_PAUSE).await;
             false
         }
         Ok(_) => {
-            tracing::info!(node = engine.config.facts.name, "node registered as UP");
+            tracing::info!(node = context.config.facts.name, "node registered as UP");
             true
         }
         Err(error) => {
-            tracing::debug!(error = %engine.named(&error), "node registration failed; retrying");
+            tracing::debug!(error = %context.applied.named(&error), "node registration failed; retrying");
             false
         }
     }
 }
 
 /// Has a snapshot made whenever enough log has been applied.
-pub(crate) async fn snapshots(engine: Arc<Engine>) {
-    let mut stopping = engine.stopping.subscribe();
+pub(crate) async fn snapshots(context: Arc<Context>, pressure: Arc<SnapshotPressure>) {
+    let mut stopping = context.shutdown.subscribe();
     loop {
         tokio::select! {
             _ = stopping.wait_for(|stopping| *stopping) => return,
-            () = engine.pressure.due() => {}
+            () = pressure.due() => {}
         }
         // A disk that a snapshot fills would stop the log, which grows by little while space is short.
-        if let Err(full) = engine.space.guard_here(engine.id()) {
+        if let Err(full) = context.space.guard_here(context.id()) {
             tracing::warn!(error = %full, "snapshot skipped: low disk space");
             continue;
         }
-        if let Some(running) = engine.running()
+        if let Some(running) = context.raft.running()
             && let Err(fatal) = running.raft.trigger().snapshot().await
         {
             tracing::warn!(error = %fatal, "failed to trigger a snapshot");
@@ -140,19 +143,19 @@ pub(crate) async fn snapshots(engine: Arc<Engine>) {
 }
 
 /// Measures free space and sets gauges.
-pub(crate) async fn measure(engine: Arc<Engine>) {
+pub(crate) async fn measure(context: Arc<Context>) {
     let mut leader = None;
-    while !engine.pause(SAMPLE_INTERVAL).await {
-        let sampled = engine.clone();
+    while !context.shutdown.pause(SAMPLE_INTERVAL).await {
+        let sampled = context.clone();
         if blocking(move || sampled.space.sample()).await.is_err() {
             return;
         }
-        let status = engine.status();
-        let leads = status.leader == Some(engine.node_id());
+        let status = status::status(&context);
+        let leads = status.leader == Some(context.node_id());
         metrics::raft(status.term, leads, status.last_applied, status.commit);
-        metrics::levels(engine.applied_now().state.level(), engine.config.facts.level);
+        metrics::levels(context.applied.current().state.level(), context.config.facts.level);
         let healthy = !matches!(status.store, StoreHealth::Failed { .. });
-        metrics::store(healthy, status.log_bytes, engine.space.report().free_bytes);
+        metrics::store(healthy, status.log_bytes, context.space.report().free_bytes);
         if status.leader.is_some() && status.leader != leader {
             leader = status.leader;
             metrics::leader_changed();

@@ -15,8 +15,9 @@ use guideway_model::{Outcome, digest};
 use rustls_pki_types::UnixTime;
 
 use crate::identity::credentials::CredentialsError;
-use crate::raft::propose::ProposeError;
-use crate::raft::shared::{Engine, blocking};
+use crate::raft::context::{Context, blocking};
+use crate::raft::propose::{ProposeError, Proposer};
+use crate::raft::status;
 use crate::runtime::metrics;
 
 /// Longest pause before the clock is looked at again: it may have been set.
@@ -46,8 +47,8 @@ pub enum RotateError {
 }
 
 /// Renews the node's certificate when two thirds of its life are over; runs until the node stops.
-pub(crate) async fn renew(engine: Arc<Engine>) {
-    let credentials = &engine.credentials;
+pub(crate) async fn renew(context: Arc<Context>) {
+    let credentials = &context.credentials;
     loop {
         let ends = credentials.current().not_after;
         metrics::certificate(ends.as_secs());
@@ -56,7 +57,7 @@ pub(crate) async fn renew(engine: Arc<Engine>) {
         // More is left than a certificate has at first if it was signed while this clock was ahead: others may find it not good yet.
         let is_early = left > credentials.life() * 2 / 3 + LOOK_INTERVAL;
         if !left.is_zero() && !is_early {
-            if engine.pause(left.min(LOOK_INTERVAL)).await {
+            if context.shutdown.pause(left.min(LOOK_INTERVAL)).await {
                 return;
             }
             continue;
@@ -70,7 +71,7 @@ pub(crate) async fn renew(engine: Arc<Engine>) {
             Ok(Err(error)) => {
                 metrics::certificate_signed("failed");
                 tracing::error!(%error, not_after = ends.as_secs(), "failed to renew the node certificate");
-                if engine.pause(RETRY_PAUSE).await {
+                if context.shutdown.pause(RETRY_PAUSE).await {
                     return;
                 }
             }
@@ -79,33 +80,53 @@ pub(crate) async fn renew(engine: Arc<Engine>) {
     }
 }
 
-impl Engine {
+/// Replaces this node's private key.
+pub(crate) struct NodeKeyRotator {
+    context: Arc<Context>,
+    proposer: Arc<Proposer>,
+    /// Serializes rotations of the node key and of the cluster keys.
+    rotation_lock: Arc<tokio::sync::Mutex<()>>,
+}
+
+impl NodeKeyRotator {
+    pub(crate) fn new(
+        context: Arc<Context>,
+        proposer: Arc<Proposer>,
+        rotation_lock: Arc<tokio::sync::Mutex<()>>,
+    ) -> NodeKeyRotator {
+        NodeKeyRotator {
+            context,
+            proposer,
+            rotation_lock,
+        }
+    }
+
     /// Makes another key for this node and uses it once every live member takes it; returns its fingerprint.
     pub(crate) async fn rotate(&self) -> Result<Digest, RotateError> {
-        let _rotating = self.rotating.lock().await;
-        let old = self.credentials.current().key;
-        let new = self.credentials.next_key()?;
+        let _rotating = self.rotation_lock.lock().await;
+        let old = self.context.credentials.current().key;
+        let new = self.context.credentials.next_key()?;
         let index = self.tell_keys(&[new.fingerprint(), old]).await?;
         self.await_spread(index).await;
-        let (credentials, fingerprint) = (self.credentials.clone(), new.fingerprint());
+        let (credentials, fingerprint) = (self.context.credentials.clone(), new.fingerprint());
         let taken = blocking(move || credentials.take(&new)).await;
         taken.map_err(|_| RotateError::ShuttingDown)??;
-        self.peers.connect_anew().await;
+        self.context.peers.connect_anew().await;
         metrics::certificate_signed("rotated");
         tracing::info!(key = %fingerprint, "node key rotated");
         // Should it fail, the old key, which nobody has any more, is forgotten with the next rotation.
         if let Err(error) = self.tell_keys(&[fingerprint]).await {
-            tracing::warn!(error = %self.named(&error), "failed to revoke this node's old key");
+            tracing::warn!(error = %self.context.applied.named(&error), "failed to revoke this node's old key");
         }
         Ok(fingerprint)
     }
 
     async fn tell_keys(&self, keys: &[Digest]) -> Result<u64, RotateError> {
         let command = Command::SetNodeKeys {
-            node: self.node_id(),
+            node: self.context.node_id(),
             keys: keys.iter().map(|key| digest::Digest(key.0)).collect(),
         };
-        let committed = self.propose(&command).await?;
+        let committed = self.proposer.propose(&command).await?;
         match committed.outcome {
             Outcome::Refused(refusal) => Err(RotateError::Refused(refusal.to_string())),
             _ => Ok(committed.index),
@@ -117,12 +138,12 @@ impl Engine {
     async fn await_spread(&self, index: u64) {
         let spread = async {
             loop {
-                let nodes = self.nodes().await;
+                let nodes = status::nodes(&self.context).await;
                 let behind = |view: &guideway_model::node::NodeView| {
                     let applied = view.figures.as_ref().map(|figures| figures.applied_index);
                     view.record.live && applied.is_none_or(|applied| applied < index)
                 };
-                if !nodes.iter().any(behind) || self.pause(SPREAD_INTERVAL).await {
+                if !nodes.iter().any(behind) || self.context.shutdown.pause(SPREAD_INTERVAL).await {
                     return;
                 }
             }

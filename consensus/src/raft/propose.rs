@@ -1,6 +1,7 @@
 //! Proposals: from any node to the leader, and into the log at most once.
 
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
@@ -11,8 +12,12 @@ use openraft::async_runtime::watch::WatchReceiver;
 use openraft::errors::{ClientWriteError, RaftError};
 use serde::{Deserialize, Serialize};
 
+use crate::raft::context::Context;
 use crate::raft::disk_space::WriteClass;
-use crate::raft::shared::{Engine, Running};
+use crate::raft::group::Handover;
+use crate::raft::instance::Running;
+use crate::raft::{leadership, read};
+use crate::runtime::clock::{self, ClusterClock};
 use crate::runtime::metrics;
 use crate::runtime::raft_types::Payload;
 use crate::store::record::BODY_LIMIT;
@@ -104,11 +109,30 @@ pub(crate) enum Handed {
     Failed(ProposeError),
 }
 
-impl Engine {
+/// Submits commands to the leader, and timestamps them when this node is the leader.
+pub(crate) struct Proposer {
+    context: Arc<Context>,
+    clock: ClusterClock,
+}
+
+impl Proposer {
+    pub(crate) fn new(context: Arc<Context>) -> Proposer {
+        Proposer {
+            context,
+            clock: ClusterClock::default(),
+        }
+    }
+
+    /// The time that this node would stamp on a proposal.
+    pub(crate) fn time(&self) -> UnixMillis {
+        let state = self.context.applied.current().state.time();
+        self.clock.read(state, clock::now(), Instant::now())
+    }
+
     /// Has `command` committed through whichever node leads.
     pub(crate) async fn propose(&self, command: &Command) -> Result<Committed, ProposeError> {
         let outcome = self
-            .propose_until(command, Instant::now() + self.request_timeout())
+            .propose_until(command, Instant::now() + self.context.request_timeout())
             .await;
         metrics::proposal(match &outcome {
             Ok(_) => "committed",
@@ -129,13 +153,13 @@ impl Engine {
         }
         let mut handed_over: Option<Bytes> = None;
         loop {
-            if self.is_stopping() {
+            if self.context.shutdown.is_stopping() {
                 return Err(ProposeError::ShuttingDown);
             }
             let running = self.running_for_propose()?;
             let leader = running.metrics().current_leader;
             let answer = match leader {
-                Some(leader) if leader == self.id() => self.propose_here(command, deadline).await,
+                Some(leader) if leader == self.context.id() => self.propose_here(command, deadline).await,
                 Some(leader) => {
                     let bytes = handed_over
                         .get_or_insert_with(|| encode(State::OLDEST_LEVEL, UnixMillis::default(), command).into());
@@ -149,7 +173,7 @@ impl Engine {
                 Handed::Failed(error) => return Err(error),
                 Handed::NotLeader if Instant::now() + RETRY_PAUSE >= deadline => {
                     return Err(ProposeError::NoLeader {
-                        waited: self.request_timeout(),
+                        waited: self.context.request_timeout(),
                     });
                 }
                 Handed::NotLeader => running.another_leader(leader).await,
@@ -160,7 +184,7 @@ impl Engine {
     /// Has a proposal that another node handed over committed, if this node leads.
     pub(crate) async fn propose_for_another(&self, bytes: &[u8]) -> Result<Handed, wire::WireError> {
         let command = wire::decode_proposal(bytes)?.command;
-        let deadline = Instant::now() + self.request_timeout();
+        let deadline = Instant::now() + self.context.request_timeout();
         Ok(match self.refuse_by_level(&command, deadline).await {
             Ok(None) => self.propose_here(&command, deadline).await,
             Ok(Some(refused)) => Handed::Committed(refused),
@@ -170,12 +194,12 @@ impl Engine {
 
     /// The refusal of a command that must stay out of the log at the current cluster level.
     async fn refuse_by_level(&self, command: &Command, deadline: Instant) -> Result<Option<Committed>, ProposeError> {
-        if self.applied_now().state.check_level(command).is_ok() {
+        if self.context.applied.current().state.check_level(command).is_ok() {
             return Ok(None);
         }
         // This node may not have applied the change of level yet.
         let waited = deadline.saturating_duration_since(Instant::now());
-        let current = self.linearizable(waited).await;
+        let current = read::linearizable(&self.context, waited).await;
         let current = current.map_err(|_| ProposeError::NoLeader { waited })?;
         Ok(current.state.check_level(command).err().map(|refusal| Committed {
             index: current.index,
@@ -190,27 +214,31 @@ impl Engine {
             Err(error) => return Handed::Failed(error),
         };
         // Once it is no member, others do not hear its leader any more: leadership goes first.
-        if matches!(command, Command::RemoveNode { node } if *node == self.node_id())
-            && let Ok(to) = self.transfer_leadership(Handover::Needed).await
+        if matches!(command, Command::RemoveNode { node } if *node == self.context.node_id())
+            && let Ok(to) = leadership::transfer_leadership(&self.context, Handover::Needed).await
         {
             tracing::info!(
-                to = self.name_of(to),
+                to = self.context.applied.name_of(to),
                 "transferred leadership: this node is being removed"
             );
             return Handed::NotLeader;
         }
-        let members = self.applied_now().state.nodes().count();
-        if let Err(error) = self.space.guard(WriteClass::of(command), self.id(), members) {
+        let members = self.context.applied.current().state.nodes().count();
+        if let Err(error) = self
+            .context
+            .space
+            .guard(WriteClass::of(command), self.context.id(), members)
+        {
             return Handed::Failed(error);
         }
-        let bytes = encode(self.applied_now().state.level(), self.time(), command);
+        let bytes = encode(self.context.applied.current().state.level(), self.time(), command);
         if let Err(error) = fits(&bytes) {
             return Handed::Failed(error);
         }
         let began = Instant::now();
         let unconfirmed = || {
             Handed::Failed(ProposeError::Unconfirmed {
-                leader: self.id(),
+                leader: self.context.id(),
                 waited: began.elapsed(),
             })
         };
@@ -233,28 +261,33 @@ impl Engine {
     /// Has `command` committed by a certain member, if it leads and is reached; says whether it was done.
     pub(crate) async fn propose_through(&self, node: NodeId, command: &Command) -> bool {
         let bytes: Bytes = encode(State::OLDEST_LEVEL, UnixMillis::default(), command).into();
-        let deadline = Instant::now() + self.request_timeout();
+        let deadline = Instant::now() + self.context.request_timeout();
         let answer = self.hand_over(node.0, bytes, deadline).await;
         matches!(answer, Handed::Committed(committed) if !matches!(committed.outcome, Outcome::Refused(_)))
     }
 
     async fn hand_over(&self, leader: u64, proposal: Bytes, deadline: Instant) -> Handed {
-        let Some(target) = self.members.target(leader) else {
+        let Some(target) = self.context.members.target(leader) else {
             return Handed::NotLeader;
         };
         let began = Instant::now();
         let timeout = deadline.saturating_duration_since(began);
-        match self.peers.call_bytes(&target, Call::Propose, proposal, timeout).await {
+        match self
+            .context
+            .peers
+            .call_bytes(&target, Call::Propose, proposal, timeout)
+            .await
+        {
             Ok(handed) => handed,
             Err(error) => {
-                tracing::debug!(leader = self.name_of(NodeId(leader)), error = %self.named(&error), "failed to forward a proposal to the leader");
+                tracing::debug!(leader = self.context.applied.name_of(NodeId(leader)), error = %self.context.applied.named(&error), "failed to forward a proposal to the leader");
                 not_confirmed(&error, leader, began)
             }
         }
     }
 
     fn running_for_propose(&self) -> Result<Running, ProposeError> {
-        self.running_or_problem().map_err(|problem| match problem {
+        self.context.raft.running_or_problem().map_err(|problem| match problem {
             Some(problem) => ProposeError::StoreFailed { problem },
             None => ProposeError::ShuttingDown,
         })
@@ -306,15 +339,6 @@ fn encode(level: u32, time: UnixMillis, command: &Command) -> Vec<u8> {
             command: command.clone(),
         },
     )
-}
-
-/// Why leadership is handed over.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Handover {
-    /// This node is about to go, and anyone is better than nobody.
-    Needed,
-    /// This node could lead on.
-    Wanted,
 }
 
 #[cfg(test)]

@@ -2,12 +2,12 @@
 
 use std::time::{Duration, Instant};
 
-use guideway_model::NodeId;
 use guideway_model::state::Applied;
+use guideway_model::{NodeId, State};
 use openraft::ReadPolicy;
 use serde::{Deserialize, Serialize};
 
-use crate::raft::shared::Engine;
+use crate::raft::context::Context;
 use crate::runtime::metrics;
 use crate::transport::Call;
 
@@ -43,6 +43,9 @@ pub enum ReadError {
     ShuttingDown,
 }
 
+/// How long a state is held back for its encryption key, which takes one round trip to fetch.
+const KEY_TIMEOUT: Duration = Duration::from_secs(3);
+
 /// How long a leader may take to hear from a majority before it is asked again.
 const CONFIRM_TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -55,85 +58,94 @@ pub(crate) enum ReadIndex {
     NotLeader,
 }
 
-impl Engine {
-    /// A state that has every write acknowledged before the call.
-    pub(crate) async fn linearizable(&self, patience: Duration) -> Result<Applied, ReadError> {
-        let outcome = self.linearizable_until(Instant::now() + patience, patience).await;
-        if let Ok(applied) = &outcome {
-            self.await_keys(&applied.state).await;
-        }
-        metrics::read(match &outcome {
-            Ok(_) => "served",
-            Err(ReadError::NoLeader { .. }) => "no_leader",
-            Err(ReadError::Behind { .. }) => "behind",
-            Err(ReadError::StoreFailed { .. }) => "store_failed",
-            Err(ReadError::ShuttingDown) => "shutting_down",
-        });
-        outcome
+/// A state that has every write acknowledged before the call.
+pub(crate) async fn linearizable(context: &Context, patience: Duration) -> Result<Applied, ReadError> {
+    let outcome = linearizable_until(context, Instant::now() + patience, patience).await;
+    if let Ok(applied) = &outcome {
+        await_keys(context, &applied.state).await;
     }
+    metrics::read(match &outcome {
+        Ok(_) => "served",
+        Err(ReadError::NoLeader { .. }) => "no_leader",
+        Err(ReadError::Behind { .. }) => "behind",
+        Err(ReadError::StoreFailed { .. }) => "store_failed",
+        Err(ReadError::ShuttingDown) => "shutting_down",
+    });
+    outcome
+}
 
-    async fn linearizable_until(&self, deadline: Instant, waited: Duration) -> Result<Applied, ReadError> {
-        let wanted = loop {
-            if self.is_stopping() {
-                return Err(ReadError::ShuttingDown);
-            }
-            let running = self.running_or_problem().map_err(|problem| match problem {
-                Some(problem) => ReadError::StoreFailed { problem },
-                None => ReadError::ShuttingDown,
-            })?;
-            let leader = running.metrics().current_leader;
-            let answer = match leader {
-                Some(leader) if leader == self.id() => self.read_index().await,
-                Some(leader) => self.ask_read_index(leader).await,
-                None => ReadIndex::NotLeader,
-            };
-            match answer {
-                ReadIndex::Index(index) => break index,
-                ReadIndex::NotLeader if Instant::now() >= deadline => return Err(ReadError::NoLeader { waited }),
-                ReadIndex::NotLeader => running.another_leader(leader).await,
-            }
-        };
-        let mut applied = self.applied.subscribe();
-        let there = tokio::time::timeout_at(deadline.into(), applied.wait_for(|applied| applied.index >= wanted)).await;
-        match there {
-            Ok(Ok(applied)) => Ok(applied.clone()),
-            Ok(Err(_)) => Err(ReadError::ShuttingDown),
-            Err(_) => Err(ReadError::Behind {
-                applied: self.applied_now().index,
-                wanted,
-                waited,
-            }),
-        }
+/// Waits until this node has the key that encrypts the Secrets of a state. Only a node that missed a rotation has to, and not for
+/// long: without the key everything but Secrets still works.
+pub(crate) async fn await_keys(context: &Context, state: &State) {
+    if let Some(record) = state.cluster_keys() {
+        let mut keyring = context.credentials.watch_keyring();
+        let is_there =
+            keyring.wait_for(|keyring| keyring.is_ahead_of(record) || keyring.has_sealing_key(&record.active.sealing));
+        drop(tokio::time::timeout(context.timeouts.for_log(KEY_TIMEOUT), is_there).await);
     }
+}
 
-    /// The index to wait for, if this node leads and a majority confirms it.
-    pub(crate) async fn read_index(&self) -> ReadIndex {
-        let Some(running) = self.running() else {
-            return ReadIndex::NotLeader;
-        };
-        let confirm = running.raft.get_read_linearizer(ReadPolicy::ReadIndex);
-        match tokio::time::timeout(self.timeouts.for_log(CONFIRM_TIMEOUT), confirm).await {
-            Ok(Ok(linearizer)) => ReadIndex::Index(linearizer.read_log_id().index()),
-            Ok(Err(_)) | Err(_) => ReadIndex::NotLeader,
+async fn linearizable_until(context: &Context, deadline: Instant, waited: Duration) -> Result<Applied, ReadError> {
+    let wanted = loop {
+        if context.shutdown.is_stopping() {
+            return Err(ReadError::ShuttingDown);
         }
-    }
-
-    async fn ask_read_index(&self, leader: u64) -> ReadIndex {
-        let Some(target) = self.members.target(leader) else {
-            return ReadIndex::NotLeader;
+        let running = context.raft.running_or_problem().map_err(|problem| match problem {
+            Some(problem) => ReadError::StoreFailed { problem },
+            None => ReadError::ShuttingDown,
+        })?;
+        let leader = running.metrics().current_leader;
+        let answer = match leader {
+            Some(leader) if leader == context.id() => read_index(context).await,
+            Some(leader) => ask_read_index(context, leader).await,
+            None => ReadIndex::NotLeader,
         };
-        let answer = self
-            .peers
-            .call(
-                &target,
-                Call::ReadIndex,
-                &(),
-                self.timeouts.for_log(2 * CONFIRM_TIMEOUT),
-            )
-            .await;
-        answer.unwrap_or_else(|error| {
-            tracing::debug!(leader = self.name_of(NodeId(leader)), %error, "read index request to the leader failed");
-            ReadIndex::NotLeader
-        })
+        match answer {
+            ReadIndex::Index(index) => break index,
+            ReadIndex::NotLeader if Instant::now() >= deadline => return Err(ReadError::NoLeader { waited }),
+            ReadIndex::NotLeader => running.another_leader(leader).await,
+        }
+    };
+    let mut applied = context.applied.subscribe();
+    let there = tokio::time::timeout_at(deadline.into(), applied.wait_for(|applied| applied.index >= wanted)).await;
+    match there {
+        Ok(Ok(applied)) => Ok(applied.clone()),
+        Ok(Err(_)) => Err(ReadError::ShuttingDown),
+        Err(_) => Err(ReadError::Behind {
+            applied: context.applied.current().index,
+            wanted,
+            waited,
+        }),
     }
+}
+
+/// The index to wait for, if this node leads and a majority confirms it.
+pub(crate) async fn read_index(context: &Context) -> ReadIndex {
+    let Some(running) = context.raft.running() else {
+        return ReadIndex::NotLeader;
+    };
+    let confirm = running.raft.get_read_linearizer(ReadPolicy::ReadIndex);
+    match tokio::time::timeout(context.timeouts.for_log(CONFIRM_TIMEOUT), confirm).await {
+        Ok(Ok(linearizer)) => ReadIndex::Index(linearizer.read_log_id().index()),
+        Ok(Err(_)) | Err(_) => ReadIndex::NotLeader,
+    }
+}
+
+async fn ask_read_index(context: &Context, leader: u64) -> ReadIndex {
+    let Some(target) = context.members.target(leader) else {
+        return ReadIndex::NotLeader;
+    };
+    let answer = context
+        .peers
+        .call(
+            &target,
+            Call::ReadIndex,
+            &(),
+            context.timeouts.for_log(2 * CONFIRM_TIMEOUT),
+        )
+        .await;
+    answer.unwrap_or_else(|error| {
+        tracing::debug!(leader = context.applied.name_of(NodeId(leader)), %error, "read index request to the leader failed");
+        ReadIndex::NotLeader
+    })
 }

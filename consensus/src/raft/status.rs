@@ -7,7 +7,7 @@ use guideway_model::NodeId;
 use guideway_model::node::{NodeFigures, NodeView, Role};
 use openraft::ServerState;
 
-use crate::raft::shared::Engine;
+use crate::raft::context::Context;
 use crate::runtime::raft_types::RaftMetrics;
 use crate::transport::Call;
 
@@ -57,87 +57,85 @@ pub enum StoreHealth {
 /// How long members may take to tell their figures.
 const FIGURES_TIMEOUT: Duration = Duration::from_millis(500);
 
-impl Engine {
-    /// What this node knows about the Raft group.
-    pub(crate) fn status(&self) -> Status {
-        let metrics = self.metrics();
-        let (voters, learners) = metrics.as_ref().map(members).unwrap_or_default();
-        let role = metrics.as_ref().map_or(Role::Learner, |metrics| match metrics.state {
-            ServerState::Leader => Role::Leader,
-            ServerState::Follower | ServerState::Candidate => Role::Follower,
-            ServerState::Learner | ServerState::Shutdown => Role::Learner,
-        });
-        let running = self.running();
-        Status {
-            leader: self.leader().map(NodeId),
-            term: metrics.as_ref().map_or(0, |metrics| metrics.current_term),
-            role,
-            last_applied: self.applied_now().index,
-            commit: metrics
-                .as_ref()
-                .and_then(|metrics| metrics.local_committed)
-                .map_or(0, |id| id.index),
-            voters,
-            learners,
-            log_bytes: running.map_or(0, |running| running.log.bytes()),
-            store: self.store_health(),
-        }
+/// What this node knows about the Raft group.
+pub(crate) fn status(context: &Context) -> Status {
+    let metrics = context.raft.metrics();
+    let (voters, learners) = metrics.as_ref().map(members).unwrap_or_default();
+    let role = metrics.as_ref().map_or(Role::Learner, |metrics| match metrics.state {
+        ServerState::Leader => Role::Leader,
+        ServerState::Follower | ServerState::Candidate => Role::Follower,
+        ServerState::Learner | ServerState::Shutdown => Role::Learner,
+    });
+    let running = context.raft.running();
+    Status {
+        leader: context.raft.leader().map(NodeId),
+        term: metrics.as_ref().map_or(0, |metrics| metrics.current_term),
+        role,
+        last_applied: context.applied.current().index,
+        commit: metrics
+            .as_ref()
+            .and_then(|metrics| metrics.local_committed)
+            .map_or(0, |id| id.index),
+        voters,
+        learners,
+        log_bytes: running.map_or(0, |running| running.log.bytes()),
+        store: store_health(context),
     }
+}
 
-    /// Every member with its own figures.
-    pub(crate) async fn nodes(&self) -> Vec<NodeView> {
-        let status = self.status();
-        let state = self.applied_now().state;
-        let views = state.nodes().map(|(id, record)| {
-            let role = match id {
-                id if status.leader == Some(id) => Role::Leader,
-                id if status.voters.contains(&id) => Role::Follower,
-                _ => Role::Learner,
-            };
-            let record = record.clone();
-            async move {
-                NodeView {
-                    id,
-                    record,
-                    role,
-                    figures: self.figures_of(id).await,
-                }
+/// Every member with its own figures.
+pub(crate) async fn nodes(context: &Context) -> Vec<NodeView> {
+    let status = status(context);
+    let state = context.applied.current().state;
+    let views = state.nodes().map(|(id, record)| {
+        let role = match id {
+            id if status.leader == Some(id) => Role::Leader,
+            id if status.voters.contains(&id) => Role::Follower,
+            _ => Role::Learner,
+        };
+        let record = record.clone();
+        async move {
+            NodeView {
+                id,
+                record,
+                role,
+                figures: figures_of(context, id).await,
             }
-        });
-        join_all(views).await
-    }
+        }
+    });
+    join_all(views).await
+}
 
-    /// This node's own figures.
-    pub(crate) fn own_figures(&self) -> NodeFigures {
-        NodeFigures {
-            term: self.metrics().map_or(0, |metrics| metrics.current_term),
-            applied_index: self.applied_now().index,
-            ..(self.config.figures)()
-        }
+/// This node's own figures.
+pub(crate) fn own_figures(context: &Context) -> NodeFigures {
+    NodeFigures {
+        term: context.raft.metrics().map_or(0, |metrics| metrics.current_term),
+        applied_index: context.applied.current().index,
+        ..(context.config.figures)()
     }
+}
 
-    async fn figures_of(&self, id: NodeId) -> Option<NodeFigures> {
-        if id == self.node_id() {
-            return Some(self.own_figures());
-        }
-        let target = self.members.target(id.0)?;
-        let timeout = self.timeouts.for_call(id, FIGURES_TIMEOUT);
-        self.peers.call(&target, Call::Figures, &(), timeout).await.ok()
+async fn figures_of(context: &Context, id: NodeId) -> Option<NodeFigures> {
+    if id == context.node_id() {
+        return Some(own_figures(context));
     }
+    let target = context.members.target(id.0)?;
+    let timeout = context.timeouts.for_call(id, FIGURES_TIMEOUT);
+    context.peers.call(&target, Call::Figures, &(), timeout).await.ok()
+}
 
-    fn store_health(&self) -> StoreHealth {
-        if let Some(problem) = self.problem() {
-            return StoreHealth::Failed { problem };
-        }
-        let report = self.space.report();
-        if report.free_bytes < report.mark_bytes {
-            return StoreHealth::LowSpace {
-                free_bytes: report.free_bytes,
-                mark_bytes: report.mark_bytes,
-            };
-        }
-        StoreHealth::Healthy
+fn store_health(context: &Context) -> StoreHealth {
+    if let Some(problem) = context.raft.problem() {
+        return StoreHealth::Failed { problem };
     }
+    let report = context.space.report();
+    if report.free_bytes < report.mark_bytes {
+        return StoreHealth::LowSpace {
+            free_bytes: report.free_bytes,
+            mark_bytes: report.mark_bytes,
+        };
+    }
+    StoreHealth::Healthy
 }
 
 /// Those that vote before and after any change that is under way, and the others.

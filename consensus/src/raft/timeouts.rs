@@ -13,9 +13,9 @@ use guideway_model::NodeId;
 use tokio::sync::watch;
 use tokio::time::MissedTickBehavior;
 
-use crate::config::latency::{DiskLatency, Headroom, Latency, Window};
+use crate::config::latency::{Headroom, Latency, Window};
+use crate::raft::context::Context;
 use crate::raft::messages::Pong;
-use crate::raft::shared::Engine;
 use crate::runtime::metrics;
 use crate::runtime::raft_clock::ScaleRequest;
 
@@ -101,45 +101,27 @@ impl Timeouts {
     }
 }
 
-impl Engine {
-    /// How long a proposal or a linearizable read may take.
-    pub(crate) fn request_timeout(&self) -> Duration {
-        self.timeouts.for_log(self.config.tuning.request_deadline)
-    }
-
-    pub(crate) fn disk_latency(&self) -> DiskLatency {
-        self.running().map(|running| running.log.latency()).unwrap_or_default()
-    }
-
-    pub(crate) fn latency(&self) -> Latency {
-        let mut latency = Latency {
-            sync: self.disk_latency().median,
-            sync_node: self.config.facts.name.clone(),
-            ..Latency::default()
-        };
-        let peers = self.timeouts.peers().clone();
-        for (node, peer) in peers {
-            if peer.pong.disk.median > latency.sync {
-                (latency.sync, latency.sync_node) = (peer.pong.disk.median, self.name_of(node));
-            }
-            if peer.round_trips.median() > latency.round_trip {
-                (latency.round_trip, latency.round_trip_node) = (peer.round_trips.median(), self.name_of(node));
-            }
+pub(crate) fn latency(context: &Context) -> Latency {
+    let mut latency = Latency {
+        sync: context.raft.disk_latency().median,
+        sync_node: context.config.facts.name.clone(),
+        ..Latency::default()
+    };
+    let peers = context.timeouts.peers().clone();
+    for (node, peer) in peers {
+        if peer.pong.disk.median > latency.sync {
+            (latency.sync, latency.sync_node) = (peer.pong.disk.median, context.applied.name_of(node));
         }
-        latency
+        if peer.round_trips.median() > latency.round_trip {
+            (latency.round_trip, latency.round_trip_node) = (peer.round_trips.median(), context.applied.name_of(node));
+        }
     }
-
-    pub(crate) fn name_of(&self, node: NodeId) -> String {
-        let state = self.applied_now().state;
-        state
-            .node(node)
-            .map_or_else(|| format!("node {node}"), |record| record.facts.name.clone())
-    }
+    latency
 }
 
 /// Pings every member, and keeps the timeouts in step with the results.
-pub(crate) async fn adapt(engine: Arc<Engine>) {
-    let mut stopping = engine.stopping.subscribe();
+pub(crate) async fn adapt(context: Arc<Context>) {
+    let mut stopping = context.shutdown.subscribe();
     let mut ticks = tokio::time::interval(PING_INTERVAL);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let (mut pings, mut in_flight) = (FuturesUnordered::new(), BTreeSet::new());
@@ -150,14 +132,14 @@ pub(crate) async fn adapt(engine: Arc<Engine>) {
             _ = stopping.wait_for(|stopping| *stopping) => return,
             Some(node) = pings.next() => drop(in_flight.remove(&node)),
             _ = ticks.tick() => {
-                let state = engine.applied_now().state;
-                engine.timeouts.peers().retain(|node, _| state.node(*node).is_some());
-                let others = state.nodes().map(|(node, _)| node).filter(|node| *node != engine.node_id());
-                pings.extend(others.filter(|node| in_flight.insert(*node)).map(|node| measure(&engine, node)));
-                probe_disk(&engine);
+                let state = context.applied.current().state;
+                context.timeouts.peers().retain(|node, _| state.node(*node).is_some());
+                let others = state.nodes().map(|(node, _)| node).filter(|node| *node != context.node_id());
+                pings.extend(others.filter(|node| in_flight.insert(*node)).map(|node| measure(&context, node)));
+                probe_disk(&context);
             }
         }
-        let (latency, tuning) = (engine.latency(), &engine.config.tuning);
+        let (latency, tuning) = (latency(&context), &context.config.tuning);
         let scale = latency.scale(tuning);
         if scale != request.scale() {
             request = ScaleRequest::new(scale);
@@ -167,7 +149,7 @@ pub(crate) async fn adapt(engine: Arc<Engine>) {
         } else {
             Duration::ZERO
         };
-        engine
+        context
             .timeouts
             .extra
             .send_if_modified(|known| std::mem::replace(known, extra) != extra);
@@ -176,23 +158,23 @@ pub(crate) async fn adapt(engine: Arc<Engine>) {
     }
 }
 
-async fn measure(engine: &Engine, node: NodeId) -> NodeId {
+async fn measure(context: &Context, node: NodeId) -> NodeId {
     let began = Instant::now();
-    let pong = engine.ping(node, PING_TIMEOUT).await;
-    engine.timeouts.record(node, pong, began.elapsed());
+    let pong = context.ping(node, PING_TIMEOUT).await;
+    context.timeouts.record(node, pong, began.elapsed());
     node
 }
 
 /// Takes another sample of an idle disk: at once if the last one contradicts the median, now and then if both are slow.
-fn probe_disk(engine: &Engine) {
-    let Some(running) = engine.running() else { return };
+fn probe_disk(context: &Context) {
+    let Some(running) = context.raft.running() else { return };
     let disk = running.log.latency();
     let is_slow = |sync| {
         Latency {
             sync,
             ..Latency::default()
         }
-        .headroom(&engine.config.tuning)
+        .headroom(&context.config.tuning)
             != Headroom::Ample
     };
     let interval = match (is_slow(disk.median), is_slow(disk.last)) {
@@ -206,17 +188,21 @@ fn probe_disk(engine: &Engine) {
 }
 
 /// Keeps heartbeats at their configured interval while the Raft clock is slowed, for followers whose own clock is not.
-pub(crate) async fn send_heartbeats(engine: Arc<Engine>) {
-    let (mut extra, mut stopping) = (engine.timeouts.extra.subscribe(), engine.stopping.subscribe());
+pub(crate) async fn send_heartbeats(context: Arc<Context>) {
+    let (mut extra, mut stopping) = (context.timeouts.extra.subscribe(), context.shutdown.subscribe());
     loop {
         tokio::select! {
             _ = stopping.wait_for(|stopping| *stopping) => return,
             _ = extra.wait_for(|extra| !extra.is_zero()) => {}
         }
-        if engine.pause(engine.config.tuning.heartbeat_interval).await {
+        if context.shutdown.pause(context.config.tuning.heartbeat_interval).await {
             return;
         }
-        if let Some(running) = engine.running().filter(|_| engine.leader() == Some(engine.id())) {
+        if let Some(running) = context
+            .raft
+            .running()
+            .filter(|_| context.raft.leader() == Some(context.id()))
+        {
             // If Raft has stopped, the supervisor reports it.
             drop(running.raft.trigger().heartbeat().await);
         }

@@ -75,6 +75,7 @@ pub fn describe() {
         "Time from proposing an entry to applying it, measured on the leader"
     );
     describe_timeouts();
+    describe_peers();
     describe_gauge!(
         TRUSTED_AUTHORITIES,
         "CAs that this node trusts: 1, or 2 while a key rotation is unfinished"
@@ -88,6 +89,9 @@ pub fn describe() {
         "Size of the last snapshot built or received"
     );
     describe_counter!(SNAPSHOTS_RECEIVED, Unit::Count, "Snapshots received from a leader");
+}
+
+fn describe_peers() {
     describe_counter!(PEER_ERRORS, Unit::Count, "Failed peer RPCs, by call and kind of error");
     describe_counter!(PEER_CONNECTIONS, Unit::Count, "Outgoing peer connections, by outcome");
     describe_gauge!(

@@ -1,6 +1,7 @@
 //! Handles requests from peers.
 
-use std::sync::atomic::Ordering;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::Bytes;
 use guideway_identity::{Joiner, Validity};
@@ -15,102 +16,71 @@ use serde::de::DeserializeOwned;
 use tokio::sync::watch;
 
 use crate::identity::file::Identity;
+use crate::membership::key_rotation::ClusterKeyRotator;
+use crate::raft::context::{Context, blocking};
+use crate::raft::instance::Running;
 use crate::raft::messages::{JoinRequest, JoinResponse, Pong};
-use crate::raft::shared::{Engine, Running, blocking};
+use crate::raft::propose::Proposer;
+use crate::raft::{read, status};
 use crate::runtime::metrics;
 use crate::runtime::raft_types::Types;
+use crate::server::admin::Admin;
+use crate::server::rpc::ApplicationRpc;
 use crate::transport::authentication::{Caller, MemberList, RemotePeer};
 use crate::transport::snapshot::{Frames, Preamble};
 use crate::transport::{Answer, Call, Levels, Service, append};
 
-impl Service for Engine {
-    fn cluster(&self) -> &str {
-        &self.identity.cluster
-    }
-
-    fn node(&self) -> u64 {
-        self.id()
-    }
-
-    fn levels(&self) -> &Levels {
-        &self.levels
-    }
-
-    fn members_changed(&self) -> watch::Receiver<u64> {
-        self.members_changed.subscribe()
-    }
-
-    async fn answer(&self, visitor: &RemotePeer, call: Call, body: Bytes) -> Answer {
-        match call {
-            Call::Ping => Answer::json(&Pong {
-                incarnation: self.config.incarnation,
-                space: self.space.report(),
-                resigned: self.resigned.load(Ordering::Relaxed),
-                disk: self.disk_latency(),
-                problem: self.problem(),
-                key_step: self.key_step(),
-            }),
-            Call::Figures => Answer::json(&self.own_figures()),
-            Call::Ask => self.answer_question(body).await,
-            Call::Propose => match self.propose_for_another(&body).await {
-                Ok(handed) => Answer::json(&handed),
-                Err(error) => Answer::bad_request(error.to_string()),
-            },
-            Call::ReadIndex => Answer::json(&self.read_index().await),
-            Call::Join => match serde_json::from_slice(&body) {
-                Ok(question) => Answer::json(&self.give_place(visitor, question).await),
-                Err(error) => Answer::bad_request(error.to_string()),
-            },
-            // The connection of a member that was just removed may still be open.
-            Call::Keyring => match self.trust.judge_again(&visitor.caller) {
-                Ok(()) => Answer::json(&self.credentials.keyring().sent()),
-                Err(stranger) => Answer::forbidden(stranger.to_string()),
-            },
-            Call::MemberList => Answer::json(&MemberList::of(&self.applied_now())),
-            Call::Submit
-            | Call::Rotate
-            | Call::Remove
-            | Call::Loss
-            | Call::Recover
-            | Call::Finalize
-            | Call::RotateKeys => self.answer_beside(visitor, call, body).await,
-            Call::Append => match append::decode(body) {
-                Ok(request) => self.append(request).await,
-                Err(error) => Answer::bad_request(error.to_string()),
-            },
-            Call::Vote | Call::PreVote | Call::TransferLeader => match self.running() {
-                Some(running) => raft_call(&running, call, body).await,
-                None => self.raft_is_down(),
-            },
-            Call::Snapshot => Answer::bad_request("a snapshot must be sent as a stream of frames"),
-        }
-    }
-
-    async fn receive_snapshot(&self, frames: Frames) -> Answer {
-        match self.running() {
-            Some(running) => self.receive(running, frames).await.unwrap_or_else(|answer| answer),
-            None => self.raft_is_down(),
-        }
-    }
+/// Routes each peer request to the component that serves it.
+pub(crate) struct Handler {
+    context: Arc<Context>,
+    proposer: Arc<Proposer>,
+    cluster_keys: Arc<ClusterKeyRotator>,
+    rpc: Arc<ApplicationRpc>,
+    admin: Admin,
+    resigned: AtomicBool,
 }
 
-impl Engine {
+impl Handler {
+    pub(crate) fn new(
+        context: Arc<Context>,
+        proposer: Arc<Proposer>,
+        cluster_keys: Arc<ClusterKeyRotator>,
+        rpc: Arc<ApplicationRpc>,
+        admin: Admin,
+    ) -> Handler {
+        Handler {
+            context,
+            proposer,
+            cluster_keys,
+            rpc,
+            admin,
+            resigned: AtomicBool::new(false),
+        }
+    }
+
+    /// Reports in every later ping response that this node must not be made leader.
+    pub(crate) fn resign(&self) {
+        self.resigned.store(true, Ordering::Relaxed);
+    }
+
     fn raft_is_down(&self) -> Answer {
         Answer::unavailable(
-            self.problem()
+            self.context
+                .raft
+                .problem()
                 .unwrap_or_else(|| "the node is starting or shutting down".to_owned()),
         )
     }
 
     async fn append(&self, request: AppendEntriesRequest<Types>) -> Answer {
-        let Some(running) = self.running() else {
+        let Some(running) = self.context.raft.running() else {
             return self.raft_is_down();
         };
         // A heartbeat has none, and is answered all the same.
         if !request.entries.is_empty()
-            && let Err(full) = self.space.guard_log(self.id())
+            && let Err(full) = self.context.space.guard_log(self.context.id())
         {
-            return Answer::unavailable(self.named(&full));
+            return Answer::unavailable(self.context.applied.named(&full));
         }
         raft_answer(running.raft.append_entries(request).await)
     }
@@ -134,7 +104,7 @@ impl Engine {
             place = Some(given);
             done
         };
-        let written = self.errand((name, visitor.from), act, work).await;
+        let written = self.admin.errand((name, visitor.from), act, work).await;
         place.unwrap_or_else(|| JoinResponse::Undecided(written.err().unwrap_or_default()))
     }
 
@@ -146,7 +116,7 @@ impl Engine {
             token: joiner.token.clone(),
             secret: Digest(joiner.secret.0),
         };
-        let (node, index) = match self.propose(&command).await {
+        let (node, index) = match self.proposer.propose(&command).await {
             Ok(committed) => match committed.outcome {
                 Outcome::NodeId(node) => (node, Some(committed.index)),
                 Outcome::Refused(refusal) => return (JoinResponse::Refused(refusal), None),
@@ -155,26 +125,28 @@ impl Engine {
                     return (JoinResponse::Undecided(problem), None);
                 }
             },
-            Err(error) => return (JoinResponse::Undecided(self.named(&error)), None),
+            Err(error) => return (JoinResponse::Undecided(self.context.applied.named(&error)), None),
         };
-        let subject = question
-            .names
-            .subject(&Identity::new(node, self.identity.cluster.clone(), name.clone()));
-        let validity = Validity::starting(UnixTime::now(), self.credentials.life());
-        let keyring = self.credentials.keyring();
+        let subject = question.names.subject(&Identity::new(
+            node,
+            self.context.identity.cluster.clone(),
+            name.clone(),
+        ));
+        let validity = Validity::starting(UnixTime::now(), self.context.credentials.life());
+        let keyring = self.context.credentials.keyring();
         let authority = keyring.active();
         let place = match authority.issue_node(&subject, &joiner.public_key, validity) {
             Ok(certificate) => {
                 tracing::info!(node = name, id = %node, token = joiner.token, "node joined the cluster");
                 JoinResponse::Given {
                     node,
-                    cluster: self.identity.cluster.clone(),
+                    cluster: self.context.identity.cluster.clone(),
                     certificate,
                     authority: authority.certificate_pem().to_owned(),
                     authority_key: authority.key_pem(),
                     sealing_key: keyring.sealing().text(),
                     keyring: keyring.is_rotated().then(|| Box::new(keyring.stored())),
-                    roster: MemberList::of(&self.applied_now()),
+                    roster: MemberList::of(&self.context.applied.current()),
                 }
             }
             Err(error) => JoinResponse::Undecided(error.to_string()),
@@ -196,9 +168,10 @@ impl Engine {
         for _ in 0..preamble.chunks {
             let chunk = frames.next().await.map_err(bad)?;
             // A disk that is filled by a snapshot would stop the log, too.
-            self.space
-                .guard_here(self.id())
-                .map_err(|full| Answer::unavailable(self.named(&full)))?;
+            self.context
+                .space
+                .guard_here(self.context.id())
+                .map_err(|full| Answer::unavailable(self.context.applied.named(&full)))?;
             let written = blocking(move || writer.push_chunk(&chunk).map(|()| writer))
                 .await
                 .map_err(crashed)?;
@@ -214,6 +187,77 @@ impl Engine {
         Ok(raft_answer(
             running.raft.install_full_snapshot(preamble.vote, snapshot).await,
         ))
+    }
+}
+
+impl Service for Handler {
+    fn cluster(&self) -> &str {
+        &self.context.identity.cluster
+    }
+
+    fn node(&self) -> u64 {
+        self.context.id()
+    }
+
+    fn levels(&self) -> &Levels {
+        &self.context.levels
+    }
+
+    fn members_changed(&self) -> watch::Receiver<u64> {
+        self.context.trust.members_changed()
+    }
+
+    async fn answer(&self, visitor: &RemotePeer, call: Call, body: Bytes) -> Answer {
+        match call {
+            Call::Ping => Answer::json(&Pong {
+                incarnation: self.context.config.incarnation,
+                space: self.context.space.report(),
+                resigned: self.resigned.load(Ordering::Relaxed),
+                disk: self.context.raft.disk_latency(),
+                problem: self.context.raft.problem(),
+                key_step: self.cluster_keys.key_step(),
+            }),
+            Call::Figures => Answer::json(&status::own_figures(&self.context)),
+            Call::Ask => self.rpc.answer_question(body).await,
+            Call::Propose => match self.proposer.propose_for_another(&body).await {
+                Ok(handed) => Answer::json(&handed),
+                Err(error) => Answer::bad_request(error.to_string()),
+            },
+            Call::ReadIndex => Answer::json(&read::read_index(&self.context).await),
+            Call::Join => match serde_json::from_slice(&body) {
+                Ok(question) => Answer::json(&self.give_place(visitor, question).await),
+                Err(error) => Answer::bad_request(error.to_string()),
+            },
+            // The connection of a member that was just removed may still be open.
+            Call::Keyring => match self.context.trust.judge_again(&visitor.caller) {
+                Ok(()) => Answer::json(&self.context.credentials.keyring().sent()),
+                Err(stranger) => Answer::forbidden(stranger.to_string()),
+            },
+            Call::MemberList => Answer::json(&MemberList::of(&self.context.applied.current())),
+            Call::Submit
+            | Call::Rotate
+            | Call::Remove
+            | Call::Loss
+            | Call::Recover
+            | Call::Finalize
+            | Call::RotateKeys => self.admin.answer_beside(visitor, call, body).await,
+            Call::Append => match append::decode(body) {
+                Ok(request) => self.append(request).await,
+                Err(error) => Answer::bad_request(error.to_string()),
+            },
+            Call::Vote | Call::PreVote | Call::TransferLeader => match self.context.raft.running() {
+                Some(running) => raft_call(&running, call, body).await,
+                None => self.raft_is_down(),
+            },
+            Call::Snapshot => Answer::bad_request("a snapshot must be sent as a stream of frames"),
+        }
+    }
+
+    async fn receive_snapshot(&self, frames: Frames) -> Answer {
+        match self.context.raft.running() {
+            Some(running) => self.receive(running, frames).await.unwrap_or_else(|answer| answer),
+            None => self.raft_is_down(),
+        }
     }
 }
 

@@ -7,20 +7,20 @@ use std::sync::{Arc, PoisonError};
 use tokio::sync::oneshot;
 
 use super::Consensus;
-use crate::raft::shared::Engine;
+use crate::raft::context::Context;
 use crate::raft::supervisor::Suspension;
 
 /// A node whose store is closed. It answers pings, so the leader does not mark it down, and its last state stays published.
 /// Dropping this reopens the store.
 pub struct Suspended {
-    engine: Arc<Engine>,
+    context: Arc<Context>,
     _resume: oneshot::Sender<()>,
 }
 
 impl Suspended {
     /// Leaves the store closed for good and closes the transport, without waiting for it.
     pub fn stop(self) {
-        self.engine.stopping.send_replace(true);
+        self.context.shutdown.begin();
     }
 }
 
@@ -33,7 +33,7 @@ impl Consensus {
         self.node.suspensions.send(Suspension { closed, resumed }).await.ok()?;
         is_closed.await.ok()?;
         Some(Suspended {
-            engine: Arc::clone(&self.node.engine),
+            context: Arc::clone(&self.node.context),
             _resume: resume,
         })
     }

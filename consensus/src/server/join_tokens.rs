@@ -48,7 +48,7 @@ impl Consensus {
         let committed = self.propose(command).await?;
         taken(&committed)?;
         // The node that joins asks this one.
-        self.engine().applied_here(committed.index).await;
+        self.node.context.applied_here(committed.index).await;
         Ok(token)
     }
 }

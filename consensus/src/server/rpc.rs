@@ -1,13 +1,18 @@
 //! Opaque requests between members, carried for other crates.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use guideway_model::NodeId;
+use tokio::sync::Semaphore;
 
-use crate::raft::shared::Engine;
+use crate::raft::context::Context;
 use crate::runtime::metrics;
 use crate::transport::{ANSWER_LIMIT, Answer, Call, CallError, QUESTION_LIMIT};
+
+/// Further requests queue until their callers time out.
+const MAX_CONCURRENT_REQUESTS: usize = 16;
 
 /// Why a question has no answer.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -54,7 +59,20 @@ pub enum AskError {
     },
 }
 
-impl Engine {
+/// Sends and serves the application's peer RPCs.
+pub(crate) struct ApplicationRpc {
+    context: Arc<Context>,
+    permits: Semaphore,
+}
+
+impl ApplicationRpc {
+    pub(crate) fn new(context: Arc<Context>) -> ApplicationRpc {
+        ApplicationRpc {
+            context,
+            permits: Semaphore::new(MAX_CONCURRENT_REQUESTS),
+        }
+    }
+
     /// Asks a member; this node answers itself without the network.
     pub(crate) async fn ask(&self, node: NodeId, question: Bytes, patience: Duration) -> Result<Bytes, AskError> {
         if question.len() > QUESTION_LIMIT {
@@ -63,7 +81,7 @@ impl Engine {
                 limit: QUESTION_LIMIT,
             });
         }
-        if node == self.node_id() {
+        if node == self.context.node_id() {
             let answer = tokio::time::timeout(patience, self.own_answer(question)).await;
             return match answer {
                 Ok(answer) if answer.len() > ANSWER_LIMIT => Err(AskError::AnswerTooLong {
@@ -75,8 +93,16 @@ impl Engine {
                 Err(_) => Err(AskError::TimedOut { node, waited: patience }),
             };
         }
-        let target = self.members.target(node.0).ok_or(AskError::NotAMember { node })?;
-        let answer = self.peers.call_opaque(&target, Call::Ask, question, patience).await;
+        let target = self
+            .context
+            .members
+            .target(node.0)
+            .ok_or(AskError::NotAMember { node })?;
+        let answer = self
+            .context
+            .peers
+            .call_opaque(&target, Call::Ask, question, patience)
+            .await;
         answer.map_err(|error| match error {
             CallError::TimedOut { waited, .. } => AskError::TimedOut { node, waited },
             other => AskError::NoAnswer {
@@ -101,8 +127,8 @@ impl Engine {
     async fn own_answer(&self, question: Bytes) -> Bytes {
         let waiting = metrics::QuestionWait::start();
         // Never closed, so there always is a permit in the end.
-        let _permit = self.questions.acquire().await;
+        let _permit = self.permits.acquire().await;
         drop(waiting);
-        (self.config.answers)(question).await
+        (self.context.config.answers)(question).await
     }
 }

@@ -123,6 +123,7 @@ pub(crate) struct Trust {
     group: watch::Sender<BTreeSet<u64>>,
     /// Someone with a certificate of this cluster was not let in because this node may not have heard of it.
     pub(crate) doubt: Notify,
+    members_changed: watch::Sender<u64>,
 }
 
 impl Trust {
@@ -139,6 +140,7 @@ impl Trust {
             heard: watch::Sender::new(Arc::new(heard)),
             group: watch::Sender::default(),
             doubt: Notify::new(),
+            members_changed: watch::Sender::new(0),
         }
     }
 
@@ -193,6 +195,16 @@ impl Trust {
             *known = group;
             changed
         });
+    }
+
+    /// Makes open connections check their peers again.
+    pub(crate) fn notify_members_changed(&self) {
+        self.members_changed.send_modify(|count| *count += 1);
+    }
+
+    /// Fires when the members or their keys change.
+    pub(crate) fn members_changed(&self) -> watch::Receiver<u64> {
+        self.members_changed.subscribe()
     }
 
     /// Who is in the Raft group.

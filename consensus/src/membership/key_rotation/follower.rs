@@ -7,12 +7,13 @@ use std::time::Duration;
 
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
+use guideway_model::NodeId;
 use guideway_model::cluster_keys::{ClusterKeys, RotationPhase};
-use guideway_model::{NodeId, State};
 
+use super::ClusterKeyRotator;
 use crate::identity::credentials::CredentialsError;
 use crate::identity::credentials::keyring::{Keyring, SentKeyring};
-use crate::raft::shared::{Engine, blocking};
+use crate::raft::context::blocking;
 use crate::runtime::metrics;
 use crate::transport::{Call, Target};
 
@@ -24,9 +25,6 @@ const RETRY_PAUSE: Duration = Duration::from_millis(100);
 const FIRST_WARNING: u32 = 50;
 const WARNING_PERIOD: u32 = 600;
 
-/// How long a state is held back for its encryption key, which takes one round trip to fetch.
-const KEY_TIMEOUT: Duration = Duration::from_secs(3);
-
 #[derive(Debug, thiserror::Error)]
 enum FollowError {
     #[error(
@@ -37,11 +35,14 @@ enum FollowError {
     Store(#[from] CredentialsError),
 }
 
-pub(crate) async fn follow_keys(engine: Arc<Engine>) {
-    let (mut applied, mut stopping) = (engine.applied.subscribe(), engine.stopping.subscribe());
+pub(crate) async fn follow_keys(rotator: Arc<ClusterKeyRotator>) {
+    let (mut applied, mut stopping) = (
+        rotator.context.applied.subscribe(),
+        rotator.context.shutdown.subscribe(),
+    );
     let (mut done, mut failures) = (None, 0_u32);
     loop {
-        metrics::trusted_authorities(engine.credentials.keyring().standby().is_some());
+        metrics::trusted_authorities(rotator.context.credentials.keyring().standby().is_some());
         let record = tokio::select! {
             _ = stopping.wait_for(|stopping| *stopping) => return,
             changed = applied.wait_for(|applied| applied.state.cluster_keys() != done.as_ref()) => match changed {
@@ -50,7 +51,7 @@ pub(crate) async fn follow_keys(engine: Arc<Engine>) {
             }
         };
         let followed = match &record {
-            Some(record) => follow(&engine, record).await,
+            Some(record) => follow(&rotator, record).await,
             None => Ok(()),
         };
         let Err(error) = followed else {
@@ -61,22 +62,22 @@ pub(crate) async fn follow_keys(engine: Arc<Engine>) {
         if failures % WARNING_PERIOD == FIRST_WARNING {
             tracing::warn!("failed to install the cluster's new keys: {error}");
         }
-        if engine.pause(RETRY_PAUSE).await {
+        if rotator.context.shutdown.pause(RETRY_PAUSE).await {
             return;
         }
     }
 }
 
-async fn follow(engine: &Engine, record: &ClusterKeys) -> Result<(), FollowError> {
-    let own = engine.credentials.keyring();
+async fn follow(rotator: &ClusterKeyRotator, record: &ClusterKeys) -> Result<(), FollowError> {
+    let own = rotator.context.credentials.keyring();
     if own.follows(record) || own.is_ahead_of(record) {
         return Ok(());
     }
-    let keyring = gather(engine, &own, record).await.ok_or(FollowError::Missing)?;
+    let keyring = gather(rotator, &own, record).await.ok_or(FollowError::Missing)?;
     let is_complete = keyring.follows(record);
     // Without the standby keys it is still worth having, if it brings the active ones.
     if is_complete || keyring.ids() != own.ids() {
-        let credentials = engine.credentials.clone();
+        let credentials = rotator.context.credentials.clone();
         let stored = blocking(move || credentials.set_keyring(keyring)).await;
         stored.map_err(|_| FollowError::Missing)??;
         let phase = match record.phase {
@@ -92,20 +93,21 @@ async fn follow(engine: &Engine, record: &ClusterKeys) -> Result<(), FollowError
 }
 
 /// The keyring for a record. Peers are asked only for what this node lacks, and only keys with the record's ids are put to use.
-async fn gather(engine: &Engine, own: &Keyring, record: &ClusterKeys) -> Option<Keyring> {
-    let mut sources: Vec<Keyring> = engine
+async fn gather(rotator: &ClusterKeyRotator, own: &Keyring, record: &ClusterKeys) -> Option<Keyring> {
+    let mut sources: Vec<Keyring> = rotator
         .new_keys
         .borrow()
         .iter()
         .filter(|keys| keys.ids() == *record.newest())
         .cloned()
         .collect();
-    let peers = engine
+    let peers = rotator
+        .context
         .trust
         .addresses()
         .into_iter()
-        .filter(|(node, _)| *node != engine.id());
-    let mut fetches: FuturesUnordered<_> = peers.map(|(node, address)| fetch(engine, node, address)).collect();
+        .filter(|(node, _)| *node != rotator.context.id());
+    let mut fetches: FuturesUnordered<_> = peers.map(|(node, address)| fetch(rotator, node, address)).collect();
     loop {
         let keyring = own.arranged(record, &sources);
         if keyring.as_ref().is_some_and(|keyring| keyring.follows(record)) {
@@ -118,30 +120,18 @@ async fn gather(engine: &Engine, own: &Keyring, record: &ClusterKeys) -> Option<
     }
 }
 
-async fn fetch(engine: &Engine, node: u64, address: String) -> Option<Keyring> {
+async fn fetch(rotator: &ClusterKeyRotator, node: u64, address: String) -> Option<Keyring> {
     let target = Target {
         address,
         node: Some(node),
     };
-    let sent: SentKeyring = engine
+    let sent: SentKeyring = rotator
+        .context
         .peers
         .call(&target, Call::Keyring, &(), FETCH_TIMEOUT)
         .await
         .ok()?;
     sent.parse()
-        .inspect_err(|error| tracing::warn!(node = engine.name_of(NodeId(node)), %error, "received an invalid keyring from a member"))
+        .inspect_err(|error| tracing::warn!(node = rotator.context.applied.name_of(NodeId(node)), %error, "received an invalid keyring from a member"))
         .ok()
-}
-
-impl Engine {
-    /// Waits until this node has the key that encrypts the Secrets of a state. Only a node that missed a rotation has to, and not for
-    /// long: without the key everything but Secrets still works.
-    pub(crate) async fn await_keys(&self, state: &State) {
-        if let Some(record) = state.cluster_keys() {
-            let mut keyring = self.credentials.watch_keyring();
-            let is_there = keyring
-                .wait_for(|keyring| keyring.is_ahead_of(record) || keyring.has_sealing_key(&record.active.sealing));
-            drop(tokio::time::timeout(self.timeouts.for_log(KEY_TIMEOUT), is_there).await);
-        }
-    }
 }

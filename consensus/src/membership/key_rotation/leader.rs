@@ -11,7 +11,8 @@ use guideway_model::cluster_keys::{ClusterKeys, RotationPhase};
 use guideway_model::command::{Command, Part};
 use guideway_model::{Kind, Object, State, sealing};
 
-use crate::raft::shared::Engine;
+use super::ClusterKeyRotator;
+use crate::raft::status;
 
 /// Pause between two passes. Members also have this long to hand new keys to their API and heartbeat thread.
 const INTERVAL: Duration = Duration::from_millis(250);
@@ -19,23 +20,29 @@ const INTERVAL: Duration = Duration::from_millis(250);
 /// Secrets that are re-encrypted at once.
 const BATCH: usize = 32;
 
-pub(crate) async fn lead_rotation(engine: Arc<Engine>) {
-    let (mut applied, mut stopping) = (engine.applied.subscribe(), engine.stopping.subscribe());
+pub(crate) async fn lead_rotation(rotator: Arc<ClusterKeyRotator>) {
+    let (mut applied, mut stopping) = (
+        rotator.context.applied.subscribe(),
+        rotator.context.shutdown.subscribe(),
+    );
     let mut warned = None;
     loop {
         let state = applied.borrow_and_update().state.clone();
         let mut is_idle = true;
-        if let Some(record) = state.cluster_keys().filter(|_| engine.leader() == Some(engine.id())) {
+        if let Some(record) = state
+            .cluster_keys()
+            .filter(|_| rotator.context.raft.leader() == Some(rotator.context.id()))
+        {
             let is_quiet = warned == Some(record.step);
             // Also when no rotation is in progress: a write that was encrypted before the switch may commit after it.
-            let pass = reencrypt(&engine, &state, record, is_quiet).await;
+            let pass = reencrypt(&rotator, &state, record, is_quiet).await;
             warned = warned.filter(|_| is_quiet).or(pass.has_skipped.then_some(record.step));
             let is_running = matches!(
                 record.phase,
                 RotationPhase::Distributing(_) | RotationPhase::Switching(_)
             );
-            if is_running && pass.is_done && is_followed(&engine, &state, record) {
-                advance(&engine, record).await;
+            if is_running && pass.is_done && is_followed(&rotator, &state, record) {
+                advance(&rotator, record).await;
             }
             is_idle = pass.is_done && !is_running;
         }
@@ -46,25 +53,28 @@ pub(crate) async fn lead_rotation(engine: Arc<Engine>) {
                 changed = applied.changed() => if changed.is_err() { return },
             }
         }
-        if engine.pause(INTERVAL).await {
+        if rotator.context.shutdown.pause(INTERVAL).await {
             return;
         }
     }
 }
 
 /// Whether every live member has completed the step, and a majority of the voters, so that the keys are as durable as the log.
-fn is_followed(engine: &Engine, state: &State, record: &ClusterKeys) -> bool {
-    let voters = engine.status().voters;
-    let followed = voters.iter().filter(|node| engine.has_followed(**node, record)).count();
-    engine.lagging_members(state, record).is_empty() && 2 * followed > voters.len()
+fn is_followed(rotator: &ClusterKeyRotator, state: &State, record: &ClusterKeys) -> bool {
+    let voters = status::status(&rotator.context).voters;
+    let followed = voters
+        .iter()
+        .filter(|node| rotator.has_followed(**node, record))
+        .count();
+    rotator.lagging_members(state, record).is_empty() && 2 * followed > voters.len()
 }
 
-async fn advance(engine: &Engine, record: &ClusterKeys) {
-    if !engine.pause(INTERVAL).await
+async fn advance(rotator: &ClusterKeyRotator, record: &ClusterKeys) {
+    if !rotator.context.shutdown.pause(INTERVAL).await
         && let Some(next) = record.advanced()
-        && let Err(error) = engine.propose(&Command::SetClusterKeys(next)).await
+        && let Err(error) = rotator.proposer.propose(&Command::SetClusterKeys(next)).await
     {
-        tracing::warn!(error = %engine.named(&error), "the key rotation did not advance; retrying");
+        tracing::warn!(error = %rotator.context.applied.named(&error), "the key rotation did not advance; retrying");
     }
 }
 
@@ -76,9 +86,9 @@ struct Pass {
 }
 
 /// Re-encrypts the Secrets that are not encrypted with the active key. One that changes meanwhile is left for the next pass.
-async fn reencrypt(engine: &Engine, state: &State, record: &ClusterKeys, is_quiet: bool) -> Pass {
+async fn reencrypt(rotator: &ClusterKeyRotator, state: &State, record: &ClusterKeys, is_quiet: bool) -> Pass {
     let mut pass = Pass {
-        is_done: engine.credentials.keyring().ids() == record.active,
+        is_done: rotator.context.credentials.keyring().ids() == record.active,
         has_skipped: false,
     };
     if !pass.is_done {
@@ -95,7 +105,7 @@ async fn reencrypt(engine: &Engine, state: &State, record: &ClusterKeys, is_quie
     for batch in stale.chunks(BATCH) {
         let mut commands = Vec::new();
         for secret in batch {
-            match sealing::reseal(secret, engine.credentials.sealing()) {
+            match sealing::reseal(secret, rotator.context.credentials.sealing()) {
                 Ok(resealed) => commands.push(Command::Replace {
                     object: Object::Secret(Arc::new(resealed)),
                     part: Part::Main,
@@ -110,19 +120,19 @@ async fn reencrypt(engine: &Engine, state: &State, record: &ClusterKeys, is_quie
             }
         }
         pass.is_done &= commands.is_empty();
-        let results = join_all(commands.iter().map(|command| engine.propose(command))).await;
+        let results = join_all(commands.iter().map(|command| rotator.proposer.propose(command))).await;
         if let Some(error) = results.into_iter().find_map(Result::err) {
-            tracing::debug!(error = %engine.named(&error), "Secrets were not re-encrypted; retrying");
+            tracing::debug!(error = %rotator.context.applied.named(&error), "Secrets were not re-encrypted; retrying");
             break;
         }
     }
-    reencrypt_history(engine, state, active, is_quiet, &mut pass).await;
+    reencrypt_history(rotator, state, active, is_quiet, &mut pass).await;
     pass
 }
 
 /// Re-encrypts the earlier versions of Secrets in the configuration history, which a retired key must not open either.
 async fn reencrypt_history(
-    engine: &Engine,
+    rotator: &ClusterKeyRotator,
     state: &State,
     active: Option<SealingKeyId>,
     is_quiet: bool,
@@ -139,7 +149,7 @@ async fn reencrypt_history(
     for batch in stale.chunks(BATCH) {
         let mut commands = Vec::new();
         for (revision, secret) in batch {
-            match sealing::reseal(secret, engine.credentials.sealing()) {
+            match sealing::reseal(secret, rotator.context.credentials.sealing()) {
                 Ok(resealed) => commands.extend(resealed.sealed.map(|sealed| Command::ResealRevision {
                     revision: *revision,
                     key: Object::Secret(Arc::clone(secret)).key(),
@@ -153,7 +163,7 @@ async fn reencrypt_history(
             }
         }
         pass.is_done &= commands.is_empty();
-        let results = join_all(commands.iter().map(|command| engine.propose(command))).await;
+        let results = join_all(commands.iter().map(|command| rotator.proposer.propose(command))).await;
         if let Some(error) = results.into_iter().find_map(Result::err) {
             tracing::debug!(%error, "Secrets in the history were not re-encrypted; retrying");
             return;

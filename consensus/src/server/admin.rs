@@ -6,6 +6,7 @@
 
 use std::future::Future;
 use std::net::IpAddr;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use guideway_model::admin_request::{Act, Errand};
@@ -13,57 +14,103 @@ use guideway_model::command::Command;
 use guideway_model::{NodeId, Outcome, wire};
 use hyper::StatusCode;
 
+use crate::backup::recover::Recovery;
 use crate::config::audit::WriteErrand;
+use crate::membership;
+use crate::membership::finalize;
+use crate::membership::key_rotation::ClusterKeyRotator;
+use crate::membership::renewal::NodeKeyRotator;
+use crate::raft::context::Context;
 use crate::raft::messages::Beside;
-use crate::raft::propose::{Handed, ProposeError};
-use crate::raft::shared::Engine;
+use crate::raft::propose::{Handed, ProposeError, Proposer};
 use crate::transport::authentication::{Caller, RemotePeer};
 use crate::transport::{Answer, Call};
 
 /// What was done, and at which index of the log if at one.
 type Done<T> = Result<(T, Option<u64>), String>;
 
-impl Engine {
+/// Runs and audits administrative requests.
+pub(crate) struct Admin {
+    context: Arc<Context>,
+    proposer: Arc<Proposer>,
+    node_key: Arc<NodeKeyRotator>,
+    cluster_keys: Arc<ClusterKeyRotator>,
+    recovery: Recovery,
+}
+
+impl Admin {
+    pub(crate) fn new(
+        context: Arc<Context>,
+        proposer: Arc<Proposer>,
+        node_key: Arc<NodeKeyRotator>,
+        cluster_keys: Arc<ClusterKeyRotator>,
+        recovery: Recovery,
+    ) -> Admin {
+        Admin {
+            context,
+            proposer,
+            node_key,
+            cluster_keys,
+            recovery,
+        }
+    }
+
     /// Answers what only a command on the node's own machine may ask.
     pub(crate) async fn answer_beside(&self, visitor: &RemotePeer, call: Call, body: Bytes) -> Answer {
-        if !matches!(&visitor.caller, Caller::Member(member) if member.number == self.id()) {
+        if !matches!(&visitor.caller, Caller::Member(member) if member.number == self.context.id()) {
             return Answer::forbidden("this request is accepted only from a command on the node's own machine");
         }
-        let who = (self.config.facts.name.clone(), visitor.from);
+        let who = (self.context.config.facts.name.clone(), visitor.from);
         match call {
             Call::Submit => self.invite_for(who, &body).await,
             Call::Rotate => {
-                let work = async { whole(self.rotate().await.map(|key| (key, None))) };
+                let work = async { whole(self.node_key.rotate().await.map(|key| (key, None))) };
                 Answer::json(&self.errand(who, Act::RotateKey, work).await)
             }
             Call::Remove => match serde_json::from_slice::<NodeId>(&body) {
                 Ok(node) => {
-                    let work = async { whole(self.remove_node(node).await.map(|index| ((), Some(index)))) };
+                    let work = async {
+                        whole(
+                            membership::remove_node(&self.context, &self.proposer, node)
+                                .await
+                                .map(|index| ((), Some(index))),
+                        )
+                    };
                     Answer::json(&self.errand(who, Act::Remove { node }, work).await)
                 }
                 Err(error) => Answer::bad_request(error.to_string()),
             },
             Call::Recover => {
-                let work = async { whole(self.recover().await.map(|loss| (loss, None))) };
+                let work = async { whole(self.recovery.recover().await.map(|loss| (loss, None))) };
                 Answer::json(&self.errand(who, Act::Recover, work).await)
             }
             Call::Finalize => match serde_json::from_slice::<bool>(&body) {
-                Ok(true) => Answer::json(&whole(self.finalize(true).await).map(|(finalized, _)| finalized)),
+                Ok(true) => Answer::json(
+                    &whole(finalize::finalize(&self.context, &self.proposer, true).await)
+                        .map(|(finalized, _)| finalized),
+                ),
                 Ok(false) => {
-                    let work = async { whole(self.finalize(false).await) };
+                    let work = async { whole(finalize::finalize(&self.context, &self.proposer, false).await) };
                     Answer::json(&self.errand(who, Act::Finalize, work).await)
                 }
                 Err(error) => Answer::bad_request(error.to_string()),
             },
             Call::RotateKeys => match serde_json::from_slice(&body) {
                 Ok(extent) => {
-                    let work = async { whole(self.rotate_keys(extent).await.map(|rotated| (rotated, None))) };
+                    let work = async {
+                        whole(
+                            self.cluster_keys
+                                .rotate_keys(extent)
+                                .await
+                                .map(|rotated| (rotated, None)),
+                        )
+                    };
                     Answer::json(&self.errand(who, Act::RotateClusterKeys, work).await)
                 }
                 Err(error) => Answer::bad_request(error.to_string()),
             },
             Call::Loss => {
-                let loss: Beside<_> = self.loss().await.map_err(|error| error.to_string());
+                let loss: Beside<_> = self.recovery.loss().await.map_err(|error| error.to_string());
                 Answer::json(&loss)
             }
             other => Answer::bad_request(format!("{} is not an admin request", other.name())),
@@ -77,7 +124,7 @@ impl Engine {
         act: Act,
         work: impl Future<Output = Done<T>>,
     ) -> Beside<T> {
-        let write = (self.config.ledger)().await?;
+        let write = (self.context.config.ledger)().await?;
         let mut line = Line {
             write: Some(write),
             errand: Errand {
@@ -90,7 +137,7 @@ impl Engine {
                 ),
             },
         };
-        let done = work.await.map_err(|problem| self.named(&problem));
+        let done = work.await.map_err(|problem| self.context.applied.named(&problem));
         line.errand.index = done.as_ref().ok().and_then(|(_, index)| *index);
         line.errand.outcome = done.as_ref().map(|_| ()).map_err(Clone::clone);
         done.map(|(answer, _)| answer)
@@ -108,7 +155,7 @@ impl Engine {
         let act = Act::Invite { token: id.clone() };
         let mut handed = None;
         let told = async {
-            let committed = self.propose(&command).await;
+            let committed = self.proposer.propose(&command).await;
             let done = match &committed {
                 Ok(committed) => match &committed.outcome {
                     Outcome::Refused(refusal) => Err(refusal.to_string()),
@@ -119,7 +166,7 @@ impl Engine {
             handed = Some(match committed {
                 Ok(committed) => {
                     // Who asks next asks this node: a joining one with the token that this made.
-                    self.applied_here(committed.index).await;
+                    self.context.applied_here(committed.index).await;
                     Handed::Committed(committed)
                 }
                 Err(error) => Handed::Failed(error),

@@ -7,7 +7,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use guideway_model::NodeId;
 use guideway_model::state::State;
 
-use crate::raft::propose::Handover;
 use crate::runtime::raft_types::RaftMetrics;
 
 /// Entries that a learner may lack when it becomes a voter: a moment's worth, so that it does not hold up a majority.
@@ -26,6 +25,15 @@ pub(crate) enum Step {
     Remove { node: u64 },
     /// The leader itself is no longer a member; another must remove it.
     HandOver { to: u64 },
+}
+
+/// Why leadership is handed over.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Handover {
+    /// This node is about to go, and anyone is better than nobody.
+    Needed,
+    /// This node could lead on.
+    Wanted,
 }
 
 /// The Raft group as its leader sees it.

@@ -1,0 +1,40 @@
+//! The replicated state as applied on this node. It stays available while Raft is stopped.
+
+use std::fmt::Display;
+use std::sync::Arc;
+
+use guideway_model::NodeId;
+use guideway_model::state::Applied;
+use tokio::sync::watch;
+
+#[derive(Default)]
+pub(crate) struct AppliedState(Arc<watch::Sender<Applied>>);
+
+impl AppliedState {
+    /// A cheap clone. A borrow would block the state machine, and a second borrow could then deadlock.
+    pub(crate) fn current(&self) -> Applied {
+        self.0.borrow().clone()
+    }
+
+    pub(crate) fn subscribe(&self) -> watch::Receiver<Applied> {
+        self.0.subscribe()
+    }
+
+    /// The channel on which the state machine publishes.
+    pub(super) fn sender(&self) -> Arc<watch::Sender<Applied>> {
+        self.0.clone()
+    }
+
+    /// The member's name, or `node ID` if it is unknown.
+    pub(crate) fn name_of(&self, node: NodeId) -> String {
+        let state = self.current().state;
+        state
+            .node(node)
+            .map_or_else(|| format!("node {node}"), |record| record.facts.name.clone())
+    }
+
+    /// The message with the names of members in place of their IDs.
+    pub(crate) fn named(&self, message: &dyn Display) -> String {
+        self.current().state.with_node_names(message)
+    }
+}

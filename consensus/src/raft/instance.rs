@@ -1,0 +1,116 @@
+//! The current openraft instance, which the supervisor replaces whenever it reopens the store.
+
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use openraft::async_runtime::watch::WatchReceiver;
+use tokio::sync::watch;
+
+use crate::config::latency::DiskLatency;
+use crate::raft::state_machine::Machine;
+use crate::runtime::raft_types::{RaftMetrics, Types};
+use crate::store::{LogStore, Snapshots, Store};
+
+pub(crate) type Raft = openraft::Raft<Types, Machine>;
+
+/// How long Raft may take to stop.
+const STOP_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The running Raft instance, or the reason why there is none.
+#[derive(Default)]
+pub(crate) struct RaftInstance {
+    running: watch::Sender<Option<Running>>,
+    down: Mutex<Down>,
+}
+
+/// Raft and its store, while they run.
+#[derive(Clone)]
+pub(crate) struct Running {
+    pub(crate) raft: Raft,
+    pub(crate) log: LogStore,
+    pub(crate) snapshots: Arc<Snapshots>,
+}
+
+/// What is known while Raft does not run.
+#[derive(Default)]
+struct Down {
+    problem: Option<String>,
+    last_metrics: Option<RaftMetrics>,
+}
+
+impl RaftInstance {
+    /// Raft, if it runs.
+    pub(crate) fn running(&self) -> Option<Running> {
+        self.running.borrow().clone()
+    }
+
+    /// Raft, or why it does not run: the store's problem, or nothing if the node is shutting down.
+    pub(crate) fn running_or_problem(&self) -> Result<Running, Option<String>> {
+        self.running().ok_or_else(|| self.problem())
+    }
+
+    /// Why the store does not work.
+    pub(crate) fn problem(&self) -> Option<String> {
+        self.down.lock().unwrap_or_else(PoisonError::into_inner).problem.clone()
+    }
+
+    /// Raft's metrics; its last ones while it does not run.
+    pub(crate) fn metrics(&self) -> Option<RaftMetrics> {
+        match self.running() {
+            Some(running) => Some(running.metrics()),
+            None => self
+                .down
+                .lock()
+                .unwrap_or_else(PoisonError::into_inner)
+                .last_metrics
+                .clone(),
+        }
+    }
+
+    /// The leader, as far as this node knows.
+    pub(crate) fn leader(&self) -> Option<u64> {
+        self.running().and_then(|running| running.metrics().current_leader)
+    }
+
+    pub(crate) fn disk_latency(&self) -> DiskLatency {
+        self.running().map(|running| running.log.latency()).unwrap_or_default()
+    }
+
+    pub(super) fn set_running(&self, running: Running) {
+        self.down.lock().unwrap_or_else(PoisonError::into_inner).problem = None;
+        self.running.send_replace(Some(running));
+    }
+
+    /// Stops Raft and closes its store; `problem` says why, if it is not that the node is shutting down.
+    pub(crate) async fn close(&self, store: Store, problem: Option<String>) {
+        let running = self.running();
+        {
+            let mut down = self.down.lock().unwrap_or_else(PoisonError::into_inner);
+            down.problem = problem;
+            down.last_metrics = running.as_ref().map(Running::metrics);
+        }
+        self.running.send_replace(None);
+        if let Some(running) = running
+            && tokio::time::timeout(STOP_TIMEOUT, running.raft.shutdown())
+                .await
+                .is_err()
+        {
+            tracing::warn!(waited = ?STOP_TIMEOUT, "timeout while stopping Raft; closing the store anyway");
+        }
+        if tokio::task::spawn_blocking(move || store.close()).await.is_err() {
+            tracing::error!("failed to close the store cleanly");
+        }
+    }
+
+    /// Notes why Raft could not be started again.
+    pub(crate) fn still_down(&self, problem: String) {
+        self.down.lock().unwrap_or_else(PoisonError::into_inner).problem = Some(problem);
+    }
+}
+
+impl Running {
+    /// Raft's metrics.
+    pub(crate) fn metrics(&self) -> RaftMetrics {
+        self.raft.metrics().borrow_watched().clone()
+    }
+}
