@@ -45,13 +45,13 @@ use guideway_model::NodeId;
 use self::exit::Failure;
 use self::output::print;
 use self::setup::SetupArgs;
+use crate::admin_kubeconfig::ADMIN_KUBECONFIG;
 use crate::cli::check_host::CheckHostArgs;
 use crate::client::{self, Access};
 use crate::config::{self, Config, LoadError};
 use crate::demo::{self, DemoOptions};
 use crate::lifecycle::{membership, run};
-use crate::shared::admin_kubeconfig::ADMIN_KUBECONFIG;
-use crate::shared::hooks::{Parts, Product};
+use crate::parts::{Parts, Product};
 use crate::system::file_owner;
 use crate::telemetry::reference;
 

@@ -34,10 +34,10 @@ use self::layout::{Busy, Layout};
 use self::ready_file::ReadyFile;
 use self::setting::Setting;
 use self::traffic::{SecureError, Traffic};
+use crate::admin_kubeconfig::AdminError;
 use crate::client::{AccessError, RequestError};
 use crate::config::LoadError;
 use crate::lifecycle::membership::{InitError, JoinError};
-use crate::shared::admin_kubeconfig::AdminError;
 use crate::system::signals::Stop;
 use crate::text::duration;
 

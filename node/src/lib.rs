@@ -4,22 +4,23 @@
 //! carries values between them; what the values mean is decided elsewhere.
 #![forbid(unsafe_code)]
 
+mod admin_kubeconfig;
 pub mod cli;
+pub mod client;
+mod compat;
 pub mod config;
 mod controllers;
+mod data_path;
+mod demo;
+#[cfg(test)]
+mod fixture;
 pub mod lifecycle;
+pub mod parts;
 mod rpc;
-mod shared;
 mod system;
 mod telemetry;
 mod text;
 
-pub mod client;
-mod demo;
-#[cfg(test)]
-mod fixture;
-
-pub use crate::shared::hooks as parts;
-
 #[doc(hidden)]
-pub use self::lifecycle as node;
+#[expect(deprecated, reason = "the released path must stay reachable")]
+pub use self::compat::node;

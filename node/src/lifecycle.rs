@@ -32,8 +32,8 @@ use tokio::sync::watch;
 use tokio::task::{JoinError, JoinSet};
 
 use crate::controllers::floating::Floating;
-use crate::shared::data_plane::DataPlaneSlot;
-use crate::shared::forwarding::Forwarding;
+use crate::data_path::DataPath;
+use crate::data_path::forwarding::Forwarding;
 use crate::telemetry::exporter::ExporterError;
 use crate::telemetry::readiness::Readiness;
 
@@ -48,7 +48,7 @@ pub struct Node {
     data_plane: Arc<DataPlane>,
     floating: Floating,
     forwarding: Arc<Forwarding>,
-    slot: DataPlaneSlot,
+    data_path: DataPath,
     readiness: Readiness,
     workers: Tasks,
     servers: Tasks,
@@ -144,5 +144,25 @@ impl Node {
             else => Ok(()),
         };
         TaskEnded::Own { panic: ended.err() }
+    }
+}
+
+impl Tasks {
+    fn new() -> Tasks {
+        Tasks {
+            running: JoinSet::new(),
+            stop: watch::channel(false).0,
+        }
+    }
+
+    /// Runs `work` until the stop signal fires.
+    fn spawn(&mut self, work: impl Future<Output = ()> + Send + 'static) {
+        let mut stop = self.stop.subscribe();
+        self.running.spawn(async move {
+            tokio::select! {
+                () = work => {}
+                _ = stop.wait_for(|stop| *stop) => {}
+            }
+        });
     }
 }

@@ -5,6 +5,7 @@
 //! nodes takes the answers there are in time, and says which nodes are missing.
 
 mod client;
+mod phase;
 mod server;
 mod session_events;
 
@@ -23,6 +24,7 @@ use guideway_model::{Command, Incarnation};
 use serde::{Deserialize, Serialize};
 
 pub(crate) use self::client::RpcClient;
+pub(crate) use self::phase::{Phase, Replica};
 pub(crate) use self::server::RpcServer;
 
 /// What a node is asked.

@@ -2,6 +2,7 @@
 
 pub(crate) mod channel;
 pub(crate) mod clock;
+pub(crate) mod egress;
 pub(crate) mod file_owner;
 pub(crate) mod logging;
 pub(crate) mod notify;

@@ -11,10 +11,10 @@ use guideway_consensus::{
 use guideway_model::NodeId;
 use guideway_model::meta::{Timestamp, UnixMillis};
 
+use crate::admin_kubeconfig::AdminError;
 use crate::client::{Access, Client, RequestError};
 use crate::config::Config;
 use crate::lifecycle::membership;
-use crate::shared::admin_kubeconfig::AdminError;
 
 /// How long the whole backup may take on its way.
 const BACKUP_TIMEOUT: Duration = Duration::from_secs(600);
@@ -84,7 +84,7 @@ fn put(path: &Path, bytes: &[u8]) -> Result<BackupHeader, BackupCommandError> {
     let mut new = path.as_os_str().to_owned();
     new.push(".new");
     let new = PathBuf::from(new);
-    let written = crate::shared::admin_kubeconfig::write_private_bytes(&new, bytes);
+    let written = crate::admin_kubeconfig::write_private_bytes(&new, bytes);
     written.map_err(|source| BackupCommandError::Write {
         path: new.clone(),
         source,

@@ -88,7 +88,7 @@ pub(crate) async fn print(access: Access, args: &BgpArgs) -> Result<String, BgpE
     }
     let own = peers
         .iter()
-        .find_map(|peer| match crate::shared::egress::chosen_for(*peer)? {
+        .find_map(|peer| match crate::system::egress::chosen_for(*peer)? {
             IpAddr::V4(own) => Some(own),
             IpAddr::V6(_) => None,
         });

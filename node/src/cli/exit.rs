@@ -6,6 +6,7 @@ use std::process::ExitCode;
 use guideway_consensus::{BesideError, InviteError, StartError as ConsensusStartError};
 use guideway_identity::TokenError;
 
+use crate::admin_kubeconfig::AdminError;
 use crate::cli::address::AddressError;
 use crate::cli::apply::ApplyError;
 use crate::cli::backup::BackupCommandError;
@@ -34,7 +35,6 @@ use crate::demo::DemoError;
 use crate::lifecycle::StartError;
 use crate::lifecycle::membership::{InitError, JoinError, KubeconfigError};
 use crate::lifecycle::run::RunError;
-use crate::shared::admin_kubeconfig::AdminError;
 use crate::system::file_owner::OwnerError;
 use crate::telemetry::exporter::ExporterError;
 

@@ -8,12 +8,12 @@ use guideway_consensus::{BesideError, Loss, shown_identity};
 use super::exit::Failure;
 use super::output::{self, print};
 use super::{ConfigArg, DEFAULT_CONFIG, ServerArgs, access, handed_over, load};
+use crate::admin_kubeconfig::ADMIN_KUBECONFIG;
 use crate::cli::recover::{Left, RecoverCommandError};
 use crate::cli::{backup, recover};
 use crate::config::Config;
 use crate::lifecycle::membership;
 use crate::lifecycle::membership::KubeconfigError;
-use crate::shared::admin_kubeconfig::ADMIN_KUBECONFIG;
 
 #[derive(Debug, Subcommand)]
 pub(super) enum Task {
@@ -125,7 +125,7 @@ pub(super) async fn execute(task: Task) -> Result<(), Failure> {
                 return print(&text);
             }
             let path = config.data_dir.join(ADMIN_KUBECONFIG);
-            let written = crate::shared::admin_kubeconfig::write_private(&path, &text).map_err(KubeconfigError::from);
+            let written = crate::admin_kubeconfig::write_private(&path, &text).map_err(KubeconfigError::from);
             handed_over(&config, written)?;
             print(&format!("wrote {} with a context for each node\n", path.display()))
         }

@@ -31,7 +31,7 @@ pub(super) fn initialised(config: &Config, file: &Path, node: NodeId) -> String 
         admin = shell::word(
             &config
                 .data_dir
-                .join(crate::shared::admin_kubeconfig::ADMIN_KUBECONFIG)
+                .join(crate::admin_kubeconfig::ADMIN_KUBECONFIG)
                 .display()
                 .to_string()
         ),

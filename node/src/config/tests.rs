@@ -44,6 +44,7 @@ fn others_are_told_an_address_of_the_api_that_is_not_their_own() {
 }
 
 #[test]
+#[expect(clippy::too_many_lines, reason = "a flat table of cases")]
 fn each_rule_names_its_place_and_key() {
     const RULE_NAME: &str =
         "must be a name of 1 to 63 lower-case letters, digits and '-', with a letter or digit at both ends";

@@ -19,7 +19,7 @@ use tokio::time::MissedTickBehavior;
 
 use self::detector::Detector;
 use crate::controllers::planner::Loops;
-use crate::shared::forwarding::Forwarding;
+use crate::data_path::forwarding::Forwarding;
 use crate::telemetry::metrics::NodeMetrics;
 
 /// Pause between two looks.

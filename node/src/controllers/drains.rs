@@ -21,10 +21,10 @@ use tokio::sync::watch;
 
 use self::closing::{Closing, Step};
 use self::work::{Which, Work};
-use crate::shared::data_plane::DataPlaneSlot;
-use crate::shared::node_name::node_name;
+use crate::data_path::DataPath;
 use crate::telemetry::readiness::Readiness;
 use crate::text::duration;
+use crate::text::node_name::node_name;
 
 /// Longest pause between two looks at the state: another may have led.
 const LOOK_INTERVAL: Duration = Duration::from_secs(1);
@@ -33,7 +33,7 @@ const LOOK_INTERVAL: Duration = Duration::from_secs(1);
 pub(crate) struct DrainTask {
     pub(crate) consensus: Consensus,
     pub(crate) incarnation: Incarnation,
-    pub(crate) slot: DataPlaneSlot,
+    pub(crate) data_path: DataPath,
     pub(crate) readiness: Readiness,
 }
 
@@ -114,7 +114,7 @@ impl DrainTask {
                 let close = move |data_plane: &guideway_dataplane::DataPlane| {
                     data_plane.close_sessions(&sessions, CloseReason::Drained)
                 };
-                self.slot.block_on_sessions(close).await;
+                self.data_path.block_on_sessions(close).await;
                 Instant::now()
             }
         }
@@ -131,6 +131,6 @@ impl DrainTask {
             });
             found
         };
-        self.slot.block_on_sessions(find).await.unwrap_or_default()
+        self.data_path.block_on_sessions(find).await.unwrap_or_default()
     }
 }

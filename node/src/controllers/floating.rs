@@ -22,7 +22,7 @@ use tokio::task::JoinSet;
 pub(crate) use self::settings::Sources;
 use crate::config::Failover;
 use crate::controllers::key_rotation;
-use crate::shared::data_plane::DataPlaneSlot;
+use crate::data_path::DataPath;
 use crate::telemetry::metrics::NodeMetrics;
 
 /// How long a node that shuts down waits for other nodes to take its addresses. After that they fail over.
@@ -63,7 +63,10 @@ impl Floating {
         ));
         let stopping = watch::Sender::new(false);
         let reporter = NodeMetrics::address_reports(&consensus);
-        tasks.spawn(until(stop, stranded::reset(node, sources.slot.clone(), view.clone())));
+        tasks.spawn(until(
+            stop,
+            stranded::reset(node, sources.data_path.clone(), view.clone()),
+        ));
         tasks.spawn(until(
             stop,
             reports::report(consensus, incarnation, reporter, view.clone()),
@@ -89,7 +92,7 @@ impl Floating {
     }
 
     /// Hands the addresses to other nodes, and resets the connections that cannot go on. The tasks must still run.
-    pub(crate) async fn leave(&mut self, slot: &DataPlaneSlot) {
+    pub(crate) async fn leave(&mut self, data_path: &DataPath) {
         self.stopping.send_replace(true);
         if self.view.borrow().reports.is_empty() {
             return;
@@ -99,8 +102,9 @@ impl Floating {
             tracing::warn!("floating address handover timed out; the addresses fail over when this node has stopped");
         }
         let view = self.view.borrow().clone();
-        let addresses = stranded::without_second_chance(slot, &view, stranded::addresses(self.node, &view, true)).await;
-        stranded::close_connections(slot, addresses).await;
+        let addresses =
+            stranded::without_second_chance(data_path, &view, stranded::addresses(self.node, &view, true)).await;
+        stranded::close_connections(data_path, addresses).await;
     }
 }
 

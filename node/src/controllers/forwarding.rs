@@ -19,8 +19,8 @@ use tokio::sync::watch;
 use tokio::time::MissedTickBehavior;
 
 use crate::config::Config;
-use crate::shared::data_plane::DataPlaneSlot;
-use crate::shared::forwarding::Forwarding;
+use crate::data_path::DataPath;
+use crate::data_path::forwarding::Forwarding;
 
 /// How often health checks are read, which send no notification.
 const REFRESH: Duration = Duration::from_millis(100);
@@ -94,7 +94,7 @@ pub(crate) fn cluster(state: &State, node: NodeId, view: &View, resolved: &BTree
 pub(crate) async fn follow(
     consensus: Consensus,
     forwarding: Arc<Forwarding>,
-    slot: DataPlaneSlot,
+    data_path: DataPath,
     mut views: watch::Receiver<View>,
 ) {
     let (node, mut states) = (consensus.node_id(), consensus.watch());
@@ -131,7 +131,8 @@ pub(crate) async fn follow(
         }
         if forwarding.has_routes() && Instant::now() >= next_listing {
             let own = Arc::clone(&forwarding);
-            slot.block_on_sessions(move |data_plane| own.update_proxied_flows(data_plane))
+            data_path
+                .block_on_sessions(move |data_plane| own.update_proxied_flows(data_plane))
                 .await;
             next_listing = Instant::now() + PROXIED_FLOWS_INTERVAL;
         }

@@ -21,7 +21,7 @@ use tokio::sync::watch;
 
 use self::closing::Closer;
 use crate::controllers::own_sockets::OwnSockets;
-use crate::shared::data_plane::DataPlaneSlot;
+use crate::data_path::DataPath;
 use crate::telemetry::metrics::NodeMetrics;
 use crate::telemetry::readiness::Readiness;
 
@@ -33,7 +33,7 @@ pub(crate) struct HealthTask {
     pub(crate) consensus: Consensus,
     pub(crate) incarnation: Incarnation,
     pub(crate) data_plane: Arc<DataPlane>,
-    pub(crate) slot: DataPlaneSlot,
+    pub(crate) data_path: DataPath,
     pub(crate) readiness: Readiness,
     pub(crate) prober: Prober,
     /// Sessions could not connect to endpoints that are checked.
@@ -45,7 +45,7 @@ pub(crate) struct HealthTask {
 impl HealthTask {
     /// Probes and reports until `stop`.
     pub(crate) async fn run(self, mut stop: watch::Receiver<bool>) {
-        let closer = Closer::new(self.consensus.watch(), self.slot.clone());
+        let closer = Closer::new(self.consensus.watch(), self.data_path.clone());
         tokio::select! {
             () = self.prober.run() => {}
             () = self.follow() => {}

@@ -11,7 +11,7 @@ use guideway_vip::Announcer;
 use guideway_vip::wire::HeartbeatKey;
 use tokio::sync::watch;
 
-use crate::shared::admin_kubeconfig::{ADMIN_KUBECONFIG, AdminError};
+use crate::admin_kubeconfig::{ADMIN_KUBECONFIG, AdminError};
 
 /// Keeps the API's server certificate, client CAs and cookie key current.
 pub(crate) async fn update_api(credentials: Credentials, tls: ServerTls, cookie_key: CookieKey) {
@@ -89,8 +89,8 @@ fn reissue(keyring: &Keyring, path: &Path) -> Result<(), AdminError> {
     if has_authority(&text, &bundle) {
         return Ok(());
     }
-    let (certificate, key) = crate::shared::admin_kubeconfig::admin_certificate(keyring)?;
+    let (certificate, key) = crate::admin_kubeconfig::admin_certificate(keyring)?;
     let text = with_credentials(&text, &bundle, &certificate, &key);
     let text = text.ok_or_else(|| failed(std::io::Error::other("it contains other users or clusters")))?;
-    crate::shared::admin_kubeconfig::write_private(path, &text)
+    crate::admin_kubeconfig::write_private(path, &text)
 }

@@ -19,8 +19,8 @@ use tokio::time::{MissedTickBehavior, sleep, timeout};
 
 use self::reports::Counted;
 use crate::rpc::{RpcClient, RpcRequest, RpcResponse};
-use crate::shared::node_name::node_name;
 use crate::telemetry::metrics::NodeMetrics;
+use crate::text::node_name::node_name;
 
 /// Shortest pause between two looks, which is kept while something is awaited.
 const LOOK_INTERVAL: Duration = Duration::from_millis(100);

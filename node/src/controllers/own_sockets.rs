@@ -11,7 +11,7 @@ use guideway_model::node::Protocol;
 use guideway_model::plan::{Entry, Listener, Pool};
 
 use crate::config::{Config, keys};
-use crate::shared::egress::chosen_for;
+use crate::system::egress::chosen_for;
 
 /// Which sockets they are, each with the key of the configuration that says where it listens.
 #[derive(Clone, Debug)]

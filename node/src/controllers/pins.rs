@@ -21,7 +21,7 @@ use guideway_model::state::Applied;
 use guideway_model::{Command, Outcome};
 use tokio::sync::watch;
 
-use crate::shared::hooks::Parts;
+use crate::parts::Parts;
 use crate::telemetry::metrics::NodeMetrics;
 use crate::text::duration;
 

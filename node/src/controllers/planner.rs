@@ -31,8 +31,8 @@ pub(crate) use self::loops::Loops;
 use self::yielding::Yielder;
 use crate::controllers::own_sockets::{OwnSockets, Refused};
 use crate::controllers::pins::PinOutlet;
-use crate::shared::data_plane::DataPlaneSlot;
-use crate::shared::hooks::Parts;
+use crate::data_path::CurrentPlan;
+use crate::parts::Parts;
 use crate::telemetry::metrics::NodeMetrics;
 use crate::text::duration;
 
@@ -43,7 +43,7 @@ pub(crate) struct Planner {
     applied: watch::Receiver<Applied>,
     data_plane: Arc<DataPlane>,
     pins: PinOutlet,
-    slot: DataPlaneSlot,
+    current_plan: CurrentPlan,
     metrics: NodeMetrics,
     parts: Arc<dyn Parts>,
     sealing: Sealing,
@@ -67,7 +67,7 @@ impl Planner {
         (node, applied): (NodeId, watch::Receiver<Applied>),
         data_plane: Arc<DataPlane>,
         pins: PinOutlet,
-        slot: DataPlaneSlot,
+        current_plan: CurrentPlan,
         metrics: NodeMetrics,
         (parts, sealing, own): (Arc<dyn Parts>, Sealing, OwnSockets),
     ) -> Planner {
@@ -75,7 +75,7 @@ impl Planner {
             applied,
             data_plane,
             pins,
-            slot,
+            current_plan,
             metrics,
             parts,
             sealing,
@@ -157,7 +157,7 @@ impl Planner {
             self.tell_refused(refused);
             self.publish_loops(loops);
         }
-        self.slot.set_plan(plan.clone(), index);
+        self.current_plan.set(plan.clone(), index);
         self.previous = Some(plan);
         Ok(())
     }

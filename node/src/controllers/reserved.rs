@@ -18,9 +18,9 @@ use rustix::process::{Resource, getrlimit};
 use tokio::sync::watch;
 
 use crate::config::Config;
-use crate::shared::egress::chosen_for;
-use crate::shared::forwarding::{Forwarding, proxied_ports};
-use crate::shared::hooks::Parts;
+use crate::data_path::forwarding::{Forwarding, proxied_ports};
+use crate::parts::Parts;
+use crate::system::egress::chosen_for;
 
 /// File descriptors that listeners leave to the store, peers and the API; half of the limit if that is less.
 const RESERVED_DESCRIPTORS: u64 = 256;

@@ -22,8 +22,8 @@ pub(super) fn write(layout: &Layout) -> Result<PathBuf, DemoError> {
             url: node.api(),
         })
         .collect();
-    let text = crate::shared::admin_kubeconfig::administrator(&layout.nodes[0].data_dir(), &servers)?;
-    crate::shared::admin_kubeconfig::write_private(&path, &text)?;
+    let text = crate::admin_kubeconfig::administrator(&layout.nodes[0].data_dir(), &servers)?;
+    crate::admin_kubeconfig::write_private(&path, &text)?;
     Ok(path)
 }
 

@@ -21,9 +21,9 @@ use guideway_model::user_event::{About, Act};
 use guideway_model::{Command, NodeId};
 use tokio::sync::watch;
 
+use crate::data_path::DataPath;
+use crate::parts::Parts;
 use crate::rpc::{RpcClient, RpcRequest, RpcResponse};
-use crate::shared::data_plane::DataPlaneSlot;
-use crate::shared::hooks::Parts;
 use crate::telemetry::readiness::Readiness;
 use crate::telemetry::user_events::UserEventLog;
 
@@ -32,7 +32,7 @@ pub(crate) struct ConsensusCluster {
     consensus: Consensus,
     readiness: Readiness,
     asker: RpcClient,
-    slot: DataPlaneSlot,
+    data_path: DataPath,
     deeds: UserEventLog,
     parts: Arc<dyn Parts>,
 }
@@ -41,7 +41,7 @@ impl ConsensusCluster {
     pub(crate) fn new(
         consensus: Consensus,
         readiness: Readiness,
-        slot: DataPlaneSlot,
+        data_path: DataPath,
         deeds: UserEventLog,
         parts: Arc<dyn Parts>,
     ) -> ConsensusCluster {
@@ -49,7 +49,7 @@ impl ConsensusCluster {
             asker: RpcClient::new(consensus.clone()),
             consensus,
             readiness,
-            slot,
+            data_path,
             deeds,
             parts,
         }

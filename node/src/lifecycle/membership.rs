@@ -14,10 +14,10 @@ use uuid::Uuid;
 
 use guideway_model::resource::AddressUserKind;
 
+use crate::admin_kubeconfig::{ADMIN_KUBECONFIG, AdminError, administrator, write_private};
 use crate::client::{Access, AccessError, Client, RequestError};
 use crate::config::Config;
 use crate::lifecycle::node_info;
-use crate::shared::admin_kubeconfig::{ADMIN_KUBECONFIG, AdminError, administrator, write_private};
 
 /// Why no cluster was made.
 #[derive(Debug, thiserror::Error)]

@@ -16,7 +16,7 @@ use crate::lifecycle::upgrade::control::{self, ControlSocket, Request, Response}
 use crate::lifecycle::upgrade::hand_over::{Committed, Origin};
 use crate::lifecycle::upgrade::take_over::{self, Predecessor};
 use crate::lifecycle::{Node, StartError, TaskEnded};
-use crate::shared::hooks::Parts;
+use crate::parts::Parts;
 use crate::system::channel::Channel;
 use crate::system::old_processes::Registration;
 use crate::system::parent_watch::{ParentWatch, ParentWatchError};

@@ -9,8 +9,8 @@ use guideway_model::NodeId;
 use tokio::time::timeout;
 
 use super::{Node, Tasks};
-use crate::shared::node_name::node_name;
 use crate::text::duration;
+use crate::text::node_name::node_name;
 
 /// How long tasks may take to end before they are aborted: longer than compiling a large plan.
 pub(super) const WORKERS_DEADLINE: Duration = Duration::from_secs(2);
@@ -40,9 +40,9 @@ impl Node {
         let deadline = self.shutdown_deadline;
         self.readiness.stopping();
         self.sockets.clear();
-        self.floating.leave(&self.slot).await;
+        self.floating.leave(&self.data_path).await;
         self.workers.end(WORKERS_DEADLINE, "workers").await;
-        self.slot.empty().await;
+        self.data_path.release_data_plane().await;
         let resigned = log_transfer(&self.consensus, self.consensus.resign());
         let (drained, ()) = tokio::join!(drain(self.data_plane, deadline), resigned);
         // Removing addresses may wait for the kernel.

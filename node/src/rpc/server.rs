@@ -2,13 +2,11 @@
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
-use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
-use guideway_api::AuditLog;
 use guideway_api::ports::AuditQuery;
 use guideway_dataplane::{CloseReason, DataPlane};
 use guideway_forwarding::Forwarder;
@@ -17,11 +15,12 @@ use guideway_model::impact::{Comparison, Deadlines, EffectCounts};
 use guideway_model::node::Protocol;
 use guideway_model::session::{LocalSessionId, Look, Mark, Rates, SessionDetail, SessionEvents, SessionQuery};
 use guideway_model::{Command, Incarnation, Proposal, State, plan};
+use tokio::sync::watch;
 use tokio::time::sleep;
 
 use super::session_events::EventBuffer;
-use super::{RpcRequest, RpcResponse, encode};
-use crate::shared::data_plane::DataPlaneSlot;
+use super::{Phase, RpcRequest, RpcResponse, encode};
+use crate::data_path::DataPath;
 use crate::telemetry::user_events::UserEventLog;
 
 /// Time between the two looks that say what passes.
@@ -30,25 +29,17 @@ const MEASURED: Duration = Duration::from_millis(200);
 /// Answers what other nodes, and this one, ask.
 #[derive(Clone)]
 pub(crate) struct RpcServer {
-    slot: DataPlaneSlot,
+    phase: watch::Receiver<Phase>,
     incarnation: Incarnation,
     telling: EventBuffer,
     deeds: UserEventLog,
-    /// Empty until the node has opened it.
-    book: Arc<OnceLock<AuditLog>>,
 }
 
 impl RpcServer {
-    pub(crate) fn new(
-        slot: DataPlaneSlot,
-        incarnation: Incarnation,
-        deeds: UserEventLog,
-        book: Arc<OnceLock<AuditLog>>,
-    ) -> RpcServer {
+    pub(crate) fn new(phase: watch::Receiver<Phase>, incarnation: Incarnation, deeds: UserEventLog) -> RpcServer {
         RpcServer {
             deeds,
-            book,
-            slot,
+            phase,
             incarnation,
             telling: EventBuffer::default(),
         }
@@ -59,8 +50,10 @@ impl RpcServer {
         let answerer = self.clone();
         async move {
             if Forwarder::is_request(&question) {
-                let response = answerer
-                    .slot
+                let Some(data_path) = answerer.data_path() else {
+                    return Bytes::new();
+                };
+                let response = data_path
                     .block_on_forwarder(move |forwarder| forwarder.answer(&question))
                     .await;
                 return response.flatten().map(Bytes::from).unwrap_or_default();
@@ -86,14 +79,15 @@ impl RpcServer {
 
     /// Works on a blocking thread, which also writes the answer.
     async fn do_work(self, question: RpcRequest) -> Option<Bytes> {
-        let slot = self.slot.clone();
-        let work = move |data_plane: &DataPlane| Some(encode(&self.work(data_plane, question)?));
-        slot.block_on_sessions(work).await.flatten()
+        let data_path = self.data_path()?;
+        let handle = data_path.clone();
+        let work = move |data_plane: &DataPlane| Some(encode(&self.work(&handle, data_plane, question)?));
+        data_path.block_on_sessions(work).await.flatten()
     }
 
     /// Reads the audit log, on a blocking thread.
     async fn audit_lines(&self, query: AuditQuery) -> Option<Bytes> {
-        let book = self.book.get()?.clone();
+        let book = self.phase.borrow().replica()?.audit.clone();
         let read = tokio::task::spawn_blocking(move || book.newest(&query)).await.ok()?;
         let lines = read.inspect_err(|error| tracing::warn!(%error, "failed to read the audit log"));
         Some(encode(&RpcResponse::AuditLines(lines.ok()?)))
@@ -101,12 +95,13 @@ impl RpcServer {
 
     /// Looks at a session twice.
     async fn measure(&self, id: LocalSessionId) -> Option<Bytes> {
-        let before = self.slot.block_on_sessions(move |plane| look(plane, id)).await??;
+        let data_path = self.data_path()?;
+        let before = data_path.block_on_sessions(move |plane| look(plane, id)).await??;
         let Some(before) = before else {
             return Some(encode(&RpcResponse::Session(None)));
         };
         sleep(MEASURED).await;
-        let after = self.slot.block_on_sessions(move |plane| look(plane, id)).await??;
+        let after = data_path.block_on_sessions(move |plane| look(plane, id)).await??;
         let after = after.map(|mut after| {
             after.rates = Rates::between(&before.row, &after.row);
             Box::new(after)
@@ -114,9 +109,13 @@ impl RpcServer {
         Some(encode(&RpcResponse::Session(after)))
     }
 
-    fn work(&self, data_plane: &DataPlane, question: RpcRequest) -> Option<RpcResponse> {
+    fn data_path(&self) -> Option<DataPath> {
+        self.phase.borrow().data_path().cloned()
+    }
+
+    fn work(&self, data_path: &DataPath, data_plane: &DataPlane, question: RpcRequest) -> Option<RpcResponse> {
         match question {
-            RpcRequest::Sessions(query) => self.sessions(data_plane, &query),
+            RpcRequest::Sessions(query) => self.sessions(data_path, data_plane, &query),
             RpcRequest::SessionEvents(query) if query.after.incarnation == self.incarnation => {
                 Some(RpcResponse::SessionEvents(self.telling.since(data_plane, &query)))
             }
@@ -128,8 +127,8 @@ impl RpcServer {
             RpcRequest::Close { incarnation, ids } if incarnation == self.incarnation => close(data_plane, &ids),
             RpcRequest::Close { .. } => Some(RpcResponse::Closed(0)),
             RpcRequest::Count { endpoints } => {
-                let gone = self.slot.state()?.addresses_not_held_by(self.slot.node()?);
-                count(data_plane, &endpoints, gone, self.slot.forwarded_sessions())
+                let gone = data_path.state().addresses_not_held_by(data_path.node());
+                count(data_plane, &endpoints, gone, data_path.forwarded_sessions())
             }
             RpcRequest::Deeds => Some(RpcResponse::Deeds(self.deeds.kept())),
             // No data plane is needed for it.
@@ -137,22 +136,23 @@ impl RpcServer {
             RpcRequest::Met(watched) => Some(RpcResponse::Met(self.met(data_plane, &watched)?)),
             RpcRequest::TrafficStats(query) => Some(RpcResponse::TrafficStats(data_plane.traffic_stats(&query))),
             RpcRequest::ClosedSessions(query) => Some(RpcResponse::ClosedSessions(data_plane.closed_sessions(&query))),
-            RpcRequest::Impact { commands } => self.impact(data_plane, commands),
+            RpcRequest::Impact { commands } => self.impact(data_path, data_plane, commands),
         }
     }
 
     fn met(&self, data_plane: &DataPlane, watched: &Watched) -> Option<Met> {
+        let prober = self.phase.borrow().prober()?.clone();
         let ejections = data_plane.ejections().into_iter();
         Some(Met {
-            probe: self.slot.prober()?.last(watched),
+            probe: prober.last(watched),
             ejections: ejections
                 .filter(|ejection| ejection.endpoint == watched.endpoint)
                 .collect(),
         })
     }
 
-    fn sessions(&self, data_plane: &DataPlane, query: &SessionQuery) -> Option<RpcResponse> {
-        let node = self.slot.node()?;
+    fn sessions(&self, data_path: &DataPath, data_plane: &DataPlane, query: &SessionQuery) -> Option<RpcResponse> {
+        let node = data_path.node();
         let next = query.marked.then(|| self.telling.keep(data_plane));
         let answer = data_plane.sessions(|row| query.filter.matches(row));
         let mut page = query.page(node, self.incarnation, &answer.found);
@@ -165,8 +165,8 @@ impl RpcServer {
 
     /// Tries the commands on a copy of the state. What is not applied here yet, or no more, is missing in it; it is what
     /// this node would do now.
-    fn impact(&self, data_plane: &DataPlane, commands: Vec<Command>) -> Option<RpcResponse> {
-        let (state, running) = (self.slot.state()?, self.slot.plan());
+    fn impact(&self, data_path: &DataPath, data_plane: &DataPlane, commands: Vec<Command>) -> Option<RpcResponse> {
+        let (state, running) = (data_path.state(), data_path.plan());
         let before = plan::compile(&state, running.as_deref());
         let mut tried = State::clone(&state);
         let time = tried.time();
@@ -175,13 +175,9 @@ impl RpcServer {
         }
         let after = plan::compile(&tried, Some(&before));
         let deadlines = Deadlines::new(&state, &tried);
-        let comparison = Comparison::new(&before, &after).with_deadlines(deadlines, self.slot.node()?);
-        let mut leaving = state.addresses_leaving(&tried, self.slot.node()?);
-        if self
-            .slot
-            .forwarding()
-            .is_some_and(|forwarding| forwarding.forwarder.has_second_chance())
-        {
+        let comparison = Comparison::new(&before, &after).with_deadlines(deadlines, data_path.node());
+        let mut leaving = state.addresses_leaving(&tried, data_path.node());
+        if data_path.forwarding().forwarder.has_second_chance() {
             // Their connections go on, unless the address is given up.
             leaving.retain(|address| !tried.is_announced(*address));
         }

@@ -15,7 +15,7 @@ use guideway_model::traffic::{Availability, Key, inventory};
 use guideway_model::{Kind, Object, ObjectKey, Plan, State};
 use metrics::Unit;
 
-use crate::shared::data_plane::DataPlaneSlot;
+use crate::data_path::CurrentPlan;
 use crate::system::process::Figures;
 
 const fn gauge(name: &'static str, unit: Unit, labels: &'static [&'static str], help: &'static str) -> Metric {
@@ -106,7 +106,7 @@ pub(super) const ALL: &[Metric] = &[
 
 /// Renders the metrics. Clones share their sources.
 #[derive(Clone, Default)]
-pub(crate) struct Collector(Arc<Mutex<Option<(Consensus, DataPlaneSlot)>>>);
+pub(crate) struct Collector(Arc<Mutex<Option<(Consensus, CurrentPlan)>>>);
 
 /// Samples in the text exposition format, by metric name.
 #[derive(Default)]
@@ -114,8 +114,8 @@ struct Page(BTreeMap<&'static str, String>);
 
 impl Collector {
     /// From now on the cluster's metrics are rendered too.
-    pub(crate) fn follow(&self, consensus: Consensus, slot: DataPlaneSlot) {
-        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = Some((consensus, slot));
+    pub(crate) fn follow(&self, consensus: Consensus, current_plan: CurrentPlan) {
+        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = Some((consensus, current_plan));
     }
 
     pub(super) fn render(&self, process: Option<Figures>) -> String {
@@ -124,13 +124,13 @@ impl Collector {
             page.process(&figures);
         }
         let sources = self.0.lock().unwrap_or_else(PoisonError::into_inner).clone();
-        if let Some((consensus, slot)) = sources {
+        if let Some((consensus, current_plan)) = sources {
             let quorum = consensus.quorum();
             page.add(&VOTERS, &[], quorum.voters as f64);
             page.add(&VOTERS_REACHABLE, &[], quorum.reachable as f64);
             let state = Arc::clone(&consensus.watch().borrow().state);
             page.members(&state);
-            if let Some(plan) = slot.plan() {
+            if let Some(plan) = current_plan.get() {
                 page.routes(&state, &plan);
                 page.certificates(&state, &plan);
             }

@@ -297,6 +297,7 @@ pub(crate) fn describe() {
     describe_health();
     describe_kept();
     describe_names();
+    describe_process();
     metrics::describe_gauge!(
         "guideway_build_info",
         "Always 1; the version label is the version of the binary"
@@ -347,6 +348,9 @@ pub(crate) fn describe() {
         Unit::Count,
         "Diagnosis reports proposed to the cluster, by result (committed, failed)"
     );
+}
+
+fn describe_process() {
     metrics::describe_gauge!(
         "guideway_process_start_time_seconds",
         Unit::Seconds,

@@ -40,6 +40,7 @@ async fn endpoint_of(node: &TestNode, stream: &TcpStream) -> String {
 }
 
 #[tokio::test]
+#[expect(clippy::too_many_lines, reason = "one test scenario")]
 async fn sessions_of_a_drained_endpoint_are_closed_at_the_deadline_and_others_live() {
     let block = Block::claim();
     let node = TestNode::new("solo", block.host(1), "shutdown.deadline = \"0s\"");

@@ -7,10 +7,10 @@ use std::time::Duration;
 use guideway_model::resource::{Announce, FloatingAddress};
 
 use super::item::{Item, Subject, Verdict};
+use crate::admin_kubeconfig::ADMIN_KUBECONFIG;
 use crate::cli::address;
 use crate::client::{Access, Client};
 use crate::config::Config;
-use crate::shared::admin_kubeconfig::ADMIN_KUBECONFIG;
 
 const TIMEOUT: Duration = Duration::from_secs(3);
 

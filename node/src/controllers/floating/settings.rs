@@ -14,8 +14,8 @@ use guideway_vip::{Announcer, Listening, Settings};
 use tokio::sync::watch;
 
 use crate::controllers::reserved::Binds;
-use crate::shared::data_plane::DataPlaneSlot;
-use crate::shared::hooks::Parts;
+use crate::data_path::DataPath;
+use crate::parts::Parts;
 use crate::telemetry::readiness::Readiness;
 
 /// How often what sends no notification is read again: voters, readiness and bind results.
@@ -31,7 +31,7 @@ const NO_LEADER: Duration = Duration::from_secs(2);
 pub(crate) struct Sources {
     pub(crate) consensus: Consensus,
     pub(crate) binds: Binds,
-    pub(crate) slot: DataPlaneSlot,
+    pub(crate) data_path: DataPath,
     pub(crate) parts: Arc<dyn Parts>,
     pub(crate) readiness: Readiness,
     /// The floating addresses on which the API is served.
@@ -63,7 +63,7 @@ pub(super) async fn follow(sources: Sources, announcer: Arc<Announcer>, mut stop
         if revision.replace(applied.state.revision()) != Some(applied.state.revision()) || Instant::now() >= refresh {
             let is_current = sources.readiness.is_caught_up() || advanced.elapsed() >= NO_LEADER;
             let forwarder = sources
-                .slot
+                .data_path
                 .block_on_forwarder(|forwarder| (forwarder.is_ready(), forwarder.has_table()));
             let has_addresses = applied.state.address_pools().next().is_some();
             let (has_flows, has_table) = if has_addresses {
@@ -117,8 +117,8 @@ impl Sources {
         if assignments.is_empty() {
             return Vec::new();
         }
-        let planned = self.slot.planned();
-        let (plan, binds) = (self.slot.plan(), self.binds.all());
+        let planned = self.data_path.planned();
+        let (plan, binds) = (self.data_path.plan(), self.binds.all());
         let mut results: BTreeMap<IpAddr, Vec<Option<bool>>> = BTreeMap::new();
         for socket in plan
             .iter()

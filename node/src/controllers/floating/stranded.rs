@@ -16,7 +16,7 @@ use guideway_model::session::LocalSessionId;
 use guideway_vip::View;
 use tokio::sync::watch;
 
-use crate::shared::data_plane::DataPlaneSlot;
+use crate::data_path::DataPath;
 
 /// When to look again for connections that were accepted while the address was leaving.
 const SECOND_LOOK: Duration = Duration::from_millis(500);
@@ -26,15 +26,15 @@ const SECOND_LOOK: Duration = Duration::from_millis(500);
 const RETAINED_LOOK: Duration = Duration::from_secs(5);
 const EMPTY_LOOKS: u8 = 3;
 
-pub(super) async fn reset(node: NodeId, slot: DataPlaneSlot, mut views: watch::Receiver<View>) {
+pub(super) async fn reset(node: NodeId, data_path: DataPath, mut views: watch::Receiver<View>) {
     let (mut known, mut lost, mut look_until) = (BTreeSet::new(), BTreeSet::new(), None);
     let (mut empty_looks, mut next_retained_look) = (BTreeMap::new(), Instant::now());
     loop {
-        let state = slot.state().unwrap_or_default();
+        let state = data_path.state();
         let is_drained = state.draining_nodes().any(|(drained, _)| drained == node);
         let view = views.borrow_and_update().clone();
         let stranded = addresses(node, &view, is_drained);
-        let newly_lost = without_second_chance(&slot, &view, &stranded - &known).await;
+        let newly_lost = without_second_chance(&data_path, &view, &stranded - &known).await;
         if !newly_lost.is_empty() {
             look_until = Some(Instant::now() + SECOND_LOOK);
         }
@@ -42,10 +42,10 @@ pub(super) async fn reset(node: NodeId, slot: DataPlaneSlot, mut views: watch::R
         known = stranded;
         if let Some(until) = look_until {
             look_until = (Instant::now() < until).then_some(until);
-            close_connections(&slot, lost.clone()).await;
+            close_connections(&data_path, lost.clone()).await;
         }
         if Instant::now() >= next_retained_look {
-            empty_looks = release_unused(&slot, empty_looks).await;
+            empty_looks = release_unused(&data_path, empty_looks).await;
             next_retained_look = Instant::now() + RETAINED_LOOK;
         }
         tokio::select! {
@@ -74,11 +74,16 @@ pub(super) fn addresses(node: NodeId, view: &View, is_leaving: bool) -> BTreeSet
 
 /// Those of the addresses that have just left whose connections cannot go on.
 pub(super) async fn without_second_chance(
-    slot: &DataPlaneSlot,
+    data_path: &DataPath,
     view: &View,
     mut left: BTreeSet<IpAddr>,
 ) -> BTreeSet<IpAddr> {
-    if !left.is_empty() && slot.block_on_forwarder(|forwarder| forwarder.has_second_chance()).await == Some(true) {
+    if !left.is_empty()
+        && data_path
+            .block_on_forwarder(|forwarder| forwarder.has_second_chance())
+            .await
+            == Some(true)
+    {
         // The node that took over from a lost owner has reset the clients.
         let owner = |address: &IpAddr| view.reports.get(address).and_then(|report| report.owner);
         left.retain(|address| owner(address).is_some_and(|owner| owner.reason == MoveReason::OwnerLost));
@@ -95,12 +100,12 @@ fn connections_at(data_plane: &DataPlane, addresses: BTreeSet<IpAddr>) -> (Vec<L
     )
 }
 
-pub(super) async fn close_connections(slot: &DataPlaneSlot, addresses: BTreeSet<IpAddr>) {
+pub(super) async fn close_connections(data_path: &DataPath, addresses: BTreeSet<IpAddr>) {
     let close = move |data_plane: &DataPlane| {
         let (connections, _) = connections_at(data_plane, addresses);
         data_plane.close_sessions(&connections, CloseReason::Drained).found
     };
-    if let Some(connections @ 1..) = slot.block_on_sessions(close).await {
+    if let Some(connections @ 1..) = data_path.block_on_sessions(close).await {
         tracing::info!(
             connections,
             "reset connections whose floating address has left this node"
@@ -109,10 +114,8 @@ pub(super) async fn close_connections(slot: &DataPlaneSlot, addresses: BTreeSet<
 }
 
 /// Ends the second chances of addresses without connections. Takes and returns how many looks in a row have found none on each.
-async fn release_unused(slot: &DataPlaneSlot, before: BTreeMap<IpAddr, u8>) -> BTreeMap<IpAddr, u8> {
-    let Some(forwarding) = slot.forwarding() else {
-        return before;
-    };
+async fn release_unused(data_path: &DataPath, before: BTreeMap<IpAddr, u8>) -> BTreeMap<IpAddr, u8> {
+    let forwarding = data_path.forwarding().clone();
     let look = move |data_plane: &DataPlane| {
         let mut empty_looks = BTreeMap::new();
         for address in forwarding.forwarder.retained_addresses() {
@@ -127,5 +130,5 @@ async fn release_unused(slot: &DataPlaneSlot, before: BTreeMap<IpAddr, u8>) -> B
         }
         empty_looks
     };
-    slot.block_on_sessions(look).await.unwrap_or_default()
+    data_path.block_on_sessions(look).await.unwrap_or_default()
 }

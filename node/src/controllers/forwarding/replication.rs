@@ -11,7 +11,7 @@ use guideway_model::NodeId;
 use tokio::task::spawn_blocking;
 use tokio::time::{MissedTickBehavior, interval};
 
-use crate::shared::forwarding::Forwarding;
+use crate::data_path::forwarding::Forwarding;
 
 /// With the forwarder's sweep, this bounds how long a lost replication record stays unrepaired.
 const PULL_INTERVAL: Duration = Duration::from_millis(200);

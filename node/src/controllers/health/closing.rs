@@ -12,7 +12,7 @@ use guideway_model::state::Applied;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until};
 
-use crate::shared::data_plane::DataPlaneSlot;
+use crate::data_path::DataPath;
 
 /// Pause between two looks at all sessions while some are to be closed: those that were being dialed at the first look are
 /// found by the next.
@@ -24,12 +24,12 @@ const LOOKS: u32 = 10;
 /// Closes sessions of this node.
 pub(super) struct Closer {
     applied: watch::Receiver<Applied>,
-    slot: DataPlaneSlot,
+    data_path: DataPath,
 }
 
 impl Closer {
-    pub(super) fn new(applied: watch::Receiver<Applied>, slot: DataPlaneSlot) -> Closer {
-        Closer { applied, slot }
+    pub(super) fn new(applied: watch::Receiver<Applied>, data_path: DataPath) -> Closer {
+        Closer { applied, data_path }
     }
 
     /// Follows the state for as long as there is one. Only what differs is looked for at once.
@@ -72,7 +72,7 @@ impl Closer {
             });
             data_plane.close_sessions(&found, CloseReason::EndpointDown).found
         };
-        if let Some(closed @ 1..) = self.slot.block_on_sessions(close).await {
+        if let Some(closed @ 1..) = self.data_path.block_on_sessions(close).await {
             tracing::info!(closed, "closed sessions to endpoints that are DOWN");
         }
     }

@@ -32,7 +32,7 @@ impl HealthTask {
                 continue;
             }
             let closing = move |data_plane: &DataPlane| close(data_plane, &due);
-            if let Some(closed @ 1..) = self.slot.block_on_sessions(closing).await {
+            if let Some(closed @ 1..) = self.data_path.block_on_sessions(closing).await {
                 tracing::info!(
                     closed,
                     "failback: closed sessions to standby endpoints, since a primary endpoint is UP"

@@ -141,6 +141,6 @@ impl Sessions for ConsensusCluster {
     }
 
     fn plan(&self) -> Option<Arc<Plan>> {
-        self.slot.plan()
+        self.data_path.plan()
     }
 }

@@ -30,7 +30,7 @@ impl Node {
             self.servers.end(stop::SERVERS_DEADLINE, "servers"),
             stop::close_consensus(self.consensus),
         );
-        self.slot.empty().await;
+        self.data_path.release_data_plane().await;
         self.forwarding.forwarder.stop();
         let relayed = async {
             let mut known = 0;

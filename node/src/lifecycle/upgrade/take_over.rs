@@ -17,7 +17,7 @@ use super::FLOATING_ADDRESSES;
 use super::protocol::{FORMATS, Message, Offer};
 use crate::config::Config;
 use crate::lifecycle::node_info::VERSION;
-use crate::shared::hooks::Parts;
+use crate::parts::Parts;
 use crate::system::channel::{Channel, Frame};
 use crate::system::notify;
 use crate::system::sections::{Section, Sections};

@@ -1,0 +1,157 @@
+//! The handle through which controllers and RPC handlers reach the proxy and kernel forwarding.
+
+pub(crate) mod forwarding;
+
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use guideway_consensus::Consensus;
+use guideway_dataplane::DataPlane;
+use guideway_forwarding::Forwarder;
+use guideway_model::node::{DriverFacts, NodeFigures, NodeId};
+use guideway_model::state::Applied;
+use guideway_model::{Plan, State};
+use tokio::sync::{Semaphore, watch};
+
+use self::forwarding::Forwarding;
+use crate::text::duration;
+
+/// Concurrent blocking calls on the data plane; further calls wait.
+const MAX_BLOCKING_CALLS: u32 = 4;
+/// How long shutdown waits for those calls: longer than the data plane's own timeout for them.
+const RELEASE_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// The running proxy and forwarder, with the state and plan that they serve. Clones share them.
+#[derive(Clone)]
+pub(crate) struct DataPath {
+    node: NodeId,
+    applied: watch::Receiver<Applied>,
+    plan: CurrentPlan,
+    /// `None` after [`DataPath::release_data_plane`].
+    data_plane: Arc<Mutex<Option<Arc<DataPlane>>>>,
+    forwarding: Arc<Forwarding>,
+    permits: Arc<Semaphore>,
+}
+
+/// The planner's latest plan, with the log index that it was compiled from. Clones share it.
+#[derive(Clone, Default)]
+pub(crate) struct CurrentPlan(watch::Sender<Option<(Arc<Plan>, u64)>>);
+
+impl CurrentPlan {
+    /// `None` until a plan has compiled. A node also starts with a configuration that does not compile.
+    pub(crate) fn get(&self) -> Option<Arc<Plan>> {
+        self.0.borrow().as_ref().map(|(plan, _)| plan.clone())
+    }
+
+    pub(crate) fn set(&self, plan: Arc<Plan>, index: u64) {
+        self.0.send_replace(Some((plan, index)));
+    }
+
+    fn index(&self) -> u64 {
+        self.0.borrow().as_ref().map_or(0, |(_, index)| *index)
+    }
+}
+
+impl DataPath {
+    pub(crate) fn new(
+        consensus: &Consensus,
+        plan: CurrentPlan,
+        data_plane: Arc<DataPlane>,
+        forwarding: Arc<Forwarding>,
+    ) -> DataPath {
+        DataPath {
+            node: consensus.node_id(),
+            applied: consensus.watch(),
+            plan,
+            data_plane: Arc::new(Mutex::new(Some(data_plane))),
+            forwarding,
+            permits: Arc::new(Semaphore::new(MAX_BLOCKING_CALLS as usize)),
+        }
+    }
+
+    pub(crate) fn node(&self) -> NodeId {
+        self.node
+    }
+
+    /// The latest state applied on this node.
+    pub(crate) fn state(&self) -> Arc<State> {
+        self.applied.borrow().state.clone()
+    }
+
+    pub(crate) fn plan(&self) -> Option<Arc<Plan>> {
+        self.plan.get()
+    }
+
+    /// The log index that the current plan was compiled from; 0 without a plan.
+    pub(crate) fn planned(&self) -> u64 {
+        self.plan.index()
+    }
+
+    /// Kernel forwarding, which outlives the data plane.
+    pub(crate) fn forwarding(&self) -> &Arc<Forwarding> {
+        &self.forwarding
+    }
+
+    /// The number of sessions that the kernel forwards for this node. Does not block.
+    pub(crate) fn forwarded_sessions(&self) -> u64 {
+        self.forwarding.forwarder.session_count()
+    }
+
+    /// Calls the forwarder on a blocking thread, because it is locked while it loads its program.
+    pub(crate) async fn block_on_forwarder<T: Send + 'static>(
+        &self,
+        work: impl FnOnce(&Forwarder) -> T + Send + 'static,
+    ) -> Option<T> {
+        let forwarding = self.forwarding.clone();
+        tokio::task::spawn_blocking(move || work(&forwarding.forwarder))
+            .await
+            .ok()
+    }
+
+    /// Calls the data plane on a blocking thread; `None` once it has been released. Dropping the future does not
+    /// cancel a call that has started.
+    pub(crate) async fn block_on_sessions<T: Send + 'static>(
+        &self,
+        work: impl FnOnce(&DataPlane) -> T + Send + 'static,
+    ) -> Option<T> {
+        let permit = self.permits.clone().acquire_owned().await.ok()?;
+        let data_path = self.clone();
+        let blocking = move || {
+            let _permit = permit;
+            let data_plane = data_path.data_plane().clone()?;
+            Some(work(&data_plane))
+        };
+        let result = tokio::task::spawn_blocking(blocking).await;
+        result.unwrap_or_else(|error| {
+            tracing::error!(%error, "session operation failed");
+            None
+        })
+    }
+
+    /// Fills in the session count, the plan generation and the I/O driver.
+    pub(crate) fn fill_stats(&self, stats: &mut NodeFigures) {
+        stats.sessions = self.forwarded_sessions();
+        if let Some(data_plane) = self.data_plane().as_ref() {
+            let (traffic, running) = (data_plane.figures(), data_plane.driver());
+            stats.sessions += traffic.sessions;
+            stats.plan_generation = traffic.generation;
+            stats.driver = Some(DriverFacts {
+                name: running.driver.name().to_owned(),
+                reason: running.reason.clone(),
+            });
+        }
+    }
+
+    /// Drops the reference to the data plane and waits for calls in progress, because shutdown needs sole ownership.
+    pub(crate) async fn release_data_plane(&self) {
+        *self.data_plane() = None;
+        let idle = self.permits.acquire_many(MAX_BLOCKING_CALLS);
+        if tokio::time::timeout(RELEASE_TIMEOUT, idle).await.is_err() {
+            tracing::warn!(waited = %duration::format(RELEASE_TIMEOUT), "timed out waiting for a session query to finish");
+        }
+    }
+
+    fn data_plane(&self) -> MutexGuard<'_, Option<Arc<DataPlane>>> {
+        self.data_plane.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}

@@ -1,0 +1,174 @@
+//! Startup phase 2: consensus, the audit log, and catching up with the committed log.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use guideway_api::{AuditConfig, AuditLog};
+use guideway_consensus::{Consensus, Tuning};
+use tokio::sync::watch;
+
+use super::Startup;
+use super::telemetry::Telemetry;
+use crate::config::{AuditTarget, Config};
+use crate::data_path::CurrentPlan;
+use crate::lifecycle::upgrade::take_over::Predecessor;
+use crate::lifecycle::{StartError, TakeOverError, Tasks, node_info};
+use crate::rpc::{Phase, Replica, RpcServer};
+use crate::system::old_processes;
+use crate::telemetry::readiness::Readiness;
+use crate::telemetry::user_events::UserEventLog;
+
+/// How long one try to learn the commit index may take after a stale start; then it is tried again.
+const CATCH_UP_TRY: Duration = Duration::from_secs(60);
+
+/// Pause between two such tries: one may fail at once, with the store for example.
+const CATCH_UP_PAUSE: Duration = Duration::from_secs(1);
+
+/// This node as a cluster member that serves no traffic yet.
+pub(super) struct Member {
+    pub(super) consensus: Consensus,
+    pub(super) replica: Replica,
+    pub(super) user_events: UserEventLog,
+    pub(super) plan: CurrentPlan,
+}
+
+pub(super) async fn start(
+    startup: &mut Startup<'_>,
+    telemetry: &Telemetry,
+    inherited: Option<std::net::TcpListener>,
+    predecessor: Option<&Predecessor<'_>>,
+) -> Result<Member, StartError> {
+    let config = startup.config;
+    let user_events = UserEventLog::new(startup.incarnation);
+    let settings = consensus_config(startup, user_events.clone());
+    let consensus = Consensus::start_with(settings, inherited, startup.serving.subscribe()).await?;
+    // After consensus, so that a node that never joined reports that, and not a missing audit log directory.
+    let replica = Replica {
+        audit: audit(config)?,
+        applied: consensus.watch(),
+    };
+    startup.phase.send_replace(Phase::Consensus(replica.clone()));
+    let plan = CurrentPlan::default();
+    telemetry.metrics.collector.follow(consensus.clone(), plan.clone());
+    tracing::info!(node = %config.name, id = %consensus.node_id(), peer = %config.peer_listen, "opened the Raft log");
+    let (readiness, workers) = (&telemetry.readiness, &mut startup.workers);
+    match predecessor {
+        Some(predecessor) => catch_up_with(predecessor, &consensus, readiness, workers).await?,
+        None => catch_up(config, &consensus, readiness, workers).await,
+    }
+    Ok(Member {
+        consensus,
+        replica,
+        user_events,
+        plan,
+    })
+}
+
+fn consensus_config(startup: &Startup<'_>, user_events: UserEventLog) -> guideway_consensus::Config {
+    let (config, incarnation, parts) = (startup.config, startup.incarnation, startup.parts.clone());
+    let answerer = RpcServer::new(startup.phase.subscribe(), incarnation, user_events);
+    let (stats_phase, audit_phase) = (startup.phase.subscribe(), startup.phase.subscribe());
+    let (data_dir, sources) = (config.data_dir.clone(), config.data.source_addresses.clone());
+    guideway_consensus::Config {
+        data_dir: config.data_dir.clone(),
+        peer_listen: config.peer_listen,
+        facts: node_info::facts(config),
+        names: node_info::names(config),
+        incarnation,
+        figures: Arc::new(move || {
+            let phase = stats_phase.borrow().clone();
+            phase.stats(&sources, old_processes::sessions(&data_dir).iter().sum())
+        }),
+        answers: Arc::new(move |question| answerer.answer(question)),
+        ledger: Arc::new(move || {
+            let audit = audit_phase.borrow().replica().map(|replica| replica.audit.clone());
+            Box::pin(async move {
+                let audit = audit.ok_or("the node is starting; nothing was changed, try again")?;
+                audit.admit_errand().await
+            })
+        }),
+        entries: Arc::new(move |proposal| parts.entry(proposal)),
+        tuning: Tuning {
+            snapshot_log_bytes: config.store.snapshot_log_bytes,
+            free_space_mark: config.store.free_space_mark,
+            certificate_life: config.certificate_life,
+            ..config.raft.tuning()
+        },
+    }
+}
+
+/// Waits for a leader to name the commit index and for this node to apply it. Without one within `start.wait` the
+/// node goes on with what it knows committed, and a task waits on.
+async fn catch_up(config: &Config, consensus: &Consensus, readiness: &Readiness, workers: &mut Tasks) {
+    match consensus.caught_up(config.start_wait).await {
+        Ok(index) => {
+            tracing::info!(index, "caught up with the committed log");
+            readiness.caught_up();
+        }
+        Err(error) => {
+            tracing::warn!(
+                %error,
+                applied = consensus.status().last_applied,
+                "stale: no leader has confirmed the commit index; serving the last known committed configuration"
+            );
+            let stop = workers.stop.subscribe();
+            workers
+                .running
+                .spawn(look_on(consensus.clone(), readiness.clone(), stop));
+        }
+    }
+}
+
+/// Continues where the old process of an upgrade stands, with or without a leader.
+async fn catch_up_with(
+    predecessor: &Predecessor<'_>,
+    consensus: &Consensus,
+    readiness: &Readiness,
+    workers: &mut Tasks,
+) -> Result<(), TakeOverError> {
+    predecessor.catch_up(consensus).await?;
+    if predecessor.is_caught_up {
+        readiness.caught_up();
+    } else {
+        let stop = workers.stop.subscribe();
+        workers
+            .running
+            .spawn(look_on(consensus.clone(), readiness.clone(), stop));
+    }
+    Ok(())
+}
+
+/// Waits for a leader as long as it takes; then has nothing to do but to be stopped.
+async fn look_on(consensus: Consensus, readiness: Readiness, mut stop: watch::Receiver<bool>) {
+    let caught_up = async {
+        let index = loop {
+            match consensus.caught_up(CATCH_UP_TRY).await {
+                Ok(index) => break index,
+                Err(_) => tokio::time::sleep(CATCH_UP_PAUSE).await,
+            }
+        };
+        tracing::info!(index, "no longer stale");
+        readiness.caught_up();
+        std::future::pending().await
+    };
+    tokio::select! {
+        () = caught_up => {}
+        _ = stop.wait_for(|stop| *stop) => {}
+    }
+}
+
+fn audit(config: &Config) -> Result<AuditLog, StartError> {
+    let path = match &config.audit.target {
+        AuditTarget::Off => return Ok(AuditLog::off()),
+        AuditTarget::DataDir => config.data_dir.join("audit.log"),
+        AuditTarget::File(path) => path.clone(),
+    };
+    Ok(AuditLog::open(AuditConfig {
+        path,
+        max_bytes: config.audit.max_bytes,
+        kept_files: config.audit.kept_files,
+        queue: usize::try_from(config.audit.queue).unwrap_or(usize::MAX),
+        patience: config.audit.patience,
+        node: config.name.clone(),
+    })?)
+}

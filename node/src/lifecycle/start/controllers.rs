@@ -1,0 +1,131 @@
+//! Startup phase 5: the controllers.
+
+use guideway_health::Prober;
+use guideway_model::Incarnation;
+use guideway_model::pin::Holder;
+
+use super::Startup;
+use super::consensus::Member;
+use super::data_path::Planes;
+use super::telemetry::Telemetry;
+use super::traffic::Traffic;
+use crate::config::Config;
+use crate::controllers::binds::BindReporter;
+use crate::controllers::diagnosis::Diagnosis;
+use crate::controllers::drains::DrainTask;
+use crate::controllers::health::HealthTask;
+use crate::controllers::leader::LeaderTask;
+use crate::controllers::own_sockets::OwnSockets;
+use crate::controllers::pins::PinTask;
+use crate::controllers::resolver::ResolverTask;
+use crate::controllers::{change_log, forwarding};
+use crate::rpc::{Phase, RpcClient};
+
+pub(super) fn start(
+    startup: &mut Startup<'_>,
+    telemetry: &Telemetry,
+    member: &Member,
+    planes: &Planes,
+    traffic: &Traffic,
+) {
+    let (consensus, incarnation, forwarding) = (&member.consensus, startup.incarnation, planes.data_path.forwarding());
+    let (workers, servers) = (&mut startup.workers, &mut startup.servers);
+    servers.spawn(forwarding::follow(
+        consensus.clone(),
+        forwarding.clone(),
+        planes.data_path.clone(),
+        traffic.floating.view(),
+    ));
+    servers.spawn(forwarding::replication::run(consensus.clone(), forwarding.clone()));
+    workers.spawn(change_log::run(consensus.watch(), telemetry.readiness.clone()));
+    let reporter = BindReporter {
+        consensus: consensus.clone(),
+        incarnation,
+        binds: planes.filter.binds(),
+        changed: planes.wakes.binds.clone(),
+        metrics: telemetry.metrics.clone(),
+    };
+    workers.running.spawn(reporter.run(workers.stop.subscribe()));
+    let diagnosis = Diagnosis {
+        forwarding: forwarding.clone(),
+        loops: traffic.loops.clone(),
+        consensus: consensus.clone(),
+        incarnation,
+        data_plane: planes.data_plane.clone(),
+        metrics: telemetry.metrics.clone(),
+    };
+    workers.running.spawn(diagnosis.run(workers.stop.subscribe()));
+    let pinning = PinTask {
+        consensus: consensus.clone(),
+        holder: Holder {
+            node: consensus.node_id(),
+            incarnation,
+        },
+        outlet: planes.pins.clone(),
+        wake: planes.wakes.pins.clone(),
+        metrics: telemetry.metrics.clone(),
+    };
+    workers.running.spawn(pinning.run(workers.stop.subscribe()));
+    let leading = LeaderTask {
+        consensus: consensus.clone(),
+        asker: RpcClient::new(consensus.clone()),
+        metrics: telemetry.metrics.clone(),
+    };
+    workers.running.spawn(leading.run(workers.stop.subscribe()));
+    let draining = DrainTask {
+        consensus: consensus.clone(),
+        incarnation,
+        data_path: planes.data_path.clone(),
+        readiness: telemetry.readiness.clone(),
+    };
+    workers.running.spawn(draining.run(workers.stop.subscribe()));
+    start_endpoint_controllers(startup, telemetry, member, planes);
+}
+
+/// Starts health checks and DNS resolution.
+fn start_endpoint_controllers(startup: &mut Startup<'_>, telemetry: &Telemetry, member: &Member, planes: &Planes) {
+    let (config, consensus, incarnation) = (startup.config, &member.consensus, startup.incarnation);
+    let workers = &mut startup.workers;
+    let prober = prober(config, incarnation);
+    let phase = Phase::Controllers(member.replica.clone(), planes.data_path.clone(), prober.clone());
+    startup.phase.send_replace(phase);
+    let health = HealthTask {
+        consensus: consensus.clone(),
+        incarnation,
+        data_plane: planes.data_plane.clone(),
+        data_path: planes.data_path.clone(),
+        readiness: telemetry.readiness.clone(),
+        prober,
+        suspected: planes.wakes.suspects.clone(),
+        metrics: telemetry.metrics.clone(),
+        own: OwnSockets::of(config),
+    };
+    workers.running.spawn(health.run(workers.stop.subscribe()));
+    let resolving = ResolverTask {
+        consensus: consensus.clone(),
+        incarnation,
+        dns: config.dns.clone(),
+        metrics: telemetry.metrics.clone(),
+    };
+    workers.running.spawn(resolving.run(workers.stop.subscribe()));
+}
+
+/// Probes come from where sessions come from. Each start spreads them otherwise.
+fn prober(config: &Config, incarnation: Incarnation) -> Prober {
+    let first = |v4: bool| {
+        config
+            .data
+            .source_addresses
+            .iter()
+            .copied()
+            .find(|address| address.is_ipv4() == v4)
+    };
+    Prober::new(guideway_health::Config {
+        sources: guideway_health::Sources {
+            v4: first(true),
+            v6: first(false),
+        },
+        seed: incarnation.0,
+        ..guideway_health::Config::default()
+    })
+}

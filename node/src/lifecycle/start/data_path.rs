@@ -1,0 +1,139 @@
+//! Startup phase 3: the proxy and kernel forwarding, both still without a plan.
+
+use std::sync::Arc;
+
+use guideway_consensus::Consensus;
+use guideway_dataplane::DataPlane;
+use guideway_dataplane::plane::handover::Import;
+use guideway_model::{Incarnation, NodeId};
+
+use super::Startup;
+use super::consensus::Member;
+use crate::config::{AccessLogTarget, Config};
+use crate::controllers::forwarding;
+use crate::controllers::observer::{WakeUps, Wakes};
+use crate::controllers::pins::{PinOutlet, Pinned};
+use crate::controllers::reserved::ListenerFilter;
+use crate::data_path::DataPath;
+use crate::data_path::forwarding::Forwarding;
+use crate::lifecycle::StartError;
+use crate::lifecycle::upgrade::FORWARDING;
+use crate::lifecycle::upgrade::take_over::Predecessor;
+use crate::parts::Parts;
+use crate::rpc::Phase;
+
+pub(super) struct Planes {
+    pub(super) data_plane: Arc<DataPlane>,
+    pub(super) data_path: DataPath,
+    pub(super) pins: PinOutlet,
+    pub(super) filter: Arc<ListenerFilter>,
+    pub(super) wakes: Wakes,
+}
+
+/// In an upgrade the proxy starts on standby, and the returned [`Import`] takes the old process's sessions.
+pub(super) fn start(
+    startup: &Startup<'_>,
+    member: &Member,
+    predecessor: Option<&mut Predecessor<'_>>,
+) -> Result<(Planes, Option<Import>), StartError> {
+    let (config, parts, consensus) = (startup.config, &startup.parts, &member.consensus);
+    let (observer, wakes) = WakeUps::new();
+    let settings = data_plane_config(config, (consensus.node_id(), startup.incarnation));
+    let (data_plane, import) = match predecessor.as_deref().map(Predecessor::clock_origin) {
+        Some(origin) => {
+            let (data_plane, import) = DataPlane::start_standby(settings, Arc::new(observer), origin)?;
+            (data_plane, Some(import))
+        }
+        None => (DataPlane::start(settings, Arc::new(observer))?, None),
+    };
+    let data_plane = Arc::new(data_plane);
+    let pins = PinOutlet::new(Arc::new(Pinned {
+        data_plane: data_plane.clone(),
+        parts: parts.clone(),
+    }));
+    let forwarding = start_forwarding(config, (consensus, &data_plane), &**parts, predecessor)?;
+    let data_path = DataPath::new(consensus, member.plan.clone(), data_plane.clone(), forwarding.clone());
+    startup
+        .phase
+        .send_replace(Phase::DataPath(member.replica.clone(), data_path.clone()));
+    let filter = ListenerFilter::new(
+        config,
+        consensus.watch(),
+        (data_plane.clone(), forwarding),
+        parts.clone(),
+    );
+    let planes = Planes {
+        data_plane,
+        data_path,
+        pins,
+        filter: Arc::new(filter),
+        wakes,
+    };
+    Ok((planes, import))
+}
+
+/// The program is loaded with the first plan. In an upgrade it is attached only after the commit.
+fn start_forwarding(
+    config: &Config,
+    (consensus, data_plane): (&Consensus, &DataPlane),
+    parts: &dyn Parts,
+    predecessor: Option<&mut Predecessor<'_>>,
+) -> Result<Arc<Forwarding>, StartError> {
+    let node = consensus.node_id();
+    let settings = forwarding::forwarder_config(config, node, parts.replicates_flows());
+    let started = Forwarding::start(settings, data_plane).map_err(StartError::Forwarding)?;
+    if let Some(mut section) = predecessor.and_then(|predecessor| predecessor.sections.take(FORWARDING)) {
+        let taken = started.forwarder.take_over(&section.payload, section.descriptors.pop());
+        taken.map_err(StartError::Forwarding)?;
+    }
+    let state = consensus.watch().borrow().state.clone();
+    let cluster = forwarding::cluster(&state, node, &guideway_vip::View::default(), &[].into());
+    started.forwarder.set_cluster(cluster);
+    Ok(started)
+}
+
+fn data_plane_config(config: &Config, identity: (NodeId, Incarnation)) -> guideway_dataplane::Config {
+    let target = match &config.access_log.target {
+        AccessLogTarget::Off => guideway_dataplane::AccessLogTarget::Off,
+        AccessLogTarget::Stdout => guideway_dataplane::AccessLogTarget::Stdout,
+        AccessLogTarget::File(path) => guideway_dataplane::AccessLogTarget::File(path.clone()),
+    };
+    guideway_dataplane::Config {
+        driver: config.data.driver,
+        threads: config.data.threads,
+        data_address: config.data.address,
+        source_addresses: config.data.source_addresses.clone(),
+        connect_timeout: config.data.connect_timeout,
+        max_tries: config.data.max_tries,
+        idle_timeout: config.data.idle_timeout,
+        handshake_timeout: config.data.handshake_timeout,
+        udp_idle_timeout: config.data.udp_idle_timeout,
+        udp_max_flows: config.data.udp_max_flows,
+        udp_max_flows_per_client: config.data.udp_max_flows_per_client,
+        max_affinity_entries: usize::try_from(config.data.max_affinity_entries).unwrap_or(usize::MAX),
+        access_log: guideway_dataplane::AccessLogConfig {
+            target,
+            open_lines: config.access_log.open_lines,
+        },
+        identity,
+        ..guideway_dataplane::Config::default()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The data plane's tests and examples run with its own defaults, and speak for a node only if those are the node's.
+    #[test]
+    fn the_defaults_of_the_keys_are_those_of_the_data_plane() {
+        let (config, _) = Config::parse("node.toml".as_ref(), "name = \"a\"").expect("valid");
+        let own = guideway_dataplane::Config::default();
+        let from_keys = guideway_dataplane::Config {
+            // A library writes nothing unless it is told to.
+            access_log: own.access_log.clone(),
+            ..data_plane_config(&config, own.identity)
+        };
+        assert_eq!(format!("{from_keys:#?}"), format!("{own:#?}"));
+    }
+}
