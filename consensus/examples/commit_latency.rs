@@ -1,4 +1,4 @@
-//! Measures what a write costs on three nodes in this process: `cargo run --example commit_latency -- [folder] [writes]`.
+//! Measures commit latency on three in-process nodes: `cargo run --example commit_latency -- [directory] [writes]`.
 #![expect(clippy::print_stdout, reason = "the figures are what it is for")]
 
 use std::net::{Ipv4Addr, SocketAddr};
@@ -18,10 +18,10 @@ const NODES: u8 = 3;
 #[tokio::main]
 async fn main() -> anyhow::Result<()> {
     let mut arguments = std::env::args().skip(1);
-    let folder = arguments.next().map_or_else(std::env::temp_dir, PathBuf::from);
-    let folder = folder.join(format!("commit-latency-{}", std::process::id()));
+    let directory = arguments.next().map_or_else(std::env::temp_dir, PathBuf::from);
+    let directory = directory.join(format!("commit-latency-{}", std::process::id()));
     let writes: usize = arguments.next().map_or(Ok(500), |writes| writes.parse())?;
-    let nodes = start(&folder).await?;
+    let nodes = start(&directory).await?;
     let leader = nodes.iter().find(|node| node.status().leader == Some(node.node_id()));
     let leader = leader.ok_or_else(|| anyhow::anyhow!("no leader"))?;
     let follower = nodes.iter().find(|node| node.node_id() != leader.node_id());
@@ -45,11 +45,11 @@ async fn main() -> anyhow::Result<()> {
     for node in nodes {
         node.shutdown().await;
     }
-    std::fs::remove_dir_all(&folder)?;
+    std::fs::remove_dir_all(&directory)?;
     Ok(())
 }
 
-async fn start(folder: &Path) -> anyhow::Result<Vec<Consensus>> {
+async fn start(directory: &Path) -> anyhow::Result<Vec<Consensus>> {
     let mut nodes: Vec<Consensus> = Vec::new();
     for number in 1..=NODES {
         let ip = Ipv4Addr::new(127, 0, 77, number);
@@ -64,7 +64,7 @@ async fn start(folder: &Path) -> anyhow::Result<Vec<Consensus>> {
             version: String::new(),
             level: guideway_model::State::LEVEL,
         };
-        let data_dir = folder.join(&facts.name);
+        let data_dir = directory.join(&facts.name);
         match nodes.first() {
             None => {
                 let init = Command::InitCluster {
@@ -98,7 +98,7 @@ async fn start(folder: &Path) -> anyhow::Result<Vec<Consensus>> {
             names: Names::default(),
             incarnation: Incarnation(number.into()),
             figures: Arc::new(NodeFigures::default),
-            answers: Arc::new(|question| Box::pin(async { question })),
+            answers: Arc::new(|request| Box::pin(async { request })),
             ledger: guideway_consensus::no_ledger(),
             entries: guideway_consensus::as_written(),
             tuning: Tuning::default(),

@@ -1,4 +1,4 @@
-//! Backups: the replicated state of one moment in one file.
+//! Backups: a point-in-time copy of the replicated state in one file.
 //!
 //! ```text
 //! guideway-backup 2\n
@@ -6,7 +6,7 @@
 //! for each record of the state: length (32 bits) | CRC-32 of it | record
 //! 0 (32 bits) | CRC-32 of everything before
 //! ```
-//! Numbers are big-endian. Records are those of a snapshot: Secrets are sealed in them, and no key is in the file.
+//! Numbers are big-endian. Records are those of a snapshot: Secrets are encrypted in them, and no key is in the file.
 
 pub(crate) mod offline;
 pub(crate) mod recover;
@@ -18,60 +18,60 @@ use guideway_model::state::{Applied, SnapshotDecodeError};
 use guideway_model::{Kind, NodeId, Object, State};
 use serde::{Deserialize, Serialize};
 
-/// Begins every backup; the version follows.
+/// Prefix of every backup, followed by the format version.
 const MAGIC: &str = "guideway-backup ";
 /// The version of a backup at cluster level 6.
 const LEVEL_6_VERSION: u32 = 1;
 /// The version at higher levels. The layout is the same; the number stops binaries that check no level.
 const VERSION: u32 = 2;
-/// Longest first line and longest header.
-const LINE_MOST: usize = 64 << 10;
+/// Maximum length of the version line and of the header line.
+const MAX_LINE_BYTES: usize = 64 << 10;
 
-/// What is told of a backup before it is read.
+/// Backup metadata, readable without decoding the state.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct BackupHeader {
-    /// Identity of the cluster.
+    /// The cluster ID.
     pub cluster: String,
     /// Log index of the state.
     pub index: u64,
     /// `resourceVersion` of its last change.
     pub revision: u64,
-    /// Its time, in milliseconds since the Unix epoch.
+    /// The state's timestamp, in milliseconds since the Unix epoch.
     pub time_ms: u64,
     /// Cluster level in force.
     pub level: u32,
-    /// Objects in it.
+    /// Number of stored objects.
     pub objects: usize,
-    /// Secrets among them.
+    /// Number of encrypted Secrets.
     pub secrets: usize,
-    /// Id of the key with which Secrets are sealed.
+    /// ID of the key that encrypts the backup's Secrets.
     pub sealing_key: Option<String>,
-    /// Members, by number and name.
+    /// ID and name of each member.
     pub nodes: Vec<(u64, String)>,
 }
 
-/// A backup that was read and found whole.
+/// A decoded backup whose checksums have been verified.
 #[derive(Clone, Debug)]
 pub struct Backup {
-    /// What it says of itself.
+    /// The backup's metadata.
     pub header: BackupHeader,
     /// The state.
     pub state: State,
 }
 
-/// Why a file is no backup that can be used.
+/// Why a backup could not be loaded.
 #[derive(Debug, thiserror::Error)]
 pub enum BackupError {
-    /// It cannot be read.
+    /// The file cannot be read.
     #[error("failed to read {path:?}: {source}")]
     Io {
         /// The file.
         path: PathBuf,
-        /// Why.
+        /// The underlying error.
         source: std::io::Error,
     },
-    /// Something else.
+    /// The file is not a backup.
     #[error("{path:?} is not a Guideway backup; create one with `guideway backup`")]
     Foreign {
         /// The file.
@@ -87,20 +87,20 @@ pub enum BackupError {
         /// Its version.
         found: u32,
     },
-    /// Not what was written.
+    /// The file is corrupt or truncated.
     #[error("{path:?} is corrupt: {problem}; use another copy")]
     Damaged {
         /// The file.
         path: PathBuf,
-        /// What is wrong.
+        /// Details of the corruption.
         problem: String,
     },
-    /// Whole, and the state in it cannot be read.
+    /// The checksums match, but the state cannot be decoded.
     #[error("failed to decode the state in {path:?}: {source}")]
     State {
         /// The file.
         path: PathBuf,
-        /// Why.
+        /// The underlying error.
         source: SnapshotDecodeError,
     },
 }
@@ -125,16 +125,16 @@ impl BackupHeader {
     }
 }
 
-/// How many Secrets are sealed in a state.
+/// Counts the encrypted Secrets.
 fn sealed_secrets(state: &State) -> usize {
     let secrets = state.list(Kind::Secret, None, None);
     let sealed = secrets.filter(|object| matches!(object, Object::Secret(secret) if secret.sealed.is_some()));
     sealed.count()
 }
 
-/// The bytes of a backup of this state, piece by piece; each piece is made when it is asked for.
+/// Encodes a backup of the state lazily, chunk by chunk.
 pub fn backup(applied: &Applied) -> impl Iterator<Item = Vec<u8>> + Send + use<> {
-    // No map in it has a key that JSON cannot write.
+    // Cannot fail: the header has no map with non-string keys.
     let header = serde_json::to_string(&BackupHeader::of(applied)).unwrap_or_default();
     let version = if applied.state.level() > State::OLDEST_LEVEL {
         VERSION
@@ -147,14 +147,14 @@ pub fn backup(applied: &Applied) -> impl Iterator<Item = Vec<u8>> + Send + use<>
         [&length, &crc32fast::hash(&record).to_be_bytes(), record.as_slice()].concat()
     });
     let mut pieces = std::iter::once(head).chain(records);
-    let mut whole = Some(crc32fast::Hasher::new());
+    let mut checksum = Some(crc32fast::Hasher::new());
     std::iter::from_fn(move || {
         let piece = pieces.next();
-        if let (Some(piece), Some(hasher)) = (&piece, &mut whole) {
+        if let (Some(piece), Some(hasher)) = (&piece, &mut checksum) {
             hasher.update(piece);
         }
         piece.or_else(|| {
-            let mut hasher = whole.take()?;
+            let mut hasher = checksum.take()?;
             let end = 0_u32.to_be_bytes();
             hasher.update(&end);
             Some([end, hasher.finalize().to_be_bytes()].concat())
@@ -163,10 +163,10 @@ pub fn backup(applied: &Applied) -> impl Iterator<Item = Vec<u8>> + Send + use<>
 }
 
 impl Backup {
-    /// Reads a file. Holds it in memory beside the state. Blocks on the disk.
+    /// Reads a backup, holding both the file and the decoded state in memory. Blocks on the disk.
     ///
     /// # Errors
-    /// It is no backup, is damaged, or of a newer release.
+    /// The file is not a backup, is corrupt, or is from a newer release.
     pub fn read(path: &Path) -> Result<Backup, BackupError> {
         let bytes = std::fs::read(path).map_err(|source| BackupError::Io {
             path: path.to_owned(),
@@ -175,7 +175,7 @@ impl Backup {
         decode(path, &bytes)
     }
 
-    /// Members that were in it.
+    /// The members at the time of the backup.
     pub fn members(&self) -> impl Iterator<Item = (NodeId, &str)> {
         self.state.nodes().map(|(id, record)| (id, record.facts.name.as_str()))
     }
@@ -230,7 +230,7 @@ fn decode(path: &Path, bytes: &[u8]) -> Result<Backup, BackupError> {
 }
 
 fn line(bytes: &[u8]) -> Option<(&str, &[u8])> {
-    let end = bytes.iter().take(LINE_MOST).position(|byte| *byte == b'\n')?;
+    let end = bytes.iter().take(MAX_LINE_BYTES).position(|byte| *byte == b'\n')?;
     let (line, rest) = bytes.split_at(end);
     Some((std::str::from_utf8(line).ok()?, &rest[1..]))
 }
@@ -281,10 +281,10 @@ mod tests {
     }
 
     #[test]
-    fn a_backup_is_read_back() {
+    fn backup_round_trips() {
         let applied = applied();
         let bytes: Vec<u8> = backup(&applied).flatten().collect();
-        let found = read(&bytes).expect("whole");
+        let found = read(&bytes).expect("valid");
         assert_eq!(found.header, BackupHeader::of(&applied));
         assert_eq!((found.header.index, found.header.nodes.len()), (12, 1));
         let records = |state: &State| state.snapshot_records().collect::<Vec<_>>();
@@ -293,20 +293,22 @@ mod tests {
     }
 
     #[test]
-    fn no_byte_can_be_changed_added_or_lost() {
+    fn any_corruption_or_truncation_is_detected() {
         let bytes: Vec<u8> = backup(&applied()).flatten().collect();
-        for place in 0..bytes.len() {
+        for offset in 0..bytes.len() {
             let mut changed = bytes.clone();
-            changed[place] ^= 1;
-            assert!(read(&changed).is_err(), "byte {place} of {}", bytes.len());
-            assert!(read(&bytes[..place]).is_err(), "{place} bytes");
+            changed[offset] ^= 1;
+            assert!(read(&changed).is_err(), "byte {offset} of {}", bytes.len());
+            assert!(read(&bytes[..offset]).is_err(), "{offset} bytes");
         }
-        let error = read(&[&bytes, b"x".as_slice()].concat()).expect_err("more").to_string();
+        let error = read(&[&bytes, b"x".as_slice()].concat())
+            .expect_err("trailing byte")
+            .to_string();
         assert_eq!(error, "\"f\" is corrupt: 1 trailing bytes; use another copy");
     }
 
     #[test]
-    fn what_is_no_backup_or_a_newer_one_is_named() {
+    fn foreign_and_newer_files_are_rejected() {
         assert!(matches!(read(b""), Err(BackupError::Foreign { .. })));
         assert!(matches!(read(b"apiVersion: v1\n"), Err(BackupError::Foreign { .. })));
         let error = read(b"guideway-backup 3\nwhatever").expect_err("newer").to_string();

@@ -1,4 +1,4 @@
-//! What a node is started with.
+//! Startup configuration.
 
 pub(crate) mod audit;
 pub(crate) mod error;
@@ -18,37 +18,36 @@ use guideway_model::node::{Incarnation, NodeFacts, NodeFigures};
 use crate::config::audit::Ledger;
 use crate::identity::credentials::Names;
 
-/// Hands an entry of the log to the state.
+/// A hook that may alter each log entry before it is applied.
 pub type Entries = Arc<dyn Fn(Proposal) -> Proposal + Send + Sync>;
 
-/// [`Entries`] that are what was written.
+/// The [`Entries`] hook that changes nothing.
 pub fn as_written() -> Entries {
     Arc::new(|proposal| proposal)
 }
 
-/// What [`crate::Consensus::start`] needs.
+/// Parameters of [`crate::Consensus::start`].
 #[derive(Clone)]
 pub struct Config {
-    /// Folder of the store; made by [`crate::init`] or [`crate::join`].
+    /// The data directory, created by [`crate::init`] or [`crate::join`].
     pub data_dir: PathBuf,
-    /// Where the transport between nodes listens; port 0 takes any free one.
+    /// Listen address of the peer transport; port 0 picks a free port.
     pub peer_listen: SocketAddr,
-    /// What this node says of itself; replicated with every start.
+    /// This node's metadata, replicated at every start.
     pub facts: NodeFacts,
-    /// What its certificate names beside its own name and loopback.
+    /// Subject alternative names of the node certificate, in addition to the node name and loopback.
     pub names: Names,
-    /// This start of the process.
+    /// Identifies this run of the process.
     pub incarnation: Incarnation,
-    /// Answers another member that asks for this node's own figures; must return at once.
+    /// Returns this node's stats for a peer. Must not block.
     pub figures: Arc<dyn Fn() -> NodeFigures + Send + Sync>,
-    /// Answers what another member asks by [`crate::Consensus::ask`]; the bytes mean nothing to consensus. An answer that
-    /// is not wanted any more is dropped before it is done.
+    /// Handles the opaque requests of [`crate::Consensus::ask`]. The future is dropped if the caller cancels.
     pub answers: Arc<dyn Fn(Bytes) -> BoxFuture<'static, Bytes> + Send + Sync>,
-    /// Writes down what this node is asked to do at its peer port.
+    /// The audit sink for administrative requests on the peer port.
     pub ledger: Ledger,
-    /// Stands between the log and the state; [`as_written`] unless a test wants a node that goes wrong.
+    /// Fault-injection hook for log entries; [`as_written`] outside tests.
     pub entries: Entries,
-    /// Times and sizes.
+    /// Timeouts and size limits.
     pub tuning: Tuning,
 }
 
@@ -65,44 +64,41 @@ impl fmt::Debug for Config {
     }
 }
 
-/// Times and sizes of consensus. The default timeouts suit a LAN and a disk that syncs in tens of milliseconds, and stretch on slower
-/// hardware.
+/// Timeouts and size limits. The default timeouts suit a LAN and a disk that syncs in tens of milliseconds, and stretch
+/// on slower hardware.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Tuning {
-    /// How often the leader shows itself to followers that it has nothing to send.
+    /// Interval of the leader's heartbeats.
     pub heartbeat_interval: Duration,
-    /// Shortest silence of the leader after which a voter stands for election.
+    /// Minimum time without a heartbeat before a voter starts an election.
     pub election_timeout_min: Duration,
-    /// Longest such silence; each voter draws its own between the two.
+    /// Maximum election timeout; each voter picks a random one in the range.
     ///
-    /// Lower values shorten the write pause after the loss of a leader, and let a stall of the scheduler or of the
-    /// network pass for one: the shortest is several heartbeats long, so that one that is late changes nothing, and
-    /// the longest leaves room for the vote itself within one second.
+    /// Lower values shorten the write outage after a leader fails, but let a scheduler or network stall cause an
+    /// election. The default minimum spans several heartbeats, so one late heartbeat is harmless, and the default
+    /// maximum lets an election finish within one second.
     ///
-    /// Half of the longest is the leader's lease: for so long after it last heard from a majority it takes proposals,
-    /// and no voter votes against it. What the shortest has beyond the lease is the time a vote may take, the voter's
-    /// sync included; it must be longer than a heartbeat.
+    /// Half of the maximum is the leader lease: for that long after its last contact with a majority, the leader
+    /// accepts proposals and no voter votes against it. The minimum less the lease is the vote timeout, which includes
+    /// the voter's sync and must exceed the heartbeat interval.
     pub election_timeout_max: Duration,
-    /// The largest factor by which the Raft timeouts are stretched to fit measured disk and network latency; 1 keeps them fixed.
+    /// The largest factor by which the Raft timeouts are stretched to fit measured disk and network latency; 1 keeps
+    /// them fixed.
     pub max_timeout_scale: u32,
-    /// Silence of a member's transport after which the leader proposes that it is down.
+    /// How long a member may be unreachable before the leader marks it down.
     pub liveness_timeout: Duration,
-    /// How long [`crate::Consensus::propose`] and [`crate::Consensus::linearizable`] look for a leader and wait for
-    /// its answer.
+    /// Timeout of [`crate::Consensus::propose`] and [`crate::Consensus::linearizable`], including finding a leader.
     pub request_deadline: Duration,
     /// Bytes of log after which a snapshot is made.
     pub snapshot_log_bytes: u64,
-    /// Entries that are kept behind a snapshot for followers that are a little late; those further behind get the
-    /// snapshot.
+    /// Entries retained before a snapshot for lagging followers. Followers further behind receive the snapshot.
     pub entries_kept: u64,
-    /// What users write is refused while any member has less free space than this, in bytes, beside its data; what nodes find while
-    /// most have less than a third of it.
+    /// Free-space threshold in bytes. User writes are refused while any member is below it, and node reports while no
+    /// majority has a third of it.
     pub free_space_mark: u64,
-    /// Size in bytes of the ballast file: space that is given up when the disk is full, so that what was accepted can
-    /// still be written.
+    /// Size in bytes of the ballast file, which is deleted when the disk is full so that accepted writes can finish.
     pub ballast_bytes: u64,
-    /// How long a certificate that this node signs for itself or for a joining node is good for; it is renewed when two
-    /// thirds of it are over.
+    /// Lifetime of the node certificates that this node signs. They are renewed after two thirds of it.
     pub certificate_life: Duration,
 }
 
@@ -133,7 +129,7 @@ impl Tuning {
     /// openraft's configuration; the error names the field and the rule.
     pub(crate) fn raft(&self) -> Result<openraft::Config, String> {
         let millis = |duration: Duration| u64::try_from(duration.as_millis()).unwrap_or(u64::MAX);
-        // openraft waits for the leader's lease to end, which is its longest timeout, and then for one it draws.
+        // openraft first waits out the leader lease, which equals its maximum timeout, and then a random timeout.
         let lease = millis(self.election_timeout_max) / 2;
         let shortest = millis(self.election_timeout_min).saturating_sub(lease);
         let heartbeat = millis(self.heartbeat_interval);
@@ -156,7 +152,7 @@ impl Tuning {
             max_in_snapshot_log_to_keep: self.entries_kept,
             purge_batch_size: 1,
             api_channel_size: Some(4096),
-            // Entries go to followers while they go to this node's disk.
+            // Replicate in parallel with the local disk write.
             broadcast_submitted_on_append: Some(true),
             enable_pre_vote: Some(true),
             enable_leader_restore: Some(false),
@@ -171,7 +167,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_defaults_are_valid_and_a_lease_longer_than_the_timeout_is_not() {
+    fn election_timeout_must_exceed_lease_and_heartbeat() {
         let raft = Tuning::default().raft().expect("the defaults are valid");
         assert_eq!((raft.election_timeout_min, raft.election_timeout_max), (200, 425));
         let too_close = Tuning {

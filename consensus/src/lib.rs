@@ -1,9 +1,9 @@
 //! The replicated log of a Guideway cluster: openraft on sled, the transport between nodes,
 //! membership, liveness and linearizable reads.
 //!
-//! The state that the log drives is [`guideway_model::State`]; this crate moves commands and
-//! snapshots and never looks at what a command means, save for node membership and key rotation. [`Consensus`] is
-//! one running node. The wall clock is read in one place, where the leader stamps a proposal.
+//! The log drives [`guideway_model::State`]. This crate replicates commands and snapshots without interpreting them,
+//! except for membership and key rotation. [`Consensus`] is one running node. The wall clock is read in one module,
+//! which gives the leader its proposal timestamps.
 #![forbid(unsafe_code)]
 
 mod backup;

@@ -1,4 +1,4 @@
-//! Members of the Raft group: learners become voters, members leave, leadership moves.
+//! Raft membership changes: promoting learners and removing members.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -38,9 +38,9 @@ pub enum MembershipError {
         "node {node} has {matched} of {last} log entries: it is promoted to voter automatically once it has caught up"
     )]
     NotCaughtUp {
-        /// Which.
+        /// The node's ID.
         node: NodeId,
-        /// Index of the last entry known to be there.
+        /// The member's match index.
         matched: u64,
         /// Index of the leader's last entry.
         last: u64,
@@ -48,7 +48,7 @@ pub enum MembershipError {
     /// Another change is being made.
     #[error("another membership change is in progress; try again when it has finished")]
     InProgress,
-    /// The change did not get into the log, or its fate is unknown.
+    /// The change was not committed, or its outcome is unknown.
     #[error(transparent)]
     Propose(#[from] ProposeError),
 }
@@ -75,7 +75,7 @@ pub(crate) async fn promote(context: &Context, node: NodeId) -> Result<(), Membe
                 last: group.last,
             });
         }
-        return take_step(context, &running, &Step::Promote { node: node.0 }).await;
+        return apply_step(context, &running, &Step::Promote { node: node.0 }).await;
     }
     let there = leadership::wait_for(context, CHANGE_TIMEOUT, |metrics| {
         metrics.membership_config.voter_ids().any(|voter| voter == node.0)
@@ -88,8 +88,8 @@ pub(crate) async fn promote(context: &Context, node: NodeId) -> Result<(), Membe
     })
 }
 
-/// Removes a member from the replicated state and waits until the leader has removed it from the Raft group; returns the
-/// index of the log at which it was removed.
+/// Removes a member from the replicated state and waits until the leader has removed it from the Raft group; returns
+/// the index of the log at which it was removed.
 pub(crate) async fn remove_node(context: &Context, proposer: &Proposer, node: NodeId) -> Result<u64, MembershipError> {
     let group = Group::new(&running_for_change(context)?.metrics());
     if context.applied.current().state.node(node).is_none() && !group.voters.contains(&node.0) {
@@ -110,20 +110,20 @@ pub(crate) async fn remove_node(context: &Context, proposer: &Proposer, node: No
 fn describe_step(context: &Context, step: &Step) -> String {
     let name = |node: &u64| context.applied.name_of(NodeId(*node));
     match step {
-        Step::Settle => "complete the pending change".to_owned(),
+        Step::LeaveJoint => "complete the pending change".to_owned(),
         Step::AddLearner { node, address } => format!("add {} at {address} as a learner", name(node)),
         Step::Promote { node } => format!("promote {} to voter", name(node)),
         Step::Remove { node } => format!("remove {}", name(node)),
-        Step::HandOver { to } => format!("transfer leadership to {}", name(to)),
+        Step::TransferLeadership { to } => format!("transfer leadership to {}", name(to)),
     }
 }
 
 /// Takes one step of a change as the leader.
-pub(crate) async fn take_step(context: &Context, running: &Running, step: &Step) -> Result<(), MembershipError> {
+pub(crate) async fn apply_step(context: &Context, running: &Running, step: &Step) -> Result<(), MembershipError> {
     let raft = &running.raft;
     let changed = async {
         match step {
-            Step::Settle => {
+            Step::LeaveJoint => {
                 let nothing_more = ChangeMembers::AddVoterIds(BTreeSet::new());
                 raft.change_membership(nothing_more, true).await.map(drop)
             }
@@ -145,8 +145,8 @@ pub(crate) async fn take_step(context: &Context, running: &Running, step: &Step)
                     .await
                     .map(drop)
             }
-            Step::HandOver { to } => {
-                if let Err(error) = leadership::hand_over_to(context, running, *to).await {
+            Step::TransferLeadership { to } => {
+                if let Err(error) = leadership::transfer_to(context, running, *to).await {
                     tracing::warn!(error = %context.applied.named(&error), "leadership transfer from the removed leader failed");
                 }
                 Ok(())

@@ -1,4 +1,4 @@
-//! What the other modules run on: clocks, tasks, metrics and openraft's type configuration.
+//! Runtime support: clocks, tasks, shutdown, metrics and openraft's type configuration.
 
 pub(crate) mod clock;
 pub(crate) mod metrics;

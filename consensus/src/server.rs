@@ -33,7 +33,7 @@ use crate::membership::key_rotation::ClusterKeyRotator;
 use crate::membership::renewal::{NodeKeyRotator, RotateError};
 use crate::membership::{MembershipError, finalize, key_rotation, leader, refresh, registration, renewal};
 use crate::raft::context::{Context, blocking};
-use crate::raft::group::Handover;
+use crate::raft::group::TransferReason;
 use crate::raft::leadership::TransferError;
 use crate::raft::propose::{Committed, ProposeError, Proposer};
 use crate::raft::quorum::Quorum;
@@ -60,8 +60,7 @@ pub struct Consensus {
     node: Arc<Node>,
 }
 
-/// Who lives here: the tasks of a node. All of them end by themselves when the engine says `stopping`; one that panics
-/// says so, and [`Consensus::panicked`] tells.
+/// Owns the node's tasks, which all end on the shutdown signal. [`Consensus::panicked`] reports a panic in one.
 struct Node {
     context: Arc<Context>,
     components: Components,
@@ -91,8 +90,8 @@ impl Consensus {
         Consensus::start_with(config, None, watch::channel(true).1).await
     }
 
-    /// [`Consensus::start`] on the [`Consensus::peer_socket`] of another process, if there is one. Peers are accepted once `serving`
-    /// is true.
+    /// [`Consensus::start`] on the [`Consensus::peer_socket`] of another process, if there is one. Peers are accepted
+    /// once `serving` is true.
     pub async fn start_with(
         config: Config,
         inherited: Option<std::net::TcpListener>,
@@ -115,12 +114,12 @@ impl Consensus {
         let (rebuild, rebuilds) = mpsc::channel(1);
         let components = Components::new(&context, rebuild);
 
-        let doorway = PeerAcceptor::new(context.credentials.clone(), context.trust.clone());
+        let acceptor = PeerAcceptor::new(context.credentials.clone(), context.trust.clone());
         let panicked = watch::Sender::new(None);
         let mut tasks = Tasks::new(panicked.clone());
         let server = transport::serve(
             listener,
-            doorway,
+            acceptor,
             components.handler.clone(),
             context.shutdown.subscribe(),
         );
@@ -145,7 +144,7 @@ impl Consensus {
         Ok(Consensus { node: Arc::new(node) })
     }
 
-    /// This node's number.
+    /// This node's ID.
     pub fn node_id(&self) -> NodeId {
         self.node.context.node_id()
     }
@@ -155,15 +154,15 @@ impl Consensus {
         self.node.peer_address
     }
 
-    /// What this node proves itself with, for whoever serves or calls in its name.
+    /// This node's key and certificate, for its TLS servers and clients.
     pub fn credentials(&self) -> &Credentials {
         &self.node.context.credentials
     }
 
-    /// Gives this node another key; returns its fingerprint.
+    /// Rotates the node's key, and returns the new fingerprint.
     ///
     /// # Errors
-    /// The cluster was not told of it; the node keeps the one it has.
+    /// The new key could not be registered; the old one stays in use.
     pub async fn rotate(&self) -> Result<guideway_identity::Digest, RotateError> {
         self.node.components.node_key.rotate().await
     }
@@ -173,17 +172,18 @@ impl Consensus {
         self.node.context.applied.named(message)
     }
 
-    /// The state as it is applied here: always the last, never lost, also while Raft is stopped.
+    /// Watches the latest applied state, which stays available while Raft is stopped.
     pub fn watch(&self) -> watch::Receiver<Applied> {
         self.node.context.applied.subscribe()
     }
 
-    /// Waits until this node can decrypt the Secrets of a state: at once, unless it has missed a key rotation. Gives up after some seconds.
+    /// Waits until this node can decrypt the Secrets of a state: at once, unless it has missed a key rotation. Gives up
+    /// after some seconds.
     pub async fn await_keys(&self, state: &guideway_model::State) {
         read::await_keys(&self.node.context, state).await;
     }
 
-    /// Has `command` committed and applied, through whichever node leads. See [`ProposeError`] for what an error says.
+    /// Commits and applies `command` through the current leader. See [`ProposeError`] for the guarantees on failure.
     pub async fn propose(&self, command: Command) -> Result<Committed, ProposeError> {
         self.node.components.proposer.propose(&command).await
     }
@@ -194,7 +194,7 @@ impl Consensus {
         read::linearizable(context, context.request_timeout()).await
     }
 
-    /// What this node knows about the Raft group.
+    /// This node's view of the Raft group.
     pub fn status(&self) -> Status {
         status::status(&self.node.context)
     }
@@ -209,41 +209,42 @@ impl Consensus {
         self.node.context.timeouts.for_log(base)
     }
 
-    /// Every member with its own figures, asked for in parallel and for at most 500 ms and two round trips.
+    /// Every member with its stats, fetched in parallel with a timeout of 500 ms plus two round trips.
     pub async fn nodes(&self) -> Vec<NodeView> {
         status::nodes(&self.node.context).await
     }
 
-    /// Asks a member, which may be this node, what its [`Config::answers`] answers. A question has at most 1 MiB and an
-    /// answer 32 MiB.
-    pub async fn ask(&self, node: NodeId, question: Bytes, patience: Duration) -> Result<Bytes, AskError> {
-        self.node.components.rpc.ask(node, question, patience).await
+    /// Calls the [`Config::answers`] handler of a member, which may be this node. Requests are limited to 1 MiB and
+    /// responses to 32 MiB.
+    pub async fn ask(&self, node: NodeId, request: Bytes, timeout: Duration) -> Result<Bytes, AskError> {
+        self.node.components.rpc.ask(node, request, timeout).await
     }
 
-    /// Hands leadership to the other live voter that is furthest in the log, rather to one that no Drain empties; returns it when it
-    /// leads. A node that is emptied itself hands it to no other such node.
+    /// Transfers leadership to the most up-to-date live voter, preferring one that is not draining, and returns it once
+    /// it is the leader. A draining node never transfers to another draining node.
     pub async fn transfer_leadership(&self) -> Result<NodeId, TransferError> {
-        leadership::transfer_leadership(&self.node.context, Handover::Wanted).await
+        leadership::transfer_leadership(&self.node.context, TransferReason::Voluntary).await
     }
 
-    /// The time of the cluster as this node would tell it if it led: that of its clock, or later if the state is.
+    /// The timestamp that this node would give a proposal: its wall clock, or later if the state is ahead.
     pub fn time(&self) -> UnixMillis {
         self.node.components.proposer.time()
     }
 
-    /// Makes a learner that has caught up a voter. The leader does this by itself; this call says why it has not.
+    /// Promotes a learner that has caught up. The leader does so automatically; the error explains why it has not.
     pub async fn promote(&self, node: NodeId) -> Result<(), MembershipError> {
         membership::promote(&self.node.context, node).await
     }
 
-    /// Removes a member for good: from the replicated state, then, by the leader, from the Raft group.
+    /// Removes a member permanently: from the replicated state, then, by the leader, from the Raft group.
     pub async fn remove_node(&self, node: NodeId) -> Result<(), MembershipError> {
         membership::remove_node(&self.node.context, &self.node.components.proposer, node)
             .await
             .map(drop)
     }
 
-    /// Raises the cluster level to this binary's, after which no node can go back to an older one. A dry run only checks.
+    /// Raises the cluster level to this binary's, after which no node can go back to an older one. A dry run only
+    /// checks.
     ///
     /// # Errors
     /// Some member is down or runs an older binary, or there is no quorum.
@@ -254,14 +255,13 @@ impl Consensus {
     }
 
     /// Waits until this node has applied the commit index that a leader named after the start of this call; returns it.
-    pub async fn caught_up(&self, patience: Duration) -> Result<u64, ReadError> {
-        read::linearizable(&self.node.context, patience)
+    pub async fn caught_up(&self, timeout: Duration) -> Result<u64, ReadError> {
+        read::linearizable(&self.node.context, timeout)
             .await
             .map(|applied| applied.index)
     }
 
-    /// Waits until one of the node's tasks panics, which none should: the node is then less than it claims to be. Returns
-    /// the task's name.
+    /// Waits until a consensus task panics, which leaves the node degraded. Returns the task's name.
     pub async fn panicked(&self) -> &'static str {
         let mut panicked = self.node.panicked.subscribe();
         loop {
@@ -274,15 +274,14 @@ impl Consensus {
         }
     }
 
-    /// Hands leadership over if this node has it, before a [`Consensus::shutdown`]: from now on other nodes that stop,
-    /// too, do not hand theirs to this one. Without a possible successor the answer comes at once.
+    /// Prepares for [`Consensus::shutdown`]: transfers leadership if this node has it, and stops others from
+    /// transferring it here. Returns immediately if there is no eligible successor.
     pub async fn resign(&self) -> Result<NodeId, TransferError> {
         self.node.components.handler.resign();
-        leadership::transfer_leadership(&self.node.context, Handover::Needed).await
+        leadership::transfer_leadership(&self.node.context, TransferReason::Leaving).await
     }
 
-    /// Stops Raft and the transport and closes the store. Leadership is not handed over; that is
-    /// [`Consensus::resign`]'s.
+    /// Stops Raft and the transport, and closes the store. Call [`Consensus::resign`] first to transfer leadership.
     pub async fn shutdown(self) {
         *self.node.peer_socket.lock().unwrap_or_else(PoisonError::into_inner) = None;
         self.node.context.shutdown.begin();
@@ -338,7 +337,7 @@ impl Components {
         tasks.spawn("timeouts", timeouts::adapt(context.clone()));
         tasks.spawn("heartbeats", timeouts::send_heartbeats(context.clone()));
         tasks.spawn("membership", leader::follow_members(context.clone()));
-        tasks.spawn("strangers", refresh::keep_members(context.clone()));
+        tasks.spawn("strangers", refresh::track_members(context.clone()));
         tasks.spawn("renewal", renewal::renew(context.clone()));
         tasks.spawn(
             "keyring",
@@ -360,7 +359,7 @@ impl Components {
 
 /// Opens the store, or creates it on the node's first start, and starts Raft.
 async fn open_store(context: &Arc<Context>, supervisor: &Supervisor) -> Result<Store, StartError> {
-    if context.space.guard_log(context.id()).is_err() {
+    if context.space.check_append(context.id()).is_err() {
         // The disk filled up while the node was stopped, and opening the store needs some space.
         let context = context.clone();
         blocking(move || context.space.drop_ballast()).await?;
@@ -383,15 +382,15 @@ async fn open_store(context: &Arc<Context>, supervisor: &Supervisor) -> Result<S
     Ok(store)
 }
 
-/// A node whose Raft does not run yet, with its credentials. Blocks on the disk.
+/// Loads the credentials and the stored member list. Blocks on the disk.
 fn open(identity: Identity, config: Config) -> Result<Arc<Context>, CredentialsError> {
     let subject = config.names.subject(&identity);
     let credentials = Credentials::open(&config.data_dir, subject, config.tuning.certificate_life)?;
-    let heard: MemberList = directory::IdentityDirectory::of(&config.data_dir).read_json(directory::MEMBERS)?;
-    Ok(Arc::new(Context::new(identity, config, credentials, heard)))
+    let fetched: MemberList = directory::IdentityDirectory::of(&config.data_dir).read_json(directory::MEMBERS)?;
+    Ok(Arc::new(Context::new(identity, config, credentials, fetched)))
 }
 
-/// Refuses a key other than the one that the state knows: what it sealed, no other node could open.
+/// Rejects an encryption key that differs from the state's, because no other node could decrypt this node's writes.
 fn check_sealing_key(context: &Context) -> Result<(), StartError> {
     let applied = context.applied.current();
     let found = context.credentials.sealing().keys().current();
@@ -407,7 +406,7 @@ fn check_sealing_key(context: &Context) -> Result<(), StartError> {
                 path: context
                     .config
                     .data_dir
-                    .join(directory::FOLDER)
+                    .join(directory::DIRECTORY)
                     .join(directory::SEALING_KEY),
                 wanted: wanted.to_owned(),
                 found,

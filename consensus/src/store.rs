@@ -1,11 +1,11 @@
 //! The store of one node: log, vote and snapshots on disk.
 //!
 //! ```text
-//! data_dir/store/        sled: entries, small records, chunks of snapshots
-//! data_dir/acknowledged  how far the store has promised (see `mark`)
+//! data_dir/store/        sled: entries, metadata records, snapshot chunks
+//! data_dir/acknowledged  the durable watermark (see `watermark`)
 //! ```
-//! One thread per store writes the log (`writer`); snapshots are written by whoever makes or receives one. A failed
-//! write or sync is final: everything after it fails too, until the store is opened again and checked.
+//! One thread per store writes the log (`writer`); a snapshot is written by the task that builds or receives it. After
+//! a failed write or sync, every operation fails until the store is reopened and checked.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -30,10 +30,10 @@ mod sync_timer;
 mod watermark;
 mod writer;
 
-/// The database's folder in the data folder.
-pub(crate) const FOLDER: &str = "store";
-/// The mark's file in the data folder.
-pub(crate) const MARK: &str = "acknowledged";
+/// The database's directory in the data directory.
+pub(crate) const DIRECTORY: &str = "store";
+/// The watermark file in the data directory.
+pub(crate) const WATERMARK_FILE: &str = "acknowledged";
 
 /// Why a store cannot be opened.
 #[derive(Debug, thiserror::Error)]
@@ -41,7 +41,7 @@ pub(crate) enum OpenError {
     /// A file cannot be read or written.
     #[error("{path:?}: {source}")]
     Io { path: PathBuf, source: std::io::Error },
-    /// Something that was acknowledged is not there, or cannot be read.
+    /// Acknowledged data is missing or unreadable.
     #[error("{path:?} is corrupt at log index {index}: {problem}")]
     Corrupted { path: PathBuf, index: u64, problem: String },
 }
@@ -57,33 +57,33 @@ pub(crate) struct Store {
 impl Store {
     /// Opens and checks the store in `data_dir`; makes it if `fresh`. Blocks on the disk.
     pub(crate) fn open(data_dir: &Path, fresh: bool) -> Result<Store, OpenError> {
-        let mark_path = data_dir.join(MARK);
-        let path = data_dir.join(FOLDER);
+        let watermark_path = data_dir.join(WATERMARK_FILE);
+        let path = data_dir.join(DIRECTORY);
         let io = |path: &Path| {
             let path = path.to_owned();
             move |source| OpenError::Io { path, source }
         };
-        if fresh && !mark_path.exists() {
-            WatermarkFile::create(&mark_path).map_err(io(&mark_path))?;
+        if fresh && !watermark_path.exists() {
+            WatermarkFile::create(&watermark_path).map_err(io(&watermark_path))?;
         }
-        let mark = WatermarkFile::open(&mark_path).map_err(|source| match source.kind() {
+        let watermark_file = WatermarkFile::open(&watermark_path).map_err(|source| match source.kind() {
             std::io::ErrorKind::NotFound | std::io::ErrorKind::InvalidData => OpenError::Corrupted {
-                path: mark_path.clone(),
+                path: watermark_path.clone(),
                 index: 0,
                 problem: source.to_string(),
             },
-            _ => io(&mark_path)(source),
+            _ => io(&watermark_path)(source),
         })?;
-        let promised = mark.promise();
-        // Said first: what sled finds in damaged files may end the process in ways that no error survives.
-        let last_log_id = promised.last.map(|last| last.to_string());
-        let vote = promised.vote.map(|vote| vote.to_string());
+        let acknowledged = watermark_file.watermark();
+        // Log first, because sled may abort the process on corrupt files.
+        let last_log_id = acknowledged.last.map(|last| last.to_string());
+        let vote = acknowledged.vote.map(|vote| vote.to_string());
         tracing::info!(?path, last_log_id, vote, "opening the store");
-        let damaged = |source: std::io::Error| check::damaged(&path, promised, source);
+        let damaged = |source: std::io::Error| check::damaged(&path, acknowledged, source);
         let database = Arc::new(Database::open(&path).map_err(damaged)?);
-        let found = check::check(&database, promised)?;
+        let found = check::check(&database, acknowledged)?;
         let snapshots = Snapshots::new(database.clone(), found.manifest.clone());
-        let (log, writer) = log::open(database.clone(), mark, found);
+        let (log, writer) = log::open(database.clone(), watermark_file, found);
         Ok(Store {
             log,
             snapshots,
@@ -92,7 +92,7 @@ impl Store {
         })
     }
 
-    /// Waits for what is being written, syncs and lets go of the files, whoever still has a handle. Blocks on the disk.
+    /// Finishes pending writes, syncs and closes the files, even if other handles remain. Blocks on the disk.
     pub(crate) fn close(self) {
         self.writer.stop();
         self.database.close();

@@ -1,20 +1,19 @@
-//! Calls between nodes: HTTP/2 over TLS with a certificate at both ends, one connection per peer and direction.
+//! Peer RPC: HTTP/2 over mutual TLS, with one connection per peer and direction.
 //!
-//! Every call is a `POST` to `/v1/<call>`. Each carries the identity of the cluster and the number of the node it is
-//! meant for, so that a peer whose address was given to another node answers nothing in its stead. Rare calls carry
-//! JSON; log entries travel as the bytes that are stored. `channel` is the one place that knows what a connection is
-//! made of, `tls` who is let in.
+//! Every call is a `POST` to `/v1/<call>`. It carries the cluster ID and the target's node ID, so that a node that has
+//! taken over another's address rejects it. Infrequent calls use JSON; log entries are sent in their stored encoding.
+//! `channel` establishes connections, and `tls` verifies peers.
 //!
-//! What is bounded: the length of a request by [`Call::request_limit`], of an answer by [`Call::answer_limit`], the time of
-//! each by its caller, connections and streams by the constants of `server`. What is too long is refused with 413, what
-//! is too much waits or is refused by HTTP/2.
+//! [`Call::request_limit`] and [`Call::response_limit`] bound the sizes, each caller sets a timeout, and the constants
+//! in `server` bound connections and streams. An oversized request gets 413; excess streams wait or are refused by
+//! HTTP/2.
 
 use std::time::Duration;
 
 pub(crate) use self::channel::Listener;
 pub(crate) use self::level::Levels;
 pub(crate) use self::peers::{CallError, Peers, Target};
-pub(crate) use self::server::{Answer, Service, serve};
+pub(crate) use self::server::{Reply, Service, serve};
 pub(crate) use self::tls::{Dialer, PeerAcceptor};
 
 pub(crate) mod addresses;
@@ -32,22 +31,21 @@ mod tls;
 
 use crate::store::{CHUNK_LIMIT, record};
 
-/// Longest question to another node, and longest answer to it.
-pub(crate) const QUESTION_LIMIT: usize = 1 << 20;
-pub(crate) const ANSWER_LIMIT: usize = 32 << 20;
+/// Size limits of application requests and responses.
+pub(crate) const REQUEST_LIMIT: usize = 1 << 20;
+pub(crate) const RESPONSE_LIMIT: usize = 32 << 20;
 
-/// How long a peer that is connected may be silent before the connection is tried, and then again before it is given
-/// up.
+/// Interval and timeout of HTTP/2 keep-alive pings.
 const KEEP_ALIVE: Duration = Duration::from_secs(1);
 
-/// HTTP/2 windows: a stream may be one chunk ahead, the connection some of them.
+/// HTTP/2 flow-control windows: at least one chunk per stream, and several per connection.
 const STREAM_WINDOW: u32 = 2 << 20;
 const CONNECTION_WINDOW: u32 = 8 << 20;
 
 const HEADER_CLUSTER: &str = "guideway-cluster";
 const HEADER_TO: &str = "guideway-to";
 
-/// What one node asks another.
+/// The peer RPC methods.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Call {
     /// Raft: entries and heartbeats.
@@ -64,23 +62,23 @@ pub(crate) enum Call {
     Propose,
     /// The index a linearizable read must wait for.
     ReadIndex,
-    /// The figures of a node.
-    Figures,
-    /// A question that means nothing to consensus, in bytes both ways.
+    /// The stats of a node.
+    Stats,
+    /// An opaque application request.
     Ask,
-    /// A place in the cluster, for a node that has none.
+    /// A new node's request to join.
     Join,
     /// Members and their keys.
     MemberList,
-    /// A command, from beside the node, for whoever leads.
+    /// Local admin: proposes a command.
     Submit,
-    /// A member's end, from beside a node.
+    /// Local admin: removes a member.
     Remove,
-    /// Another key for the node, and another certificate.
+    /// Local admin: rotates the node's key and certificate.
     Rotate,
-    /// What is lost, if all others are; from beside the node.
+    /// Local admin: previews a forced recovery.
     Loss,
-    /// The cluster made of this node alone; from beside it.
+    /// Local admin: makes this node the only member.
     Recover,
     /// Raises the cluster level; from a command on the node's machine.
     Finalize,
@@ -101,7 +99,7 @@ impl Call {
         Call::TransferLeader,
         Call::Propose,
         Call::ReadIndex,
-        Call::Figures,
+        Call::Stats,
         Call::Ask,
         Call::Join,
         Call::MemberList,
@@ -126,7 +124,7 @@ impl Call {
             Call::TransferLeader => "transfer-leader",
             Call::Propose => "propose",
             Call::ReadIndex => "read-index",
-            Call::Figures => "figures",
+            Call::Stats => "figures",
             Call::Ask => "ask",
             Call::Join => "join",
             Call::MemberList => "roster",
@@ -147,18 +145,18 @@ impl Call {
         Call::ALL.into_iter().find(|call| call.name() == name)
     }
 
-    /// Longest request; for a snapshot, longest frame of it.
+    /// Maximum request size; for a snapshot, the maximum frame size.
     fn request_limit(self) -> usize {
         match self {
-            // Entries up to a bound are sent together, then one more of any length.
+            // A batch may exceed its size limit by one entry of any size.
             Call::Append | Call::Propose | Call::Submit => record::BODY_LIMIT + (2 << 20),
             Call::Snapshot => CHUNK_LIMIT.max(64 << 10),
-            Call::Ask => QUESTION_LIMIT,
+            Call::Ask => REQUEST_LIMIT,
             Call::Vote
             | Call::PreVote
             | Call::TransferLeader
             | Call::ReadIndex
-            | Call::Figures
+            | Call::Stats
             | Call::Join
             | Call::MemberList
             | Call::Remove
@@ -172,10 +170,10 @@ impl Call {
         }
     }
 
-    /// Longest answer.
-    fn answer_limit(self) -> usize {
+    /// Maximum response size.
+    fn response_limit(self) -> usize {
         match self {
-            Call::Ask => ANSWER_LIMIT,
+            Call::Ask => RESPONSE_LIMIT,
             Call::Append
             | Call::Vote
             | Call::PreVote
@@ -183,7 +181,7 @@ impl Call {
             | Call::TransferLeader
             | Call::Propose
             | Call::ReadIndex
-            | Call::Figures
+            | Call::Stats
             | Call::Join
             | Call::MemberList
             | Call::Submit

@@ -1,7 +1,9 @@
-//! Nodes and clusters as a user of the crate sees them.
+//! Integration tests of the crate's public API.
 
 #[path = "cluster/ask.rs"]
 mod ask;
+#[path = "cluster/authentication.rs"]
+mod authentication;
 #[path = "cluster/corruption.rs"]
 mod corruption;
 #[path = "cluster/crash.rs"]
@@ -18,7 +20,5 @@ mod membership;
 mod snapshots;
 #[path = "cluster/start.rs"]
 mod start;
-#[path = "cluster/strangers.rs"]
-mod strangers;
 #[path = "cluster/writes.rs"]
 mod writes;

@@ -12,7 +12,7 @@ use guideway_model::node::{Incarnation, NodeFigures};
 use rustix::mount::{MountFlags, UnmountFlags};
 use tempfile::TempDir;
 
-use fixture::{Cluster, PATIENCE, eventually, facts, init, long_write, write, written};
+use fixture::{Cluster, TIMEOUT, eventually, facts, init, long_write, write, written};
 
 #[expect(dead_code, reason = "the other target uses the rest")]
 #[path = "cluster/fixture.rs"]
@@ -20,23 +20,29 @@ mod fixture;
 
 /// A tmpfs of its own; unmounted at the end.
 struct SmallDisk {
-    folder: TempDir,
+    directory: TempDir,
 }
 
 impl SmallDisk {
     fn mount(megabytes: u64) -> SmallDisk {
-        let folder = tempfile::tempdir().expect("a folder");
+        let directory = tempfile::tempdir().expect("a directory");
         let options = std::ffi::CString::new(format!("size={megabytes}m")).expect("no zero byte");
-        rustix::mount::mount("tmpfs", folder.path(), "tmpfs", MountFlags::empty(), options.as_c_str())
-            .expect("this test mounts a tmpfs, which needs root (CAP_SYS_ADMIN)");
-        SmallDisk { folder }
+        rustix::mount::mount(
+            "tmpfs",
+            directory.path(),
+            "tmpfs",
+            MountFlags::empty(),
+            options.as_c_str(),
+        )
+        .expect("this test mounts a tmpfs, which needs root (CAP_SYS_ADMIN)");
+        SmallDisk { directory }
     }
 
     fn path(&self) -> &Path {
-        self.folder.path()
+        self.directory.path()
     }
 
-    /// Fills the disk but for `left` bytes, and returns the file that does.
+    /// Fills the disk until `left` bytes remain, and returns the filler file.
     fn fill(&self, left: u64) -> PathBuf {
         let path = self.path().join("filler");
         let mut file = OpenOptions::new()
@@ -56,7 +62,7 @@ impl SmallDisk {
 
 impl Drop for SmallDisk {
     fn drop(&mut self) {
-        rustix::mount::unmount(self.folder.path(), UnmountFlags::DETACH).expect("unmounted");
+        rustix::mount::unmount(self.directory.path(), UnmountFlags::DETACH).expect("unmounted");
     }
 }
 
@@ -82,7 +88,7 @@ async fn start(data_dir: &Path) -> Consensus {
         names: Names::default(),
         incarnation: Incarnation(1),
         figures: Arc::new(NodeFigures::default),
-        answers: Arc::new(|question| Box::pin(async { question })),
+        answers: Arc::new(|request| Box::pin(async { request })),
         ledger: guideway_consensus::no_ledger(),
         entries: guideway_consensus::as_written(),
         tuning: tuning(),
@@ -91,7 +97,7 @@ async fn start(data_dir: &Path) -> Consensus {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn below_the_mark_writes_are_refused_until_space_returns() {
+async fn low_space_refuses_writes_until_freed() {
     let disk = SmallDisk::mount(64);
     let node = start(&disk.path().join("data")).await;
     node.propose(write("before", 1)).await.expect("committed");
@@ -133,7 +139,7 @@ async fn below_the_mark_writes_are_refused_until_space_returns() {
     );
 
     std::fs::remove_file(filler).expect("removed");
-    eventually("writes go on", || async {
+    eventually("writes resume", || async {
         node.propose(write("after", 3)).await.is_ok()
     })
     .await;
@@ -142,12 +148,12 @@ async fn below_the_mark_writes_are_refused_until_space_returns() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_store_that_fails_is_opened_again_when_there_is_space() {
+async fn failed_store_reopens_when_space_returns() {
     let disk = SmallDisk::mount(64);
     let node = start(&disk.path().join("data")).await;
     let mut last = 0;
     node.propose(write("written-0", 0)).await.expect("committed");
-    // Filled at once to the last byte: writes that pass the guard before it notices have nowhere to go.
+    // Fill the disk completely, so that writes admitted before the next sample fail.
     let filler = disk.fill(0);
     for number in 1..200 {
         match node.propose(long_write(&format!("long-{number}"), 300_000)).await {
@@ -168,12 +174,12 @@ async fn a_store_that_fails_is_opened_again_when_there_is_space() {
     assert_eq!(written(&node.watch().borrow().state, &key), Some(last));
     std::fs::remove_file(filler).expect("removed");
     let recovered = async {
-        eventually("writes go on", || async {
+        eventually("writes resume", || async {
             node.propose(write("after", 7)).await.is_ok()
         })
         .await;
     };
-    tokio::time::timeout(PATIENCE, recovered).await.expect("in time");
+    tokio::time::timeout(TIMEOUT, recovered).await.expect("in time");
     let read = node.linearizable().await.expect("read");
     assert_eq!(
         (written(&read.state, &key), written(&read.state, "after")),
@@ -191,12 +197,12 @@ async fn a_store_that_fails_is_opened_again_when_there_is_space() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_store_whose_disk_is_full_fails_and_says_why() {
+async fn full_disk_reports_store_failure() {
     let disk = SmallDisk::mount(64);
     let node = start(&disk.path().join("data")).await;
     node.propose(write("before", 1)).await.expect("committed");
     let filler = disk.fill(0);
-    // What members say about themselves passes the guard and meets the full disk, sooner or later.
+    // Membership commands bypass the space check, and eventually hit the full disk.
     eventually("the store fails", || async {
         drop(
             node.propose(guideway_model::command::Command::NodeUp {
@@ -216,7 +222,7 @@ async fn a_store_whose_disk_is_full_fails_and_says_why() {
         "{error}"
     );
     std::fs::remove_file(filler).expect("removed");
-    eventually("writes go on", || async {
+    eventually("writes resume", || async {
         node.propose(write("after", 3)).await.is_ok()
     })
     .await;
@@ -228,7 +234,7 @@ async fn a_store_whose_disk_is_full_fails_and_says_why() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_leader_refuses_while_a_follower_is_short_of_space() {
+async fn low_space_on_follower_refuses_writes() {
     let disk = SmallDisk::mount(64);
     let mut cluster = Cluster::start(2, tuning()).await;
     let leader = cluster.leader().await;
@@ -254,7 +260,7 @@ async fn the_leader_refuses_while_a_follower_is_short_of_space() {
         other => panic!("{other}"),
     }
     std::fs::remove_file(filler).expect("removed");
-    eventually("writes go on", || async {
+    eventually("writes resume", || async {
         cluster.members[0].node().propose(write("key", 2)).await.is_ok()
     })
     .await;

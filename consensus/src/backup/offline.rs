@@ -13,27 +13,27 @@ use tokio::sync::watch;
 use crate::config::error::StartError;
 use crate::identity::file::Identity;
 use crate::raft::context::blocking;
-use crate::raft::state_machine::{Machine, SnapshotPressure};
+use crate::raft::state_machine::{SnapshotPressure, StateMachine};
 use crate::store::Store;
 
-/// An opened data folder, with the state after all that is in its log. Nobody else can open it meanwhile.
+/// An exclusively opened data directory, with its whole log applied.
 ///
-/// What a node knows committed is on its disk a little late, so that the last entries may well have been acknowledged.
+/// The stored commit index lags, so the entries after it may have been acknowledged too.
 pub struct Stopped {
     pub(crate) store: Store,
     pub(crate) node: NodeId,
-    /// After the last log entry.
+    /// The state after the last log entry.
     pub(crate) applied: Applied,
-    /// Last log index that the node knew committed.
+    /// The stored commit index.
     pub(crate) committed: u64,
     pub(crate) voters: BTreeSet<NodeId>,
 }
 
 impl Stopped {
-    /// Opens a folder. Blocks on the disk in tasks of its own.
+    /// Opens a data directory. Disk I/O runs on blocking threads.
     ///
     /// # Errors
-    /// It holds no node, is in use, or is damaged.
+    /// The directory holds no node, is in use, or is corrupt.
     pub async fn open(data_dir: &Path) -> Result<Stopped, StartError> {
         let identity = Identity::read(data_dir).map_err(StartError::io(data_dir))?;
         let identity = identity.ok_or_else(|| StartError::NotInitialised {
@@ -56,12 +56,12 @@ impl Stopped {
         }
     }
 
-    /// The state after all that is in the log.
+    /// The state after the last log entry.
     pub fn applied(&self) -> &Applied {
         &self.applied
     }
 
-    /// Lets go of the folder.
+    /// Closes the store and releases its lock.
     pub async fn close(self) {
         let store = self.store;
         if blocking(move || store.close()).await.is_err() {
@@ -74,7 +74,7 @@ impl Stopped {
 async fn read(store: &Store, node: NodeId) -> Result<(Applied, u64, BTreeSet<NodeId>), String> {
     let text = |error: &dyn std::fmt::Display| error.to_string();
     let (published, watched) = watch::channel(Applied::default());
-    let mut machine = Machine::new(
+    let mut machine = StateMachine::new(
         store.snapshots.clone(),
         published.into(),
         SnapshotPressure::new(u64::MAX),

@@ -1,11 +1,10 @@
-//! A quorum that is lost for good: what one node has becomes the cluster.
+//! Forced recovery from permanent quorum loss: one surviving node becomes the whole cluster.
 //!
-//! After its last log entry the node gets two kinds of entries that nobody but it has: that it is the only voter, and that
-//! the others are members no more. Raft is stopped for it and started again; the process goes on, with the state it has, the
-//! data plane and every session. Entries that the node had and did not know committed are kept, since the lost majority may
-//! have had and acknowledged them; what only the lost ones had is gone.
+//! Recovery appends entries to the local log that make the node the only voter and remove the other members. Only Raft
+//! restarts; the process keeps its state, data plane and sessions. Entries not known to be committed are kept, because
+//! the lost majority may have acknowledged them. Entries that only the lost members had are gone.
 //!
-//! The lost ones must never start again: a majority of them would be a cluster of its own.
+//! The lost members must never start again: a majority of them would form a second cluster.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -24,71 +23,71 @@ use crate::raft::rebuild::rebuild;
 use crate::raft::status;
 use crate::raft::supervisor::RebuildRequest;
 
-/// What is known of a loss before anything is done about it.
+/// A preview of a forced recovery.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Loss {
-    /// The node that is left.
+    /// The surviving node.
     pub node: NodeId,
-    /// Whether it runs.
+    /// Whether the node is running.
     pub running: bool,
-    /// Last log index that it has applied: so far, nothing that was acknowledged is missing.
+    /// Its last applied index. No acknowledged write up to this index is lost.
     pub applied: u64,
-    /// Last log index that it has. What lies between may have been acknowledged, and is kept.
+    /// Its last log index. Entries after `applied` may have been acknowledged, and are kept.
     pub last: u64,
-    /// Objects it has.
+    /// Number of stored objects.
     pub objects: usize,
-    /// The members that are given up.
+    /// The members that recovery removes.
     pub members: Vec<LostMember>,
 }
 
-/// A member that is given up.
+/// A member that recovery removes.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LostMember {
-    /// Its number.
+    /// The node's ID.
     pub node: NodeId,
     /// Its name.
     pub name: String,
-    /// Where its peers reached it.
+    /// Its peer address.
     pub peer_address: String,
     /// Whether it votes.
     pub voter: bool,
-    /// Whether it answers now; `None` if it was not asked.
+    /// Whether it is reachable; `None` if that was not checked.
     pub answers: Option<bool>,
 }
 
-/// Why a quorum was not rebuilt.
+/// Why a forced recovery failed.
 #[derive(Debug, thiserror::Error)]
 pub enum RecoverError {
-    /// Nothing is lost.
+    /// The cluster still has quorum.
     #[error(
         "{answering} of {voters} voters are reachable, so the cluster has quorum and needs no recovery. Remove individual members with `guideway remove`"
     )]
     QuorumLives {
-        /// Voters that answer, this node included.
+        /// Reachable voters, including this node.
         answering: usize,
-        /// Voters there are.
+        /// Total number of voters.
         voters: usize,
     },
-    /// The node is nobody's.
+    /// The node is not a member.
     #[error(
         "node {0} is not a member according to its own state: it was removed, or never caught up. Use another node's data directory"
     )]
     NotAMember(NodeId),
-    /// The folder cannot be used.
+    /// The directory cannot be used.
     #[error(transparent)]
     Folder(#[from] StartError),
     /// The store cannot be written.
     #[error("failed to write the store: {0}")]
     Store(io::Error),
-    /// The node does something else.
+    /// The node is already recovering, or is shutting down.
     #[error("the node is already recovering the cluster, or is shutting down")]
     Busy,
-    /// Not in time.
+    /// The node did not become leader in time.
     #[error("the store was rebuilt, but the node did not become leader within {0:?}; check its log")]
     NotLeading(Duration),
 }
 
-/// How long the node may take to lead what is left.
+/// How long the node may take to become leader after the rebuild.
 const LEAD_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Forced recovery on a running node.
@@ -102,10 +101,10 @@ impl Recovery {
         Recovery { context, rebuild }
     }
 
-    /// What is lost.
+    /// Previews a forced recovery.
     ///
     /// # Errors
-    /// A majority answers, or the node is no member.
+    /// A majority is reachable, or the node is not a member.
     pub(crate) async fn loss(&self) -> Result<Loss, RecoverError> {
         let status = status::status(&self.context);
         let views = status::nodes(&self.context).await;
@@ -113,8 +112,8 @@ impl Recovery {
             let found = views.iter().find(|view| view.id == id);
             id == self.context.node_id() || found.is_some_and(|view| view.figures.is_some())
         };
-        // In the middle of a change a majority is needed of those before and of those after.
-        let counted = self.electorates().into_iter().map(|voters| {
+        // A joint configuration needs a majority of both the old and the new voters.
+        let counted = self.voter_sets().into_iter().map(|voters| {
             let answering = voters.iter().filter(|voter| answers(**voter)).count();
             (answering, voters.len())
         });
@@ -138,8 +137,8 @@ impl Recovery {
         Ok(loss)
     }
 
-    /// Each set of voters that must agree.
-    fn electorates(&self) -> Vec<BTreeSet<NodeId>> {
+    /// The voter sets of the current configuration: two if it is joint.
+    fn voter_sets(&self) -> Vec<BTreeSet<NodeId>> {
         let metrics = self.context.raft.metrics();
         let configs = metrics
             .iter()
@@ -149,10 +148,10 @@ impl Recovery {
             .collect()
     }
 
-    /// Makes this node the only member of its cluster, while everything but Raft goes on.
+    /// Makes this node the only member. Only Raft is restarted.
     ///
     /// # Errors
-    /// A majority answers, or the store cannot be written.
+    /// A majority is reachable, or the store cannot be written.
     pub(crate) async fn recover(&self) -> Result<Loss, RecoverError> {
         let loss = self.loss().await?;
         let (done, rebuilt) = oneshot::channel();
@@ -172,10 +171,10 @@ impl Recovery {
 }
 
 impl Stopped {
-    /// What is lost, if the others are.
+    /// Previews a forced recovery.
     ///
     /// # Errors
-    /// The node is no member.
+    /// The node is not a member.
     pub fn loss(&self) -> Result<Loss, RecoverError> {
         loss(
             self.node,
@@ -188,7 +187,7 @@ impl Stopped {
     /// Makes the node the only member of its cluster, from its next start on.
     ///
     /// # Errors
-    /// The node is no member, or the store cannot be written.
+    /// The node is not a member, or the store cannot be written.
     pub async fn recover(self, peer_address: &str) -> Result<Loss, RecoverError> {
         let loss = self.loss()?;
         let rebuilt = rebuild(&self.store, self.node, peer_address, &self.applied.state).await;

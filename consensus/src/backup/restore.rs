@@ -1,4 +1,4 @@
-//! A new cluster from a backup: its objects, its hash seed and its identity, with one new node in place of all those it had.
+//! Restores a cluster from a backup. Objects, hash seed and cluster ID are kept; one new node replaces all members.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -25,46 +25,46 @@ use crate::runtime::raft_types::{LeaderId, LogId, Membership, SnapshotMeta, Stor
 use crate::store::{self, Store};
 use crate::transport::authentication::{ListedMember, MemberList};
 
-/// What is said of the node that a backup is restored on.
+/// Parameters of [`restore`].
 #[derive(Clone, Debug)]
 pub struct Restoring {
-    /// As at the founding of a cluster.
+    /// The same parameters as for a new cluster.
     pub founding: Founding,
-    /// What the node says of itself.
+    /// The node's metadata.
     pub facts: NodeFacts,
-    /// A kept copy of the folder `identity` of a member: the cluster's authority and its sealing keys.
+    /// A saved copy of a member's `identity` directory, with the cluster CA and the encryption keys.
     pub identity: Option<PathBuf>,
 }
 
-/// Why no cluster was made of a backup.
+/// Why a restore failed.
 #[derive(Debug, thiserror::Error)]
 pub enum RestoreError {
-    /// As when a cluster is made.
+    /// The data directory could not be initialized.
     #[error(transparent)]
     Init(#[from] InitError),
-    /// Secrets are in it, and no key.
+    /// The backup contains Secrets, but no encryption key was supplied.
     #[error(
         "the backup contains {secrets} encrypted Secrets that need key {key}: pass a saved copy of a member's `identity` directory with --identity"
     )]
     NeedsIdentity {
-        /// How many.
+        /// Number of encrypted Secrets.
         secrets: usize,
-        /// Id of the key.
+        /// ID of the key that encrypts the backup's Secrets.
         key: String,
     },
-    /// The key is another one.
+    /// The supplied encryption key does not match the backup.
     #[error(
         "{path:?} contains encryption key {found}, but the backup's Secrets are encrypted with key {wanted}: it belongs to another cluster, or was copied before a key rotation"
     )]
     OtherKey {
-        /// The folder.
+        /// The directory.
         path: PathBuf,
-        /// Id of the key in it.
+        /// ID of the supplied key.
         found: String,
-        /// Id of the backup's.
+        /// ID of the key that encrypts the backup's Secrets.
         wanted: String,
     },
-    /// The state does not take the node.
+    /// The restored state rejected the new node.
     #[error("the restored state rejected the new node: {0}")]
     Refused(Box<Refusal>),
 }
@@ -75,11 +75,11 @@ impl From<CredentialsError> for RestoreError {
     }
 }
 
-/// Makes a cluster of a backup in an empty folder. The node gets the next number; no member of the backup is one any more,
-/// and tokens to join with are void. With a kept identity, certificates and kubeconfigs of the cluster go on being good.
+/// Restores a backup into an empty directory. The node gets the next ID, the old members are removed, and join tokens
+/// are revoked. With a saved identity, existing certificates and kubeconfigs stay valid.
 ///
 /// # Errors
-/// The folder holds a node or cannot be written, or the identity does not fit the backup.
+/// The directory holds a node or cannot be written, or the identity does not fit the backup.
 pub async fn restore(data_dir: &Path, backup: Backup, restoring: Restoring) -> Result<NodeId, RestoreError> {
     let io = |source| InitError::Io {
         path: data_dir.to_owned(),
@@ -90,28 +90,28 @@ pub async fn restore(data_dir: &Path, backup: Backup, restoring: Restoring) -> R
         let node = identity.node;
         return Err(InitError::NotEmpty { path, node }.into());
     }
-    let (keys, record) = settled(keys(&backup, restoring.identity.as_deref())?, &backup.state);
+    let (keys, record) = end_rotation(keys(&backup, restoring.identity.as_deref())?, &backup.state);
     std::fs::create_dir_all(data_dir).map_err(io)?;
-    // The kept identity may be the one that is cleared away: it has been read.
-    for left in [store::FOLDER, store::MARK, directory::FOLDER] {
+    // This may delete the saved identity, which has already been read.
+    for left in [store::DIRECTORY, store::WATERMARK_FILE, directory::DIRECTORY] {
         clear(&data_dir.join(left)).map_err(io)?;
     }
-    let folder = IdentityDirectory::of(data_dir);
-    folder.make()?;
-    keys.store(&folder)?;
-    let key = Digest(folder.key_or_new()?.fingerprint().0);
-    let (state, node) = taken_over(backup.state, &restoring.facts, key, (&keys, record))?;
+    let dir = IdentityDirectory::of(data_dir);
+    dir.make()?;
+    keys.store(&dir)?;
+    let key = Digest(dir.key_or_new()?.fingerprint().0);
+    let (state, node) = replace_members(backup.state, &restoring.facts, key, (&keys, record))?;
     let peer_address = &restoring.founding.peer_address;
     let member = ListedMember {
         address: peer_address.clone(),
         keys: vec![key],
     };
-    let roster = MemberList {
+    let member_list = MemberList {
         index: 0,
         highest: node.0,
         members: BTreeMap::from([(node.0, member)]),
     };
-    folder.write_json(directory::MEMBERS, &roster)?;
+    dir.write_json(directory::MEMBERS, &member_list)?;
     let cluster = backup.header.cluster;
     write_store(data_dir, state, (backup.header.index, node), peer_address).await?;
     let mut identity = Identity::new(node, cluster, restoring.facts.name);
@@ -123,10 +123,10 @@ pub async fn restore(data_dir: &Path, backup: Backup, restoring: Restoring) -> R
     Ok(node)
 }
 
-/// The kept keys, or new ones where nothing is lost by it.
-fn keys(backup: &Backup, kept: Option<&Path>) -> Result<Keyring, RestoreError> {
+/// Loads the saved keys, or generates new ones if the backup has no Secrets.
+fn keys(backup: &Backup, saved: Option<&Path>) -> Result<Keyring, RestoreError> {
     let wanted = backup.header.sealing_key.clone().unwrap_or_default();
-    let Some(path) = kept else {
+    let Some(path) = saved else {
         let secrets = backup.header.secrets;
         if secrets > 0 {
             return Err(RestoreError::NeedsIdentity { secrets, key: wanted });
@@ -145,9 +145,9 @@ fn keys(backup: &Backup, kept: Option<&Path>) -> Result<Keyring, RestoreError> {
     })
 }
 
-/// The keys of the restored cluster, and the record that names them if the backup has one. A rotation in progress ends: with the
-/// backup's active keys if the keyring has them, else with the keyring's.
-fn settled(keys: Keyring, state: &State) -> (Keyring, Option<ClusterKeys>) {
+/// The keys of the restored cluster, and the record that names them if the backup has one. A rotation in progress ends:
+/// with the backup's active keys if the keyring has them, else with the keyring's.
+fn end_rotation(keys: Keyring, state: &State) -> (Keyring, Option<ClusterKeys>) {
     let Some(before) = state.cluster_keys() else {
         return (keys.restarted(), None);
     };
@@ -163,7 +163,7 @@ fn settled(keys: Keyring, state: &State) -> (Keyring, Option<ClusterKeys>) {
 }
 
 /// The state with the new node as its only member.
-fn taken_over(
+fn replace_members(
     mut state: State,
     facts: &NodeFacts,
     key: Digest,
@@ -197,7 +197,7 @@ fn taken_over(
     Ok((state, node))
 }
 
-/// Writes a store that has nothing but a snapshot of the state, one index after the backup's.
+/// Creates a store that contains only a snapshot of the state, at the index after the backup's.
 async fn write_store(
     data_dir: &Path,
     state: State,

@@ -5,10 +5,10 @@ use std::sync::Arc;
 use futures_util::future::BoxFuture;
 use guideway_model::admin_request::Errand;
 
-/// Writes one errand down.
+/// Writes one audit record.
 pub type WriteErrand = Box<dyn FnOnce(Errand) + Send>;
 
-/// Takes a place for the line of an errand; the error says why there is none.
+/// The audit sink. A call reserves capacity for one record, or returns why it cannot.
 pub type Ledger = Arc<dyn Fn() -> BoxFuture<'static, Result<WriteErrand, String>> + Send + Sync>;
 
 /// A [`Ledger`] that writes nothing.

@@ -1,4 +1,4 @@
-//! Why a node does not start.
+//! Startup errors.
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -8,27 +8,27 @@ use crate::identity::credentials::CredentialsError;
 /// Why a node did not start.
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
-    /// The folder holds no node.
+    /// The directory holds no node.
     #[error("{path:?} holds no node: create a cluster with `guideway init`, or join one with `guideway join`")]
     NotInitialised {
-        /// The folder.
+        /// The directory.
         path: PathBuf,
     },
-    /// The node has nothing to prove itself with.
+    /// The node's key or certificate cannot be loaded or issued.
     #[error(
         "failed to load the `identity` directory: {0}; restore it, or remove this node from the cluster, empty the data directory and join again"
     )]
     Credentials(#[from] CredentialsError),
-    /// This node has another key for Secrets than the cluster.
+    /// This node's Secret encryption key differs from the cluster's.
     #[error(
         "{path:?} is not this cluster's encryption key: Secrets are encrypted with key {wanted}, but the file contains {found}. Copy the file from another member's data directory, with mode 0600"
     )]
     SealingKey {
         /// The file.
         path: PathBuf,
-        /// Id of the cluster's key.
+        /// ID of the cluster's key.
         wanted: String,
-        /// Id of the key in the file.
+        /// ID of the key in the file.
         found: String,
     },
     /// The transport's address cannot be bound.
@@ -36,45 +36,45 @@ pub enum StartError {
     Bind {
         /// The address.
         address: SocketAddr,
-        /// Why.
+        /// The underlying error.
         source: std::io::Error,
     },
-    /// A file beside the store cannot be read or written.
+    /// A file in the data directory cannot be read or written.
     #[error("{path:?}: {source}")]
     Io {
-        /// Which.
+        /// The file's path.
         path: PathBuf,
-        /// Why.
+        /// The underlying error.
         source: std::io::Error,
     },
-    /// The store has lost something that it had acknowledged, or cannot be read.
+    /// The store has lost acknowledged data, or cannot be read.
     #[error(
         "the store {path:?} is corrupt at log index {index}: {problem}; restore the data directory, or remove this node from the cluster, empty the directory and join again"
     )]
     Corrupted {
-        /// File or folder.
+        /// File or directory.
         path: PathBuf,
         /// First index that is missing or wrong.
         index: u64,
-        /// What is wrong.
+        /// Details of the corruption.
         problem: String,
     },
     /// Raft refused to start.
     #[error("failed to start Raft: {problem}")]
     Raft {
-        /// Why.
+        /// The underlying error.
         problem: String,
     },
-    /// A time or size in [`crate::Tuning`] makes no sense.
+    /// A value in [`crate::Tuning`] is invalid.
     #[error("invalid Raft settings: {problem}")]
     Tuning {
-        /// Which and why.
+        /// The field and the rule that it violates.
         problem: String,
     },
 }
 
 impl StartError {
-    /// An error of a file.
+    /// Wraps an I/O error on `path`.
     pub(crate) fn io(path: impl Into<PathBuf>) -> impl FnOnce(std::io::Error) -> StartError {
         let path = path.into();
         move |source| StartError::Io { path, source }

@@ -38,7 +38,7 @@ impl Window {
     }
 }
 
-/// The latency of a node's log, as it tells its peers.
+/// The sync latency of a node's log, as reported to peers.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct DiskLatency {
     /// Median of the recent syncs.
@@ -68,10 +68,11 @@ impl Latency {
         self.round_trip + 2 * self.sync
     }
 
-    /// What this latency needs of the configured timeouts; above 1 they are too short.
+    /// The fraction of the configured timeouts that this latency needs; above 1 they are too short.
     ///
-    /// A candidate syncs its vote, waits for a voter to do the same, and syncs again as leader before its first heartbeat: two and a half
-    /// rounds must fit into the vote timeout. A heartbeat's response waits for the follower's sync in progress.
+    /// A candidate syncs its vote, waits for a voter to do the same, and syncs again as leader before its first
+    /// heartbeat: two and a half rounds must fit into the vote timeout. A heartbeat's response waits for the follower's
+    /// sync in progress.
     pub(crate) fn usage(&self, tuning: &Tuning) -> f64 {
         let election = 2.5 * self.round().div_duration_f64(tuning.vote_timeout());
         let heartbeat = 1.5 * (self.round_trip + self.sync).div_duration_f64(tuning.heartbeat_interval);
@@ -99,11 +100,11 @@ impl Latency {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Headroom {
     Ample,
-    /// It needs more than three quarters of the configured timeouts.
+    /// Latency needs more than three quarters of the configured timeouts.
     Close,
-    /// It needs more than the configured timeouts, and they are stretched to fit.
+    /// Latency needs more than the configured timeouts, and they are stretched to fit.
     Stretched,
-    /// It needs more than the timeouts may be stretched to.
+    /// Latency needs more than the timeouts may be stretched to.
     Exceeded,
 }
 
@@ -152,7 +153,7 @@ mod tests {
     }
 
     #[test]
-    fn a_short_stall_does_not_move_the_median() {
+    fn short_stall_does_not_move_median() {
         let mut window = Window::default();
         let medians = [1, 900, 1, 1, 1, 1, 900, 900, 900].map(|sample| {
             window.push(Duration::from_millis(sample));

@@ -1,8 +1,8 @@
 //! A node's private key and certificate, and the cluster's CA.
 //!
-//! A certificate is signed anew, for the same key, whenever a node starts and at two thirds of its life: every member
-//! holds the authority's key. Who serves or calls takes the certificate at each handshake, so a new one is in use at once
-//! and no connection ends for it.
+//! Every member holds the CA key, and reissues its certificate for the same key at each start and after two thirds of
+//! its lifetime. Servers and clients look the certificate up at each handshake, so a new one takes effect at once
+//! without closing connections.
 
 use std::io;
 use std::net::IpAddr;
@@ -26,17 +26,17 @@ use self::keyring::Keyring;
 use crate::identity::encryption::Sealing;
 use crate::identity::file::Identity;
 
-/// Names and addresses by which clients reach a node, beside its own name and loopback: they go into its certificate.
+/// Subject alternative names of the node certificate, in addition to the node name and loopback.
 #[derive(Clone, Debug, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct Names {
     /// DNS names.
     pub dns: Vec<String>,
-    /// Addresses; one that stands for all of them is left out.
+    /// IP addresses; wildcard addresses are skipped.
     pub ips: Vec<IpAddr>,
 }
 
 impl Names {
-    /// Whom the certificate of this node names.
+    /// The subject of this node's certificate.
     pub(crate) fn subject(&self, identity: &Identity) -> NodeSubject {
         NodeSubject {
             cluster: identity.cluster.clone(),
@@ -48,39 +48,39 @@ impl Names {
     }
 }
 
-/// Why a node has nothing to prove itself with.
+/// The node's key or certificate cannot be loaded or issued.
 #[derive(Debug, thiserror::Error)]
 pub enum CredentialsError {
     /// A file cannot be read or written.
     #[error("{path}: {source}")]
     Io {
-        /// Which.
+        /// The file's path.
         path: String,
-        /// Why.
+        /// The underlying error.
         source: io::Error,
     },
-    /// A file is not what it should be.
+    /// A file is corrupt.
     #[error("{path}: {source}")]
     Damaged {
-        /// Which.
+        /// The file's path.
         path: String,
-        /// What is wrong.
+        /// Details of the corruption.
         source: AuthorityError,
     },
-    /// There is no key for Secrets.
+    /// The Secret encryption key is missing.
     #[error(
         "{path} is missing: this cluster's Secrets cannot be read or written without it. Copy it from another member's data directory, with mode 0600"
     )]
     NoSealingKey {
-        /// Where it belongs.
+        /// The file's path.
         path: String,
     },
-    /// The file of keys for Secrets holds none.
+    /// The encryption key file is invalid.
     #[error("{path}: {source}; copy it from another member's data directory, with mode 0600")]
     SealingKey {
-        /// Which.
+        /// The file's path.
         path: String,
-        /// What is wrong.
+        /// Details of the corruption.
         source: SealingKeysError,
     },
     /// A certificate could not be signed.
@@ -88,14 +88,14 @@ pub enum CredentialsError {
     Sign(AuthorityError),
 }
 
-/// The certificate that a node shows, with its key.
+/// The certificate that a node presents, with its key.
 #[derive(Clone, Debug)]
 pub struct NodeCertificate {
-    /// As rustls takes it.
+    /// The chain and key in rustls's form.
     pub certified: Arc<CertifiedKey>,
     /// SHA-256 of its public key.
     pub key: Digest,
-    /// When it ends.
+    /// Expiry time.
     pub not_after: UnixTime,
 }
 
@@ -107,29 +107,30 @@ pub struct Credentials {
 
 #[derive(Debug)]
 struct Shared {
-    folder: IdentityDirectory,
+    dir: IdentityDirectory,
     at_start: Arc<Keyring>,
     keyring: watch::Sender<Arc<Keyring>>,
     sealing: Sealing,
     subject: NodeSubject,
     life: Duration,
     current: watch::Sender<Arc<NodeCertificate>>,
-    /// The API's floating addresses, which the certificate names too. Held while a certificate is changed, so that file and use agree.
+    /// The API's floating addresses, which the certificate names too. Held while a certificate is changed, so that file
+    /// and use agree.
     changing: Mutex<Vec<IpAddr>>,
 }
 
 impl Credentials {
-    /// Reads the keys in `data_dir` and signs a certificate of this `life` for the node.
+    /// Reads the keys in `data_dir` and issues a node certificate with the given lifetime.
     pub(crate) fn open(data_dir: &Path, subject: NodeSubject, life: Duration) -> Result<Credentials, CredentialsError> {
-        let folder = IdentityDirectory::of(data_dir);
-        let keyring = Arc::new(Keyring::load(&folder)?);
+        let dir = IdentityDirectory::of(data_dir);
+        let keyring = Arc::new(Keyring::load(&dir)?);
         let sealing = Sealing::shared(keyring.sealing().clone());
-        let key = folder.key()?;
+        let key = dir.key()?;
         let certificate = issue(keyring.active(), &subject, &key, life)?;
-        folder.write(directory::NODE_CERTIFICATE, &certificate.0)?;
+        dir.write(directory::NODE_CERTIFICATE, &certificate.0)?;
         Ok(Credentials {
             shared: Arc::new(Shared {
-                folder,
+                dir,
                 at_start: keyring.clone(),
                 keyring: watch::Sender::new(keyring),
                 sealing,
@@ -141,7 +142,7 @@ impl Credentials {
         })
     }
 
-    /// The certificate in use, and each that follows it.
+    /// Watches the current certificate.
     pub fn watch(&self) -> watch::Receiver<Arc<NodeCertificate>> {
         self.shared.current.subscribe()
     }
@@ -170,38 +171,38 @@ impl Credentials {
     pub(crate) fn set_keyring(&self, keyring: Keyring) -> Result<(), CredentialsError> {
         let shared = &self.shared;
         let floating = shared.changing.lock().unwrap_or_else(PoisonError::into_inner);
-        keyring.store(&shared.folder)?;
+        keyring.store(&shared.dir)?;
         if keyring.active().fingerprint() != self.keyring().active().fingerprint() {
-            self.install_from(keyring.active(), &shared.folder.key()?, &floating)?;
+            self.install_from(keyring.active(), &shared.dir.key()?, &floating)?;
         }
         shared.sealing.replace(keyring.sealing().clone());
         shared.keyring.send_replace(Arc::new(keyring));
         Ok(())
     }
 
-    /// The keys with which Secrets are sealed.
+    /// The Secret encryption keys.
     pub fn sealing(&self) -> &Sealing {
         &self.shared.sealing
     }
 
-    /// How long certificates of nodes are good for.
+    /// Lifetime of node certificates.
     pub(crate) fn life(&self) -> Duration {
         self.shared.life
     }
 
-    /// Signs a certificate for the key in use and uses it. Blocks on the disk.
+    /// Reissues and installs the certificate for the current key. Blocks on the disk.
     pub(crate) fn renew(&self) -> Result<Arc<NodeCertificate>, CredentialsError> {
-        let key = self.shared.folder.key()?;
-        self.take(&key)
+        let key = self.shared.dir.key()?;
+        self.set_key(&key)
     }
 
-    /// Makes another key; it is used from [`Credentials::take`] on.
+    /// Generates a key for [`Credentials::set_key`].
     pub(crate) fn next_key(&self) -> Result<Key, CredentialsError> {
         Key::generate().map_err(|error| CredentialsError::Sign(error.into()))
     }
 
     /// Uses this key from now on. Blocks on the disk.
-    pub(crate) fn take(&self, key: &Key) -> Result<Arc<NodeCertificate>, CredentialsError> {
+    pub(crate) fn set_key(&self, key: &Key) -> Result<Arc<NodeCertificate>, CredentialsError> {
         let floating = self.shared.changing.lock().unwrap_or_else(PoisonError::into_inner);
         self.install(key, &floating)
     }
@@ -213,7 +214,7 @@ impl Credentials {
     pub fn set_floating_addresses(&self, addresses: Vec<IpAddr>) -> Result<(), CredentialsError> {
         let mut floating = self.shared.changing.lock().unwrap_or_else(PoisonError::into_inner);
         if *floating != addresses {
-            self.install(&self.shared.folder.key()?, &addresses)?;
+            self.install(&self.shared.dir.key()?, &addresses)?;
             *floating = addresses;
         }
         Ok(())
@@ -233,16 +234,17 @@ impl Credentials {
         let mut subject = shared.subject.clone();
         subject.ips.extend(floating);
         let (pem, certificate) = issue(authority, &subject, key, shared.life)?;
-        // In this order: whoever starts between the two signs a certificate for the key that is there.
-        shared.folder.write_secret(directory::NODE_KEY, &key.pem())?;
-        shared.folder.write(directory::NODE_CERTIFICATE, &pem)?;
+        // Write the key first: after a crash between the writes, the next start issues a certificate for the stored
+        // key.
+        shared.dir.write_secret(directory::NODE_KEY, &key.pem())?;
+        shared.dir.write(directory::NODE_CERTIFICATE, &pem)?;
         let certificate = Arc::new(certificate);
         shared.current.send_replace(certificate.clone());
         Ok(certificate)
     }
 }
 
-/// The chain as PEM, and ready for use.
+/// Issues a certificate; returns the chain in PEM and in parsed form.
 fn issue(
     authority: &Authority,
     subject: &NodeSubject,
@@ -262,7 +264,7 @@ fn issue(
     Ok((pem, certificate))
 }
 
-/// A chain and its key, as rustls takes them.
+/// The chain and key in rustls's form.
 pub(crate) fn certified(chain: Vec<CertificateDer<'static>>, key: &Key) -> Result<Arc<CertifiedKey>, CredentialsError> {
     let signing = any_supported_type(&key.der());
     let signing = signing.map_err(|error| CredentialsError::Sign(AuthorityError::Sign(error.to_string())))?;

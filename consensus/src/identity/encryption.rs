@@ -6,7 +6,7 @@ use std::sync::{Arc, PoisonError, RwLock};
 use guideway_identity::SealingKeys;
 use guideway_model::sealing::{Sealer, SealerFault};
 
-/// Seals and opens with the keys in this node's data folder; clones share them.
+/// Encrypts and decrypts Secrets with this node's keys. Clones share the keys.
 #[derive(Clone)]
 pub struct Sealing {
     initial: Arc<SealingKeys>,
@@ -14,7 +14,7 @@ pub struct Sealing {
 }
 
 impl Sealing {
-    /// With these keys.
+    /// Wraps a set of encryption keys.
     pub fn new(keys: SealingKeys) -> Sealing {
         Sealing::shared(Arc::new(keys))
     }
@@ -41,13 +41,13 @@ impl Sealing {
 }
 
 impl Sealer for Sealing {
-    fn seal(&self, plain: &[u8], place: &[u8]) -> Result<Vec<u8>, SealerFault> {
-        let sealed = self.current().seal(plain, place);
+    fn seal(&self, plain: &[u8], associated_data: &[u8]) -> Result<Vec<u8>, SealerFault> {
+        let sealed = self.current().seal(plain, associated_data);
         sealed.map_err(|error| SealerFault(error.to_string()))
     }
 
-    fn open(&self, envelope: &[u8], place: &[u8]) -> Result<Vec<u8>, SealerFault> {
-        let opened = self.current().open(envelope, place);
+    fn open(&self, envelope: &[u8], associated_data: &[u8]) -> Result<Vec<u8>, SealerFault> {
+        let opened = self.current().open(envelope, associated_data);
         opened.map_err(|error| SealerFault(error.to_string()))
     }
 }

@@ -7,7 +7,7 @@ use std::path::Path;
 use guideway_model::{NodeId, State};
 use serde::{Deserialize, Serialize};
 
-/// Name of the file in the data folder.
+/// Name of the file in the data directory.
 pub(crate) const FILE: &str = "identity.json";
 
 /// The version at cluster level 6.
@@ -16,17 +16,16 @@ const LEVEL_6_VERSION: u32 = 1;
 /// The version at higher levels. The fields are the same; the number stops binaries that check no level.
 const VERSION: u32 = 2;
 
-/// Contents of the file.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Identity {
     version: u32,
-    /// The number that the cluster gave.
+    /// The node's ID.
     pub(crate) node: NodeId,
-    /// Identity of the cluster.
+    /// The cluster ID.
     pub(crate) cluster: String,
     /// Name under which the node joined.
     pub(crate) name: String,
-    /// Whether the store has been made: from then on it must be there.
+    /// Whether the store has been created. A missing store is an error from then on.
     pub(crate) started: bool,
 }
 
@@ -51,7 +50,7 @@ impl Identity {
         is_outdated
     }
 
-    /// Reads the identity in `data_dir`; `None` if the folder holds no node.
+    /// Reads the identity in `data_dir`; `None` if the directory holds no node.
     pub(crate) fn read(data_dir: &Path) -> io::Result<Option<Identity>> {
         let bytes = match std::fs::read(data_dir.join(FILE)) {
             Ok(bytes) => bytes,
@@ -87,9 +86,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_identity_is_read_back_and_an_unknown_version_refused() {
-        let folder = tempfile::tempdir().expect("a folder");
-        let data_dir = folder.path().join("a").join("b");
+    fn identity_round_trips_and_rejects_newer_version() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let data_dir = dir.path().join("a").join("b");
         assert_eq!(Identity::read(&data_dir).expect("no file"), None);
         let identity = Identity::new(NodeId(3), "cluster".to_owned(), "three".to_owned());
         identity.write(&data_dir).expect("written");

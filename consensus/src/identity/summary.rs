@@ -10,29 +10,29 @@ use crate::identity::credentials::directory::{AUTHORITY_CERTIFICATE, IdentityDir
 use crate::identity::credentials::keyring::Keyring;
 use crate::identity::file::Identity;
 
-/// The certificates and keys of a node, without the keys.
+/// A node's certificates and key IDs, without private keys.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ShownIdentity {
-    /// Identity of the cluster.
+    /// The cluster ID.
     pub cluster: String,
-    /// The node's number.
+    /// The node's ID.
     pub node: NodeId,
     /// The node's name when it joined.
     pub name: String,
-    /// Of the cluster's authority.
+    /// The cluster CA's certificate.
     pub authority: CertificateSummary,
-    /// Of the other CA that is trusted during a key rotation.
+    /// The certificate of the second CA that is trusted during a key rotation.
     pub standby_authority: Option<CertificateSummary>,
-    /// Of the node.
+    /// The node's certificate.
     pub certificate: CertificateSummary,
-    /// Ids of the keys that open Secrets; the first seals.
+    /// IDs of the keys that decrypt Secrets; the first also encrypts.
     pub sealing_keys: Vec<SealingKeyId>,
 }
 
-/// Reads the folder of the node in `data_dir`, whether it runs or not. Blocks on the disk.
+/// Reads the directory of the node in `data_dir`, whether it runs or not. Blocks on the disk.
 ///
 /// # Errors
-/// A file is missing or damaged. A folder without a node gives `None`.
+/// A file is missing or corrupt. A directory without a node gives `None`.
 pub fn shown_identity(data_dir: &Path) -> Result<Option<ShownIdentity>, CredentialsError> {
     let identity = Identity::read(data_dir).map_err(|source| CredentialsError::Io {
         path: data_dir.display().to_string(),
@@ -41,23 +41,23 @@ pub fn shown_identity(data_dir: &Path) -> Result<Option<ShownIdentity>, Credenti
     let Some(identity) = identity else {
         return Ok(None);
     };
-    let folder = IdentityDirectory::of(data_dir);
+    let dir = IdentityDirectory::of(data_dir);
     Ok(Some(ShownIdentity {
         cluster: identity.cluster,
         node: identity.node,
         name: identity.name,
-        authority: first(&folder, AUTHORITY_CERTIFICATE)?,
-        standby_authority: Keyring::load(&folder)?
+        authority: first(&dir, AUTHORITY_CERTIFICATE)?,
+        standby_authority: Keyring::load(&dir)?
             .standby()
             .and_then(|standby| summary(standby.certificate()).ok()),
-        certificate: first(&folder, NODE_CERTIFICATE)?,
-        sealing_keys: folder.sealing_keys()?.ids(),
+        certificate: first(&dir, NODE_CERTIFICATE)?,
+        sealing_keys: dir.sealing_keys()?.ids(),
     }))
 }
 
 /// The first certificate in a file.
-fn first(folder: &IdentityDirectory, name: &str) -> Result<CertificateSummary, CredentialsError> {
-    let text = folder.read(name)?;
+fn first(dir: &IdentityDirectory, name: &str) -> Result<CertificateSummary, CredentialsError> {
+    let text = dir.read(name)?;
     let read = certificates(&text).and_then(|chain| summary(chain.first().map_or(&[], |first| first.as_ref())));
-    read.map_err(|error| folder.damaged(name, error.into()))
+    read.map_err(|error| dir.damaged(name, error.into()))
 }

@@ -1,6 +1,7 @@
 //! Finalizing an upgrade: raising the cluster level, and the version of the data directory with it.
 //!
-//! One task, [`mark_data_directory`], runs on every node. It owns nothing, and ends when it has written or the node stops.
+//! One task, [`mark_data_directory`], runs on every node. It owns nothing, and ends when it has written or the node
+//! stops.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,7 +17,7 @@ use crate::raft::propose::{ProposeError, Proposer};
 use crate::raft::read;
 use crate::raft::read::ReadError;
 
-/// How long a member may take to answer that it runs.
+/// Timeout of the request to each member.
 const PING_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Pause before another attempt to write the identity file.
@@ -75,7 +76,7 @@ pub(crate) async fn finalize(
     };
     let checks = state
         .nodes()
-        .map(|(node, record)| obstacle(context, node, record, level));
+        .map(|(node, record)| finalize_blocker(context, node, record, level));
     let members: Vec<String> = join_all(checks).await.into_iter().flatten().collect();
     if !members.is_empty() {
         return Err(not_ready(members));
@@ -90,7 +91,7 @@ pub(crate) async fn finalize(
         }
         Outcome::Refused(Refusal::NodeNotLive(name)) => Err(not_ready(vec![format!("{name} is down")])),
         _ => {
-            context.applied_here(committed.index).await;
+            context.wait_applied(committed.index).await;
             Ok((finalized, Some(committed.index)))
         }
     }
@@ -98,7 +99,7 @@ pub(crate) async fn finalize(
 
 /// Why a member prevents finalizing, if it does. The state alone is not enough: a node that has just gone back to the
 /// previous binary is still recorded with the new one, under the incarnation that it had.
-async fn obstacle(context: &Context, node: NodeId, record: &NodeRecord, level: u32) -> Option<String> {
+async fn finalize_blocker(context: &Context, node: NodeId, record: &NodeRecord, level: u32) -> Option<String> {
     let facts = &record.facts;
     if facts.level < level {
         return Some(format!("{} runs {}", facts.name, facts.version));
@@ -114,7 +115,8 @@ async fn obstacle(context: &Context, node: NodeId, record: &NodeRecord, level: u
     }
 }
 
-/// Raises the version of the identity file once the cluster level needs it, so that older binaries refuse the data directory.
+/// Raises the version of the identity file once the cluster level needs it, so that older binaries refuse the data
+/// directory.
 pub(crate) async fn mark_data_directory(context: Arc<Context>) {
     let mut applied = context.applied.subscribe();
     let mut stopping = context.shutdown.subscribe();

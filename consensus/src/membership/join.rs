@@ -26,7 +26,7 @@ use crate::identity::file::Identity;
 use crate::raft::context::blocking;
 use crate::raft::instance::Raft;
 use crate::raft::messages::{JOIN_TIMEOUT, JoinRequest, JoinResponse};
-use crate::raft::state_machine::{Machine, SnapshotPressure};
+use crate::raft::state_machine::{SnapshotPressure, StateMachine};
 use crate::runtime::clock;
 use crate::runtime::raft_types::Payload;
 use crate::store::{self, Store};
@@ -35,15 +35,15 @@ use crate::transport::authentication::{ListedMember, MemberList};
 use crate::transport::network::Network;
 use crate::transport::{Call, CallError, Dialer, Levels, Peers, Target};
 
-/// Why no cluster was made.
+/// Why a cluster could not be created.
 #[derive(Debug, thiserror::Error)]
 pub enum InitError {
-    /// The folder holds a node already.
+    /// The directory holds a node already.
     #[error("{path:?} already holds node {node}: start it, or choose an empty directory")]
     NotEmpty {
-        /// The folder.
+        /// The directory.
         path: PathBuf,
-        /// The node in it.
+        /// The ID of the existing node.
         node: NodeId,
     },
     /// The command is not `InitCluster`.
@@ -52,101 +52,101 @@ pub enum InitError {
     /// The state refused the command.
     #[error("the new cluster's first command was rejected: {0}")]
     Refused(Box<Refusal>),
-    /// The folder cannot be written.
+    /// The directory cannot be written.
     #[error("{path:?}: {source}")]
     Io {
-        /// What was written.
+        /// The file's path.
         path: PathBuf,
-        /// Why it failed.
+        /// The cause of the failure.
         source: std::io::Error,
     },
     /// The store cannot be made.
     #[error("failed to create the store in {path:?}: {problem}")]
     Store {
-        /// The folder.
+        /// The directory.
         path: PathBuf,
-        /// What failed.
+        /// The cause of the failure.
         problem: String,
     },
-    /// The cluster's authority or the node's certificate cannot be made.
+    /// The cluster CA or the node's certificate cannot be made.
     #[error(transparent)]
     Credentials(#[from] CredentialsError),
 }
 
-/// Why a node has no place in a cluster.
+/// Why a join failed.
 #[derive(Debug, thiserror::Error)]
 pub enum JoinError {
-    /// The folder holds a node that has been started.
+    /// The directory holds a node that has been started.
     #[error("{path:?} already holds node {node}: start it, or choose an empty directory")]
     NotEmpty {
-        /// The folder.
+        /// The directory.
         path: PathBuf,
-        /// The node in it.
+        /// The ID of the existing node.
         node: NodeId,
     },
-    /// The member cannot be asked.
+    /// The member is unreachable.
     #[error("join request to member {member} failed: {problem}")]
     Unreachable {
         /// Its peer address.
         member: String,
-        /// What failed.
+        /// The cause of the failure.
         problem: String,
     },
-    /// The token names no one to ask, and no one was named.
+    /// Neither the token nor the caller gave a member address.
     #[error("the token contains no member address: pass one with --member HOST:PORT")]
     NoMember,
-    /// The token opens nothing.
+    /// The token was rejected.
     #[error(
         "member {member} rejected the join request: the token {fault}; create a new one with `guideway invite` on a member"
     )]
     Token {
         /// Its peer address.
         member: String,
-        /// What is wrong with it.
+        /// The reason for the rejection.
         fault: TokenFault,
     },
-    /// This node's key, or what came with its place, cannot be used.
+    /// This node's key or the received credentials are unusable.
     #[error(transparent)]
     Credentials(#[from] CredentialsError),
     /// The cluster refused.
     #[error("the cluster rejected the join request: {0}")]
     Refused(Box<Refusal>),
-    /// The cluster could not decide.
+    /// The join could not be committed.
     #[error("member {member} failed to commit the join request: {problem}")]
     Undecided {
         /// Its peer address.
         member: String,
-        /// What it said.
+        /// The member's error message.
         problem: String,
     },
-    /// The folder cannot be written.
+    /// The directory cannot be written.
     #[error("{path:?}: {source}")]
     Io {
-        /// What was written.
+        /// The file's path.
         path: PathBuf,
-        /// Why it failed.
+        /// The cause of the failure.
         source: std::io::Error,
     },
 }
 
-/// What is said of the node that makes a cluster.
+/// Parameters of a cluster's first node.
 #[derive(Clone, Debug)]
 pub struct Founding {
-    /// `host:port` at which later members reach it.
+    /// The advertised peer address, as `host:port`.
     pub peer_address: String,
-    /// What its certificate names beside its own name and loopback.
+    /// Subject alternative names of the node certificate, in addition to the node name and loopback.
     pub names: Names,
-    /// How long its certificate is good for.
+    /// Lifetime of node certificates.
     pub certificate_life: Duration,
 }
 
-/// Creates a cluster in an empty folder, with an authority of its own: this node is node 1 and its only voter, `init` (an
-/// `InitCluster`) is committed. The folder is then ready for [`crate::Consensus::start`].
+/// Creates a cluster and its CA in an empty directory, and commits `init`, which must be `InitCluster`. This node
+/// becomes node 1 and the only voter. The directory is then ready for [`crate::Consensus::start`].
 ///
-/// What an attempt left that did not get to its end is cleared away.
+/// Files left by an interrupted attempt are removed.
 ///
 /// # Errors
-/// The folder holds a node, or cannot be written.
+/// The directory holds a node, or cannot be written.
 pub async fn init(data_dir: &Path, init: Command, founding: Founding) -> Result<NodeId, InitError> {
     let (cluster, name, level) = match &init {
         Command::InitCluster { cluster, node, .. } => (cluster.0.clone(), node.name.clone(), node.level),
@@ -163,7 +163,7 @@ pub async fn init(data_dir: &Path, init: Command, founding: Founding) -> Result<
         });
     }
     std::fs::create_dir_all(data_dir).map_err(io)?;
-    for left in [store::FOLDER, store::MARK, directory::FOLDER] {
+    for left in [store::DIRECTORY, store::WATERMARK_FILE, directory::DIRECTORY] {
         clear(&data_dir.join(left)).map_err(io)?;
     }
     let mut identity = Identity::new(FIRST, cluster, name);
@@ -183,13 +183,13 @@ pub async fn init(data_dir: &Path, init: Command, founding: Founding) -> Result<
     Ok(FIRST)
 }
 
-/// Makes the cluster's authority and the first node's key; returns the key's digest.
+/// Makes the cluster CA and the first node's key; returns the key's digest.
 fn make_authority(data_dir: &Path, identity: &Identity, founding: &Founding) -> Result<Digest, CredentialsError> {
-    let folder = IdentityDirectory::of(data_dir);
-    folder.make()?;
+    let dir = IdentityDirectory::of(data_dir);
+    dir.make()?;
     let authority = Authority::create(&identity.cluster, UnixTime::now()).map_err(CredentialsError::Sign)?;
-    write_authority(&folder, authority.certificate_pem(), &authority.key_pem())?;
-    let key = Digest(folder.key_or_new()?.fingerprint().0);
+    write_authority(&dir, authority.certificate_pem(), &authority.key_pem())?;
+    let key = Digest(dir.key_or_new()?.fingerprint().0);
     let first = ListedMember {
         address: founding.peer_address.clone(),
         keys: vec![key],
@@ -199,30 +199,30 @@ fn make_authority(data_dir: &Path, identity: &Identity, founding: &Founding) -> 
         highest: FIRST.0,
         members: BTreeMap::from([(FIRST.0, first)]),
     };
-    folder.write_json(directory::MEMBERS, &roster)?;
+    dir.write_json(directory::MEMBERS, &roster)?;
     Ok(key)
 }
 
-/// Makes the key with which Secrets are sealed; returns its id.
+/// Generates the Secret encryption key and returns its ID.
 fn make_sealing_key(data_dir: &Path) -> Result<String, CredentialsError> {
-    let folder = IdentityDirectory::of(data_dir);
+    let dir = IdentityDirectory::of(data_dir);
     let keys = SealingKeys::generate().map_err(|source| CredentialsError::SealingKey {
         path: directory::SEALING_KEY.to_owned(),
         source,
     })?;
-    folder.write_secret(directory::SEALING_KEY, &keys.text())?;
+    dir.write_secret(directory::SEALING_KEY, &keys.text())?;
     Ok(keys.current().map(|id| id.to_string()).unwrap_or_default())
 }
 
-fn write_authority(folder: &IdentityDirectory, certificate: &str, key: &str) -> Result<(), CredentialsError> {
-    folder.write_secret(directory::AUTHORITY_KEY, key)?;
-    folder.write(directory::AUTHORITY_CERTIFICATE, certificate)
+fn write_authority(dir: &IdentityDirectory, certificate: &str, key: &str) -> Result<(), CredentialsError> {
+    dir.write_secret(directory::AUTHORITY_KEY, key)?;
+    dir.write(directory::AUTHORITY_CERTIFICATE, certificate)
 }
 
-/// The authority of the cluster that the node in `data_dir` is a member of, with its key.
+/// Loads the cluster CA and its private key from `data_dir`.
 ///
 /// # Errors
-/// The folder holds none, or it cannot be read.
+/// The CA is missing or unreadable.
 pub fn authority(data_dir: &Path) -> Result<Authority, CredentialsError> {
     IdentityDirectory::of(data_dir).authority()
 }
@@ -230,7 +230,7 @@ pub fn authority(data_dir: &Path) -> Result<Authority, CredentialsError> {
 /// The node that makes the cluster.
 const FIRST: NodeId = NodeId(1);
 
-/// How long a log of one voter may take to take its first entry.
+/// How long the only voter may take to become leader.
 const INIT_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Writes the first entries of the log: its voter and `commands`.
@@ -254,11 +254,11 @@ async fn begin_log(data_dir: &Path, commands: Vec<Command>, peer_address: &str) 
     }
 }
 
-/// Returns what refused one of `commands`.
+/// Returns the first refusal, if a command is refused.
 async fn first_entries(store: &Store, commands: Vec<Command>, peer_address: &str) -> Result<Option<Refusal>, String> {
     let text = |error: &dyn std::fmt::Display| error.to_string();
     let (applied, applied_here) = watch::channel(Applied::default());
-    let machine = Machine::new(store.snapshots.clone(), applied.into(), SnapshotPressure::new(u64::MAX));
+    let machine = StateMachine::new(store.snapshots.clone(), applied.into(), SnapshotPressure::new(u64::MAX));
     let network = Network {
         peers: Arc::new(Peers::new(String::new(), None)),
         members: Members::new(applied_here.clone()),
@@ -288,26 +288,26 @@ async fn first_entries(store: &Store, commands: Vec<Command>, peer_address: &str
     Ok(refused)
 }
 
-/// What a node needs that joins.
+/// Parameters of [`join`].
 #[derive(Clone, Debug)]
 pub struct Joining {
     /// The join token.
     pub token: JoinToken,
     /// `host:port` of a member to ask, instead of those in the token.
     pub member: Option<String>,
-    /// What the node says of itself.
+    /// The node's metadata.
     pub facts: NodeFacts,
-    /// What its certificate names beside its own name and loopback.
+    /// Subject alternative names of the node certificate, in addition to the node name and loopback.
     pub names: Names,
 }
 
-/// Asks members, by their peer addresses, for a place; writes the number that the cluster gave, the certificate and the
-/// cluster's authority into `data_dir`. Members are known by the fingerprint in the token: nobody else gets to see it.
+/// Joins a cluster, and writes the assigned node ID, the certificate and the CA into `data_dir`. The token is sent only
+/// to servers that match its CA fingerprint.
 ///
-/// Asking again with the same name and token gives the same number as long as the node has never started.
+/// A retry with the same name and token returns the same ID, as long as the node has never started.
 ///
 /// # Errors
-/// The last member that was asked did not give a place, or the folder cannot be used.
+/// No member admitted the node, or the directory is unusable.
 pub async fn join(data_dir: &Path, joining: Joining) -> Result<NodeId, JoinError> {
     let io = |source| JoinError::Io {
         path: data_dir.to_owned(),
@@ -322,25 +322,25 @@ pub async fn join(data_dir: &Path, joining: Joining) -> Result<NodeId, JoinError
             node: identity.node,
         });
     }
-    let folder = IdentityDirectory::of(data_dir);
-    folder.make()?;
-    let key = folder.key_or_new()?;
+    let dir = IdentityDirectory::of(data_dir);
+    dir.make()?;
+    let key = dir.key_or_new()?;
     let members = match &joining.member {
         Some(member) => std::slice::from_ref(member),
         None => joining.token.members(),
     };
     let mut last = JoinError::NoMember;
     for member in members {
-        match ask(member, &joining, &key).await {
-            Ok(place) => {
+        match request_join(member, &joining, &key).await {
+            Ok(admission) => {
                 let name = facts.name.clone();
                 let written = tokio::task::spawn_blocking({
-                    let (data_dir, folder) = (data_dir.to_owned(), folder.clone());
-                    move || settle(&data_dir, &folder, name, place)
+                    let (data_dir, dir) = (data_dir.to_owned(), dir.clone());
+                    move || store_admission(&data_dir, &dir, name, admission)
                 });
                 return written.await.map_err(|error| io(std::io::Error::other(error)))?;
             }
-            // Another may answer, or know more of the token.
+            // Another member may be reachable, or may already have applied the token.
             Err(error @ (JoinError::Unreachable { .. } | JoinError::Token { .. } | JoinError::Undecided { .. })) => {
                 last = error;
             }
@@ -350,7 +350,7 @@ pub async fn join(data_dir: &Path, joining: Joining) -> Result<NodeId, JoinError
     Err(last)
 }
 
-/// What came with a place.
+/// The ID and credentials from a successful join.
 struct Given {
     node: NodeId,
     cluster: String,
@@ -362,24 +362,24 @@ struct Given {
     roster: MemberList,
 }
 
-async fn ask(member: &str, joining: &Joining, key: &Key) -> Result<Given, JoinError> {
+async fn request_join(member: &str, joining: &Joining, key: &Key) -> Result<Given, JoinError> {
     let token = &joining.token;
-    let shown = Joiner::certificate(token, key, UnixTime::now()).map_err(CredentialsError::Sign)?;
-    let dialer = Dialer::pinned(token.authority(), certified(vec![shown], key)?);
+    let presented = Joiner::certificate(token, key, UnixTime::now()).map_err(CredentialsError::Sign)?;
+    let dialer = Dialer::pinned(token.authority(), certified(vec![presented], key)?);
     let target = Target {
         address: member.to_owned(),
         node: None,
     };
-    let question = JoinRequest {
+    let request = JoinRequest {
         facts: joining.facts.clone(),
         names: joining.names.clone(),
     };
-    let asked = Peers::new(String::new(), Some(dialer))
+    let response = Peers::new(String::new(), Some(dialer))
         .checking(Levels::of_command(joining.facts.level))
-        .call(&target, Call::Join, &question, JOIN_TIMEOUT)
+        .call(&target, Call::Join, &request, JOIN_TIMEOUT)
         .await;
     let member = || member.to_owned();
-    match asked.map_err(|error| not_asked(member(), &error))? {
+    match response.map_err(|error| join_error(member(), &error))? {
         JoinResponse::Given {
             node,
             cluster,
@@ -411,10 +411,10 @@ async fn ask(member: &str, joining: &Joining, key: &Key) -> Result<Given, JoinEr
     }
 }
 
-/// A member says by its alert what is wrong with a token.
-fn not_asked(member: String, error: &CallError) -> JoinError {
+/// Maps a member's TLS alert to the token error that it stands for.
+fn join_error(member: String, error: &CallError) -> JoinError {
     let fault = match error {
-        CallError::ShutOut { alert: Some(alert), .. } => match *alert {
+        CallError::AuthenticationFailed { alert: Some(alert), .. } => match *alert {
             AlertDescription::CertificateRevoked => Some(TokenFault::Used),
             AlertDescription::CertificateExpired => Some(TokenFault::Expired),
             AlertDescription::AccessDenied => Some(TokenFault::Unknown),
@@ -431,24 +431,29 @@ fn not_asked(member: String, error: &CallError) -> JoinError {
     }
 }
 
-/// Writes what came with a place; the identity last, since with it the folder holds a node.
-fn settle(data_dir: &Path, folder: &IdentityDirectory, name: String, given: Given) -> Result<NodeId, JoinError> {
-    write_authority(folder, &given.authority, &given.authority_key)?;
-    folder.write_secret(directory::SEALING_KEY, &given.sealing_key)?;
-    if let Some(stored) = &given.keyring {
-        folder.write_authorities(stored)?;
+/// Stores the join's result. The identity file comes last, because it marks the directory as initialized.
+fn store_admission(
+    data_dir: &Path,
+    dir: &IdentityDirectory,
+    name: String,
+    admission: Given,
+) -> Result<NodeId, JoinError> {
+    write_authority(dir, &admission.authority, &admission.authority_key)?;
+    dir.write_secret(directory::SEALING_KEY, &admission.sealing_key)?;
+    if let Some(stored) = &admission.keyring {
+        dir.write_authorities(stored)?;
     }
-    // What cannot be read must not be what the node is started with.
-    folder.authority()?;
-    folder.sealing_keys()?;
-    folder.write(directory::NODE_CERTIFICATE, &given.certificate)?;
-    folder.write_json(directory::MEMBERS, &given.roster)?;
-    let written = Identity::new(given.node, given.cluster, name).write(data_dir);
+    // Check that the keys parse before completing the join.
+    dir.authority()?;
+    dir.sealing_keys()?;
+    dir.write(directory::NODE_CERTIFICATE, &admission.certificate)?;
+    dir.write_json(directory::MEMBERS, &admission.roster)?;
+    let written = Identity::new(admission.node, admission.cluster, name).write(data_dir);
     written.map_err(|source| JoinError::Io {
         path: data_dir.to_owned(),
         source,
     })?;
-    Ok(given.node)
+    Ok(admission.node)
 }
 
 pub(crate) fn clear(path: &Path) -> std::io::Result<()> {

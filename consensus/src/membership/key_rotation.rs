@@ -1,8 +1,9 @@
 //! Online rotation of the CA and of the Secret encryption key.
 //!
-//! The node that an operator asks generates the keys and replicates their ids ([`ClusterKeys`]). Each member fetches the keys from its
-//! peers (`follower`), and the leader moves the rotation through its phases (`leader`). Both act on the state alone, so a rotation
-//! survives restarts and elections, and a member that was down catches up in the same way.
+//! The node that an operator asks generates the keys and replicates their ids ([`ClusterKeys`]). Each member fetches
+//! the keys from its peers (`follower`), and the leader moves the rotation through its phases (`leader`). Both act on
+//! the state alone, so a rotation survives restarts and elections, and a member that was down catches up in the same
+//! way.
 
 pub(crate) mod follower;
 pub(crate) mod leader;
@@ -107,15 +108,15 @@ impl ClusterKeyRotator {
             return Err(RotateKeysError::Level { level: state.level() });
         }
         let record = match extent {
-            Rotation::Finish => finishing(&state)?,
-            Rotation::Complete | Rotation::Prepare => self.beginning(&state, extent).await?,
+            Rotation::Finish => resume_step(&state)?,
+            Rotation::Complete | Rotation::Prepare => self.first_step(&state, extent).await?,
         };
         let index = self
             .proposer
             .propose(&Command::SetClusterKeys(record.clone()))
             .await?
             .index;
-        self.context.applied_here(index).await;
+        self.context.wait_applied(index).await;
         let state = self.rotation_reaches(&record, extent == Rotation::Prepare).await?;
         if state.removed_members() != record.removed_members {
             return Err(RotateKeysError::Exposed);
@@ -127,8 +128,9 @@ impl ClusterKeyRotator {
         })
     }
 
-    /// The first step of a rotation with fresh keys. It replaces one that has not switched yet, and waits for one that has.
-    async fn beginning(&self, state: &State, extent: Rotation) -> Result<ClusterKeys, RotateKeysError> {
+    /// The first step of a rotation with fresh keys. It replaces one that has not switched yet, and waits for one that
+    /// has.
+    async fn first_step(&self, state: &State, extent: Rotation) -> Result<ClusterKeys, RotateKeysError> {
         let keyring = self.context.credentials.keyring();
         let (step, active) = match state.cluster_keys() {
             None => (0, keyring.ids()),
@@ -217,8 +219,8 @@ impl ClusterKeyRotator {
     }
 }
 
-/// The step that lets a prepared rotation go on.
-fn finishing(state: &State) -> Result<ClusterKeys, RotateKeysError> {
+/// The step that resumes a prepared rotation.
+fn resume_step(state: &State) -> Result<ClusterKeys, RotateKeysError> {
     let prepared = state
         .cluster_keys()
         .filter(|record| matches!(record.phase, RotationPhase::Prepared(_)));

@@ -1,8 +1,7 @@
-//! What only the leader does: it listens for every member and brings the Raft group in line with the replicated state.
+//! Leader tasks: failure detection, and reconciling the Raft group with the replicated state.
 //!
-//! Who lives here: one task for each of [`watch_members`] and [`follow_members`] on every node, which do nothing while
-//! the node does not lead. They look at the state each time, so nothing depends on who led before. They end when the
-//! node stops.
+//! [`watch_members`] and [`follow_members`] run on every node, and idle unless it is the leader. They act on the
+//! current state only, so they need nothing from an earlier leader. They end when the node stops.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -18,30 +17,30 @@ use crate::membership;
 use crate::membership::liveness::{self, Watchdog};
 use crate::membership::log_throttle::LogThrottle;
 use crate::raft::context::Context;
-use crate::raft::group::{Group, Handover};
+use crate::raft::group::{Group, TransferReason};
 use crate::raft::instance::Running;
 use crate::raft::leadership;
 use crate::raft::propose::Proposer;
 use crate::runtime::raft_types::RaftMetrics;
 
-/// Looks in one liveness timeout; a member may miss all but one of them.
-const LOOKS: u32 = 5;
+/// Pings per liveness timeout; a member may miss all but one.
+const PINGS_PER_TIMEOUT: u32 = 5;
 
-/// Pause between steps by which the Raft group follows the state.
+/// Pause between membership changes.
 const STEP_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Longest pause while the group has followed and the state stays as it is.
+/// Maximum pause while the group is reconciled and the state is unchanged.
 const SETTLED_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Says of members that are silent that they are down; runs until the node stops.
+/// Marks unreachable members down, until the node stops.
 pub(crate) async fn watch_members(context: Arc<Context>, proposer: Arc<Proposer>) {
     let timeout = context.config.tuning.liveness_timeout;
     let mut watchdog: Option<(u64, Watchdog)> = None;
-    let mut silence = LogThrottle::default();
-    while !context.shutdown.pause(timeout / LOOKS).await {
+    let mut throttle = LogThrottle::default();
+    while !context.shutdown.pause(timeout / PINGS_PER_TIMEOUT).await {
         let Some(metrics) = leading(&context).map(|(_, metrics)| metrics) else {
             watchdog = None;
-            silence = LogThrottle::default();
+            throttle = LogThrottle::default();
             continue;
         };
         let term = metrics.current_term;
@@ -53,24 +52,28 @@ pub(crate) async fn watch_members(context: Arc<Context>, proposer: Arc<Proposer>
         if context
             .space
             .should_resign(context.id(), context.applied.current().state.nodes().count())
-            && let Ok(to) = leadership::transfer_leadership(&context, Handover::Wanted).await
+            && let Ok(to) = leadership::transfer_leadership(&context, TransferReason::Voluntary).await
         {
             tracing::warn!(to = context.applied.name_of(to), path = ?context.config.data_dir, "transferred leadership: this node's disk is full");
             continue;
         }
         let state = context.applied.current().state;
-        let (silent, may_judge) = listen(&context, &state, watchdog, timeout / LOOKS).await;
-        let down: Vec<NodeId> = silent.iter().copied().filter(|node| !is_live(&state, *node)).collect();
-        for notice in silence.look(&silent, &down, Instant::now()) {
+        let (unreachable, may_mark_down) = ping_members(&context, &state, watchdog, timeout / PINGS_PER_TIMEOUT).await;
+        let down: Vec<NodeId> = unreachable
+            .iter()
+            .copied()
+            .filter(|node| !is_live(&state, *node))
+            .collect();
+        for notice in throttle.check(&unreachable, &down, Instant::now()) {
             notice.log(|node| context.applied.name_of(node));
         }
-        for node in silent.into_iter().filter(|_| may_judge) {
-            say_down(&context, &proposer, &state, node, timeout / LOOKS).await;
+        for node in unreachable.into_iter().filter(|_| may_mark_down) {
+            mark_down(&context, &proposer, &state, node, timeout / PINGS_PER_TIMEOUT).await;
         }
     }
 }
 
-/// Takes the steps by which the Raft group follows the state; runs until the node stops.
+/// Reconciles the Raft group with the state, until the node stops.
 pub(crate) async fn follow_members(context: Arc<Context>) {
     let mut applied = context.applied.subscribe();
     while !context.shutdown.pause(STEP_INTERVAL).await {
@@ -80,13 +83,13 @@ pub(crate) async fn follow_members(context: Arc<Context>) {
             None => true,
         };
         if settled {
-            // Whoever begins to lead applies an entry of its term.
+            // A new leader applies an entry of its term, which ends this wait.
             drop(tokio::time::timeout(SETTLED_INTERVAL, applied.changed()).await);
         }
     }
 }
 
-/// Takes the next step, if there is one; `true` when the group has followed as far as this state goes.
+/// Makes the next change, if any. Returns `true` when the group matches the state.
 async fn follow(context: &Context, running: &Running, group: &Group, state: &State) -> bool {
     let Some(step) = group.next_step(state) else {
         // Learners become voters once they have caught up, which changes no state.
@@ -94,7 +97,7 @@ async fn follow(context: &Context, running: &Running, group: &Group, state: &Sta
     };
     let change = membership::describe_step(context, &step);
     tracing::info!(change, "changing Raft membership");
-    if let Err(error) = membership::take_step(context, running, &step).await {
+    if let Err(error) = membership::apply_step(context, running, &step).await {
         tracing::warn!(change, error = %context.applied.named(&error), "Raft membership change failed; retrying");
     }
     false
@@ -107,33 +110,38 @@ fn leading(context: &Context) -> Option<(Running, RaftMetrics)> {
     (metrics.state == ServerState::Leader).then(|| (running.clone(), metrics.clone()))
 }
 
-/// Asks every member for a sign of life; returns those that have been silent for too long, and whether the cluster may be told so.
-async fn listen(context: &Context, state: &State, watchdog: &mut Watchdog, patience: Duration) -> (Vec<NodeId>, bool) {
+/// Pings every member. Returns those past the liveness timeout, and whether they may be marked down.
+async fn ping_members(
+    context: &Context,
+    state: &State,
+    watchdog: &mut Watchdog,
+    timeout: Duration,
+) -> (Vec<NodeId>, bool) {
     let others: Vec<NodeId> = state
         .nodes()
         .map(|(node, _)| node)
         .filter(|node| *node != context.node_id())
         .collect();
-    let answers = join_all(others.iter().map(|node| ping(context, *node, patience))).await;
-    let heard: Vec<NodeId> = others
+    let answers = join_all(others.iter().map(|node| ping(context, *node, timeout))).await;
+    let reachable: Vec<NodeId> = others
         .iter()
         .zip(&answers)
         // A link that has just become slow fails these pings before their timeout has adapted.
-        .filter(|(node, heard)| **heard || context.timeouts.has_answered_since(**node, watchdog.looked()))
+        .filter(|(node, reachable)| **reachable || context.timeouts.has_answered_since(**node, watchdog.last_check()))
         .map(|(node, _)| *node)
         .collect();
-    let silent = watchdog.look(&others, &heard, Instant::now());
-    (silent, liveness::may_judge(others.len(), heard.len()))
+    let unreachable = watchdog.check(&others, &reachable, Instant::now());
+    (unreachable, liveness::may_mark_down(others.len(), reachable.len()))
 }
 
 /// Proposes that a member is down, unless the state says so already.
-async fn say_down(context: &Context, proposer: &Proposer, state: &State, node: NodeId, patience: Duration) {
+async fn mark_down(context: &Context, proposer: &Proposer, state: &State, node: NodeId, timeout: Duration) {
     let Some(incarnation) = live_incarnation(state, node) else {
         return;
     };
     let down = Command::NodeDown { node, incarnation };
-    // Without a majority it cannot be agreed; the others must be listened to meanwhile.
-    match tokio::time::timeout(context.timeouts.for_log(patience), proposer.propose(&down)).await {
+    // Bound the wait: without quorum the proposal cannot commit, and pings must continue.
+    match tokio::time::timeout(context.timeouts.for_log(timeout), proposer.propose(&down)).await {
         Ok(Ok(_)) => {}
         Ok(Err(error)) => {
             tracing::debug!(node = context.applied.name_of(node), error = %context.applied.named(&error), "failed to mark node DOWN")
@@ -142,8 +150,8 @@ async fn say_down(context: &Context, proposer: &Proposer, state: &State, node: N
     }
 }
 
-async fn ping(context: &Context, node: NodeId, patience: Duration) -> bool {
-    let pong = context.ping(node, patience).await;
+async fn ping(context: &Context, node: NodeId, timeout: Duration) -> bool {
+    let pong = context.ping(node, timeout).await;
     if let Some(pong) = &pong {
         context.space.note(node.0, pong.space.clone());
     }

@@ -1,58 +1,59 @@
-//! Which members have fallen silent, as the leader hears it.
+//! The leader's failure detector.
 //!
-//! Pure: time is handed in. A member is heard when its transport answers, whatever its disk does. A leader that was
-//! itself stalled has heard no one, so the time between two looks counts for no more than [`Watchdog::look`] allows.
+//! Pure: the time is passed in. A member is reachable if its transport responds, regardless of its disk.
+//! [`Watchdog::check`] caps the time counted per check, so that a stall of the leader does not fail every member.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use guideway_model::NodeId;
 
-/// When each member was last heard.
+/// Tracks how long each member has been unreachable.
 #[derive(Debug)]
 pub(crate) struct Watchdog {
     timeout: Duration,
     silence: BTreeMap<NodeId, Duration>,
-    looked: Instant,
+    last_check: Instant,
 }
 
 impl Watchdog {
-    /// Starts with every member just heard.
+    /// Starts with every member reachable.
     pub(crate) fn new(timeout: Duration, now: Instant) -> Watchdog {
         Watchdog {
             timeout,
             silence: BTreeMap::new(),
-            looked: now,
+            last_check: now,
         }
     }
 
-    /// When it last looked.
-    pub(crate) fn looked(&self) -> Instant {
-        self.looked
+    /// The time of the last check.
+    pub(crate) fn last_check(&self) -> Instant {
+        self.last_check
     }
 
-    /// Takes the members that answered since the last look; returns those that have been silent for too long.
-    pub(crate) fn look(&mut self, members: &[NodeId], heard: &[NodeId], now: Instant) -> Vec<NodeId> {
-        let passed = now.saturating_duration_since(self.looked).min(self.timeout / 2);
-        self.looked = now;
+    /// Records which members have responded since the last check, and returns those past the timeout.
+    pub(crate) fn check(&mut self, members: &[NodeId], reachable: &[NodeId], now: Instant) -> Vec<NodeId> {
+        let passed = now.saturating_duration_since(self.last_check).min(self.timeout / 2);
+        self.last_check = now;
         self.silence.retain(|node, _| members.contains(node));
         for node in members {
             let silence = self.silence.entry(*node).or_default();
-            *silence = if heard.contains(node) {
+            *silence = if reachable.contains(node) {
                 Duration::ZERO
             } else {
                 *silence + passed
             };
         }
-        let silent = self.silence.iter().filter(|(_, silence)| **silence >= self.timeout);
-        silent.map(|(node, _)| *node).collect()
+        let unreachable = self.silence.iter().filter(|(_, silence)| **silence >= self.timeout);
+        unreachable.map(|(node, _)| *node).collect()
     }
 }
 
-/// Whether a leader that hears so many of the other members may say that the rest are down. One that hears no majority is cut off
-/// itself; and where only its ears are, the others would take the proposal, and agree that they are dead once another leads.
-pub(crate) fn may_judge(others: usize, heard: usize) -> bool {
-    2 * (heard + 1) > others + 1
+/// Whether the leader reaches a majority, and so may mark the other members down. Otherwise the leader itself is
+/// partitioned. If only its inbound traffic is lost, healthy members would append the proposal and commit it under the
+/// next leader.
+pub(crate) fn may_mark_down(others: usize, reachable: usize) -> bool {
+    2 * (reachable + 1) > others + 1
 }
 
 #[cfg(test)]
@@ -60,41 +61,45 @@ mod tests {
     use super::*;
 
     #[test]
-    fn who_hears_no_majority_judges_nobody() {
-        let judges = |others| (0..=others).filter(move |heard| may_judge(others, *heard)).min();
-        assert_eq!([0, 1, 2, 3, 4].map(judges), [0, 1, 1, 2, 2].map(Some));
+    fn marking_down_requires_a_reachable_majority() {
+        let minimum = |others| {
+            (0..=others)
+                .filter(move |reachable| may_mark_down(others, *reachable))
+                .min()
+        };
+        assert_eq!([0, 1, 2, 3, 4].map(minimum), [0, 1, 1, 2, 2].map(Some));
     }
 
     const SECOND: Duration = Duration::from_secs(1);
 
     #[test]
-    fn a_member_is_silent_after_the_timeout_and_no_longer_once_it_is_heard() {
+    fn member_times_out_and_recovers() {
         let start = Instant::now();
         let members = [NodeId(1), NodeId(2)];
         let mut watchdog = Watchdog::new(SECOND, start);
         let at = |quarters: u32| start + quarters * SECOND / 4;
         for quarters in 1..=3 {
-            assert_eq!(watchdog.look(&members, &[NodeId(2)], at(quarters)), []);
+            assert_eq!(watchdog.check(&members, &[NodeId(2)], at(quarters)), []);
         }
-        assert_eq!(watchdog.look(&members, &[NodeId(2)], at(4)), [NodeId(1)]);
-        assert_eq!(watchdog.look(&members, &[NodeId(2)], at(5)), [NodeId(1)]);
-        assert_eq!(watchdog.look(&members, &[NodeId(1)], at(6)), []);
+        assert_eq!(watchdog.check(&members, &[NodeId(2)], at(4)), [NodeId(1)]);
+        assert_eq!(watchdog.check(&members, &[NodeId(2)], at(5)), [NodeId(1)]);
+        assert_eq!(watchdog.check(&members, &[NodeId(1)], at(6)), []);
     }
 
     #[test]
-    fn a_stalled_leader_blames_no_one() {
+    fn leader_stall_does_not_fail_members() {
         let start = Instant::now();
         let mut watchdog = Watchdog::new(SECOND, start);
-        assert_eq!(watchdog.look(&[NodeId(1)], &[], start + 100 * SECOND), []);
-        assert_eq!(watchdog.look(&[NodeId(1)], &[], start + 200 * SECOND), [NodeId(1)]);
+        assert_eq!(watchdog.check(&[NodeId(1)], &[], start + 100 * SECOND), []);
+        assert_eq!(watchdog.check(&[NodeId(1)], &[], start + 200 * SECOND), [NodeId(1)]);
     }
 
     #[test]
-    fn a_member_that_left_is_forgotten() {
+    fn removed_member_is_forgotten() {
         let start = Instant::now();
         let mut watchdog = Watchdog::new(SECOND, start);
-        assert_eq!(watchdog.look(&[NodeId(1)], &[], start + SECOND), []);
-        assert_eq!(watchdog.look(&[], &[], start + 2 * SECOND), []);
-        assert_eq!(watchdog.look(&[NodeId(1)], &[], start + 3 * SECOND), []);
+        assert_eq!(watchdog.check(&[NodeId(1)], &[], start + SECOND), []);
+        assert_eq!(watchdog.check(&[], &[], start + 2 * SECOND), []);
+        assert_eq!(watchdog.check(&[NodeId(1)], &[], start + 3 * SECOND), []);
     }
 }

@@ -1,51 +1,51 @@
 //! Throttles log lines about unreachable members.
 //!
-//! What is said of silent members: that one falls silent and that it is heard again, and now and then how long it has
-//! been. Not each look: without a majority nobody can agree that a member is down, and the looks go on.
+//! Transitions are logged once, with periodic reminders. Without quorum a member cannot be marked down, so logging
+//! every check would never end.
 //!
-//! Pure: time is handed in.
+//! Pure: the time is passed in.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use guideway_model::NodeId;
 
-/// Pause between two reminders of members that stay silent without the cluster agreeing that they are down.
+/// Interval of reminders about members that are unreachable but not marked down.
 const REMINDER_INTERVAL: Duration = Duration::from_secs(60);
 
-/// Members that are silent and that the cluster has not agreed to be down.
+/// Tracks members that are unreachable but not marked down.
 #[derive(Debug, Default)]
 pub(crate) struct LogThrottle {
     since: BTreeMap<NodeId, Instant>,
     reminded: Option<Instant>,
 }
 
-/// What a person should know.
+/// An event to log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Notice {
-    /// A member has fallen silent.
-    Fell(NodeId),
-    /// A member is heard again before the cluster agreed that it is down.
-    Heard { node: NodeId, after: Duration },
-    /// These are silent still, and the cluster does not agree that they are down: it has no majority.
-    Still { nodes: Vec<NodeId>, longest: Duration },
+    /// A member has become unreachable.
+    Unreachable(NodeId),
+    /// A member recovered before it was marked down.
+    Recovered { node: NodeId, after: Duration },
+    /// These members remain unreachable, and there is no quorum to mark them down.
+    StillUnreachable { nodes: Vec<NodeId>, longest: Duration },
 }
 
 impl LogThrottle {
-    /// Takes the members that are silent and those of them that the cluster has agreed to be down.
-    pub(crate) fn look(&mut self, silent: &[NodeId], down: &[NodeId], now: Instant) -> Vec<Notice> {
+    /// Returns the events to log, given the unreachable members and the subset that is marked down.
+    pub(crate) fn check(&mut self, unreachable: &[NodeId], down: &[NodeId], now: Instant) -> Vec<Notice> {
         let mut notices = Vec::new();
         self.since.retain(|node, since| {
-            let heard = !silent.contains(node);
-            if heard {
+            let reachable = !unreachable.contains(node);
+            if reachable {
                 let after = now.saturating_duration_since(*since);
-                notices.push(Notice::Heard { node: *node, after });
+                notices.push(Notice::Recovered { node: *node, after });
             }
-            !heard && !down.contains(node)
+            !reachable && !down.contains(node)
         });
-        for node in silent.iter().filter(|node| !down.contains(node)) {
+        for node in unreachable.iter().filter(|node| !down.contains(node)) {
             self.since.entry(*node).or_insert_with(|| {
-                notices.push(Notice::Fell(*node));
+                notices.push(Notice::Unreachable(*node));
                 self.reminded.get_or_insert(now);
                 now
             });
@@ -58,7 +58,7 @@ impl LogThrottle {
         {
             self.reminded = Some(now);
             let longest = self.since.values().map(|since| now.saturating_duration_since(*since));
-            notices.push(Notice::Still {
+            notices.push(Notice::StillUnreachable {
                 nodes: self.since.keys().copied().collect(),
                 longest: longest.max().unwrap_or_default(),
             });
@@ -68,14 +68,13 @@ impl LogThrottle {
 }
 
 impl Notice {
-    /// Writes it to the log.
     pub(crate) fn log(&self, name_of: impl Fn(NodeId) -> String) {
         match self {
-            Notice::Fell(node) => tracing::warn!(node = name_of(*node), "node is unreachable; marking it DOWN"),
-            Notice::Heard { node, after } => {
+            Notice::Unreachable(node) => tracing::warn!(node = name_of(*node), "node is unreachable; marking it DOWN"),
+            Notice::Recovered { node, after } => {
                 tracing::info!(node = name_of(*node), silent_for = ?after, "node is reachable again")
             }
-            Notice::Still { nodes, longest } => tracing::warn!(
+            Notice::StillUnreachable { nodes, longest } => tracing::warn!(
                 nodes = nodes.iter().copied().map(&name_of).collect::<Vec<_>>().join(", "),
                 silent_for = ?longest,
                 "nodes are unreachable, and cannot be marked DOWN without a quorum"
@@ -91,24 +90,23 @@ mod tests {
     const ONE: NodeId = NodeId(1);
     const TWO: NodeId = NodeId(2);
 
-    /// Second, who is silent, who is down, and what is to be said.
     type Step<'a> = (u64, &'a [NodeId], &'a [NodeId], Vec<Notice>);
 
     #[test]
-    fn changes_are_said_once_and_what_lasts_now_and_then() {
+    fn transitions_log_once_with_periodic_reminders() {
         let start = Instant::now();
-        let mut silence = LogThrottle::default();
+        let mut throttle = LogThrottle::default();
         let at = |seconds: u64| start + Duration::from_secs(seconds);
         let steps: [Step<'_>; 8] = [
             (0, &[], &[], vec![]),
-            (1, &[ONE], &[], vec![Notice::Fell(ONE)]),
+            (1, &[ONE], &[], vec![Notice::Unreachable(ONE)]),
             (2, &[ONE], &[], vec![]),
-            (3, &[ONE, TWO], &[], vec![Notice::Fell(TWO)]),
+            (3, &[ONE, TWO], &[], vec![Notice::Unreachable(TWO)]),
             (
                 61,
                 &[ONE, TWO],
                 &[],
-                vec![Notice::Still {
+                vec![Notice::StillUnreachable {
                     nodes: vec![ONE, TWO],
                     longest: Duration::from_secs(60),
                 }],
@@ -118,17 +116,21 @@ mod tests {
                 63,
                 &[ONE],
                 &[],
-                vec![Notice::Heard {
+                vec![Notice::Recovered {
                     node: TWO,
                     after: Duration::from_secs(60),
                 }],
             ),
-            // Agreed on: nothing is left to say, now or when it comes back.
+            // Once it is marked down, nothing more is logged, even when it returns.
             (64, &[ONE], &[ONE], vec![]),
         ];
-        for (second, silent, down, expected) in steps {
-            assert_eq!(silence.look(silent, down, at(second)), expected, "second {second}");
+        for (second, unreachable, down, expected) in steps {
+            assert_eq!(
+                throttle.check(unreachable, down, at(second)),
+                expected,
+                "second {second}"
+            );
         }
-        assert_eq!(silence.look(&[], &[], at(500)), []);
+        assert_eq!(throttle.check(&[], &[], at(500)), []);
     }
 }

@@ -1,6 +1,6 @@
 //! Refreshes the member list, and disconnects removed members.
 //!
-//! Who lives here: one task, [`keep_members`], which owns nothing and ends when the node stops.
+//! One task, [`track_members`], runs on every node. It owns nothing and ends when the node stops.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,47 +12,47 @@ use crate::raft::context::Context;
 use crate::transport::authentication::{MemberList, membership};
 use crate::transport::{Call, Target};
 
-/// Pause after members were asked: whoever is not let in makes a node ask, and may come often.
-const ASK_INTERVAL: Duration = Duration::from_millis(500);
-/// How long a member may take to answer.
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
+/// Minimum interval between refreshes, because every rejected peer can trigger one.
+const MIN_REFRESH_INTERVAL: Duration = Duration::from_millis(500);
+/// Timeout of the request to each member.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Follows who is a member; runs until the node stops.
-pub(crate) async fn keep_members(context: Arc<Context>) {
+/// Tracks membership changes until the node stops.
+pub(crate) async fn track_members(context: Arc<Context>) {
     let mut applied = context.applied.subscribe();
-    let mut heard = context.trust.heard();
+    let mut fetched = context.trust.fetched();
     let mut group = context.trust.group();
     let mut stopping = context.shutdown.subscribe();
     let mut known = None;
     loop {
-        let doubts = tokio::select! {
+        let needs_refresh = tokio::select! {
             _ = stopping.wait_for(|stopping| *stopping) => return,
             changed = applied.changed() => if changed.is_err() { return } else { false },
-            changed = heard.changed() => if changed.is_err() { return } else { false },
+            changed = fetched.changed() => if changed.is_err() { return } else { false },
             changed = group.changed() => if changed.is_err() { return } else { false },
-            () = context.trust.doubt.notified() => true,
+            () = context.trust.refresh_needed.notified() => true,
         };
-        if doubts {
-            ask_members(&context).await;
-            if context.shutdown.pause(ASK_INTERVAL).await {
+        if needs_refresh {
+            fetch_member_lists(&context).await;
+            if context.shutdown.pause(MIN_REFRESH_INTERVAL).await {
                 return;
             }
         }
         let now = (
-            heard.borrow_and_update().index,
+            fetched.borrow_and_update().index,
             membership(&applied.borrow_and_update().state),
             group.borrow_and_update().clone(),
         );
         if known.as_ref() != Some(&now) {
             known = Some(now);
             context.trust.notify_members_changed();
-            context.peers.leave_strangers(&context.trust).await;
+            context.peers.disconnect_untrusted(&context.trust).await;
         }
     }
 }
 
-/// Asks every member that is known for the members it knows, and takes what is later.
-async fn ask_members(context: &Context) {
+/// Fetches the member list from every known member, and keeps the newest.
+async fn fetch_member_lists(context: &Context) {
     let others = context
         .trust
         .addresses()
@@ -63,15 +63,15 @@ async fn ask_members(context: &Context) {
             address,
             node: Some(number),
         };
-        let answer = context
+        let reply = context
             .peers
-            .call::<_, MemberList>(&target, Call::MemberList, &(), ANSWER_TIMEOUT)
+            .call::<_, MemberList>(&target, Call::MemberList, &(), RESPONSE_TIMEOUT)
             .await;
-        answer.ok().map(|roster| (number, roster))
+        reply.ok().map(|member_list| (number, member_list))
     });
-    for (number, roster) in join_all(asked).await.into_iter().flatten() {
-        let index = roster.index;
-        if context.trust.hear(roster) {
+    for (number, member_list) in join_all(asked).await.into_iter().flatten() {
+        let index = member_list.index;
+        if context.trust.update_member_list(member_list) {
             tracing::info!(
                 node = context.applied.name_of(NodeId(number)),
                 index,

@@ -1,7 +1,6 @@
 //! A node's own periodic tasks: registering as up, snapshots and metrics.
 //!
-//! Who lives here: one task for each of [`announce`], [`snapshots`] and [`measure`]; they own nothing and end when the
-//! node stops.
+//! [`announce`], [`snapshots`] and [`measure`] each run as a task. They own nothing and end when the node stops.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,17 +16,17 @@ use crate::raft::status::StoreHealth;
 use crate::raft::{read, status};
 use crate::runtime::metrics;
 
-/// Pause after the cluster refused this node's start.
+/// Pause after the cluster rejects the registration.
 const REFUSED_PAUSE: Duration = Duration::from_secs(15);
 
-/// Pause after an attempt to say that this node is up failed.
+/// Pause after a registration attempt fails.
 const RETRY_PAUSE: Duration = Duration::from_millis(250);
 
-/// Says that this start of the node is up: once it has caught up, and again whenever the state says otherwise.
+/// Registers this incarnation as up once it has caught up, and again whenever the state disagrees.
 pub(crate) async fn announce(context: Arc<Context>, proposer: Arc<Proposer>) {
     let mut met = false;
     while read::linearizable(&context, context.request_timeout()).await.is_err() {
-        met = met || introduce(&context, &proposer).await;
+        met = met || register_new_address(&context, &proposer).await;
         if context.shutdown.pause(RETRY_PAUSE).await {
             return;
         }
@@ -53,7 +52,7 @@ pub(crate) async fn announce(context: Arc<Context>, proposer: Arc<Proposer>) {
                 );
                 return;
             }
-            Some(false) if !say_up(&context, &proposer).await => {
+            Some(false) if !register(&context, &proposer).await => {
                 if context.shutdown.pause(RETRY_PAUSE).await {
                     return;
                 }
@@ -66,9 +65,9 @@ pub(crate) async fn announce(context: Arc<Context>, proposer: Arc<Proposer>) {
     }
 }
 
-/// Tells the others where this node is, if they know another address: the leader cannot reach it there, so this node
-/// cannot learn who leads, and asks each member in turn. Returns whether a leader has taken the news.
-async fn introduce(context: &Context, proposer: &Proposer) -> bool {
+/// Registers a changed peer address. The leader still dials the old one, so this node cannot learn which member is the
+/// leader and tries each in turn. Returns whether the change was committed.
+async fn register_new_address(context: &Context, proposer: &Proposer) -> bool {
     let state = context.applied.current().state;
     let own = state.node(context.node_id());
     if own.is_none_or(|record| record.facts.peer_address == context.config.facts.peer_address) {
@@ -99,14 +98,14 @@ fn up(context: &Context) -> Command {
     }
 }
 
-async fn say_up(context: &Context, proposer: &Proposer) -> bool {
+async fn register(context: &Context, proposer: &Proposer) -> bool {
     match proposer.propose(&up(context)).await.map(|committed| committed.outcome) {
         Ok(Outcome::Refused(refusal)) => {
             tracing::error!(
                 reason = context.applied.named(&refusal),
                 "node registration rejected by the cluster"
             );
-            // Each try is written to every log, and only somebody can change the answer.
+            // Back off: each attempt adds a log entry, and only an operator can fix the cause.
             context.shutdown.pause(REFUSED_PAUSE).await;
             false
         }
@@ -121,7 +120,7 @@ async fn say_up(context: &Context, proposer: &Proposer) -> bool {
     }
 }
 
-/// Has a snapshot made whenever enough log has been applied.
+/// Triggers a snapshot whenever enough of the log has been applied.
 pub(crate) async fn snapshots(context: Arc<Context>, pressure: Arc<SnapshotPressure>) {
     let mut stopping = context.shutdown.subscribe();
     loop {
@@ -129,8 +128,8 @@ pub(crate) async fn snapshots(context: Arc<Context>, pressure: Arc<SnapshotPress
             _ = stopping.wait_for(|stopping| *stopping) => return,
             () = pressure.due() => {}
         }
-        // A disk that a snapshot fills would stop the log, which grows by little while space is short.
-        if let Err(full) = context.space.guard_here(context.id()) {
+        // A snapshot could fill the disk and stop the log, which grows slowly while space is low.
+        if let Err(full) = context.space.check_local(context.id()) {
             tracing::warn!(error = %full, "snapshot skipped: low disk space");
             continue;
         }

@@ -1,10 +1,10 @@
-//! A node's certificate is renewed for the same key before it ends, and has another key by command.
+//! Automatic renewal of the node certificate, and rotation of the node key on request.
 //!
-//! Who lives here: one task, [`renew`], which owns nothing and ends when the node stops.
+//! One task, [`renew`], runs on every node. It owns nothing and ends when the node stops.
 //!
-//! A renewal is this node's own affair: members know it by its key, which stays. Another key is told to the cluster
-//! before it is used, and the old one is forgotten only when the new one is in use, so that at every moment each member
-//! takes the key that is shown. Connections made with the old one take no more calls, and end with those they have.
+//! Renewal is local, because members identify a node by its key. A rotation registers the new key before using it, and
+//! revokes the old key afterwards, so members always accept the presented key. Connections made with the old key finish
+//! their requests and take no new ones.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,25 +20,25 @@ use crate::raft::propose::{ProposeError, Proposer};
 use crate::raft::status;
 use crate::runtime::metrics;
 
-/// Longest pause before the clock is looked at again: it may have been set.
-const LOOK_INTERVAL: Duration = Duration::from_secs(60);
+/// Maximum sleep between expiry checks, because the wall clock may be stepped.
+const POLL_INTERVAL: Duration = Duration::from_secs(60);
 /// Pause after a renewal failed.
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
-/// How long live members may take to apply what the cluster was told of a new key.
-const SPREAD_TIMEOUT: Duration = Duration::from_secs(10);
-/// How often they are asked.
-const SPREAD_INTERVAL: Duration = Duration::from_millis(50);
+/// How long live members may take to apply a new key.
+const PROPAGATION_TIMEOUT: Duration = Duration::from_secs(10);
+/// Interval for polling their applied indexes.
+const PROPAGATION_POLL_INTERVAL: Duration = Duration::from_millis(50);
 
-/// Why a node has no new key.
+/// Why a rotation of the node key failed.
 #[derive(Debug, thiserror::Error)]
 pub enum RotateError {
     /// The key could not be made or stored.
     #[error(transparent)]
     Credentials(#[from] CredentialsError),
-    /// The cluster could not be told.
+    /// The new key could not be registered.
     #[error("failed to register the new key with the cluster, so the old key stays in use: {0}")]
     Propose(#[from] ProposeError),
-    /// The cluster does not take it.
+    /// The cluster rejected the new key.
     #[error("the cluster rejected the new key, so the old key stays in use: {0}")]
     Refused(String),
     /// This node is shutting down.
@@ -46,7 +46,7 @@ pub enum RotateError {
     ShuttingDown,
 }
 
-/// Renews the node's certificate when two thirds of its life are over; runs until the node stops.
+/// Renews the node certificate after two thirds of its lifetime, until the node stops.
 pub(crate) async fn renew(context: Arc<Context>) {
     let credentials = &context.credentials;
     loop {
@@ -54,10 +54,10 @@ pub(crate) async fn renew(context: Arc<Context>) {
         metrics::certificate(ends.as_secs());
         let left = ends.as_secs().saturating_sub(UnixTime::now().as_secs());
         let left = Duration::from_secs(left).saturating_sub(credentials.life() / 3);
-        // More is left than a certificate has at first if it was signed while this clock was ahead: others may find it not good yet.
-        let is_early = left > credentials.life() * 2 / 3 + LOOK_INTERVAL;
+        // A certificate that was signed while the clock was ahead may not be valid yet for peers.
+        let is_early = left > credentials.life() * 2 / 3 + POLL_INTERVAL;
         if !left.is_zero() && !is_early {
-            if context.shutdown.pause(left.min(LOOK_INTERVAL)).await {
+            if context.shutdown.pause(left.min(POLL_INTERVAL)).await {
                 return;
             }
             continue;
@@ -101,27 +101,27 @@ impl NodeKeyRotator {
         }
     }
 
-    /// Makes another key for this node and uses it once every live member takes it; returns its fingerprint.
+    /// Generates a node key, and switches to it once every live member accepts it. Returns its fingerprint.
     pub(crate) async fn rotate(&self) -> Result<Digest, RotateError> {
         let _rotating = self.rotation_lock.lock().await;
         let old = self.context.credentials.current().key;
         let new = self.context.credentials.next_key()?;
-        let index = self.tell_keys(&[new.fingerprint(), old]).await?;
-        self.await_spread(index).await;
+        let index = self.register_keys(&[new.fingerprint(), old]).await?;
+        self.await_propagation(index).await;
         let (credentials, fingerprint) = (self.context.credentials.clone(), new.fingerprint());
-        let taken = blocking(move || credentials.take(&new)).await;
-        taken.map_err(|_| RotateError::ShuttingDown)??;
-        self.context.peers.connect_anew().await;
+        let installed = blocking(move || credentials.set_key(&new)).await;
+        installed.map_err(|_| RotateError::ShuttingDown)??;
+        self.context.peers.retire_connections().await;
         metrics::certificate_signed("rotated");
         tracing::info!(key = %fingerprint, "node key rotated");
-        // Should it fail, the old key, which nobody has any more, is forgotten with the next rotation.
-        if let Err(error) = self.tell_keys(&[fingerprint]).await {
+        // On failure the next rotation revokes the old key, whose private half is already gone.
+        if let Err(error) = self.register_keys(&[fingerprint]).await {
             tracing::warn!(error = %self.context.applied.named(&error), "failed to revoke this node's old key");
         }
         Ok(fingerprint)
     }
 
-    async fn tell_keys(&self, keys: &[Digest]) -> Result<u64, RotateError> {
+    async fn register_keys(&self, keys: &[Digest]) -> Result<u64, RotateError> {
         let command = Command::SetNodeKeys {
             node: self.context.node_id(),
             keys: keys.iter().map(|key| digest::Digest(key.0)).collect(),
@@ -133,9 +133,9 @@ impl NodeKeyRotator {
         }
     }
 
-    /// Waits until every live member has applied `index`, or for as long as that may take: one that is slower hears of the
-    /// key from others.
-    async fn await_spread(&self, index: u64) {
+    /// Waits, with a timeout, until every live member has applied `index`. A slower member learns the key from its
+    /// peers.
+    async fn await_propagation(&self, index: u64) {
         let spread = async {
             loop {
                 let nodes = status::nodes(&self.context).await;
@@ -143,13 +143,13 @@ impl NodeKeyRotator {
                     let applied = view.figures.as_ref().map(|figures| figures.applied_index);
                     view.record.live && applied.is_none_or(|applied| applied < index)
                 };
-                if !nodes.iter().any(behind) || self.context.shutdown.pause(SPREAD_INTERVAL).await {
+                if !nodes.iter().any(behind) || self.context.shutdown.pause(PROPAGATION_POLL_INTERVAL).await {
                     return;
                 }
             }
         };
-        if tokio::time::timeout(SPREAD_TIMEOUT, spread).await.is_err() {
-            tracing::warn!(waited = ?SPREAD_TIMEOUT, "not every live member has applied this node's new key");
+        if tokio::time::timeout(PROPAGATION_TIMEOUT, spread).await.is_err() {
+            tracing::warn!(waited = ?PROPAGATION_TIMEOUT, "not every live member has applied this node's new key");
         }
     }
 }

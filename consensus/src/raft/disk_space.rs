@@ -1,10 +1,10 @@
-//! Free space: the cluster refuses proposals before a disk is full, and a ballast file makes the way back.
+//! Disk space protection: proposals are refused before a disk fills up, and a ballast file allows recovery.
 //!
-//! A full disk stops the store of its node. So the leader refuses what users write while it, or a member that has lately
-//! said so, has less free space than the mark. What nodes find goes on, since traffic needs it: health, tables and pins. A
-//! member without room for that leads no more, and one without any takes nothing into its log and lags behind. When the disk is
-//! full, or the store has failed all the same, the ballast is given up, so that the log can go on; it is made anew when there is
-//! room.
+//! A full disk stops a node's store, so the leader refuses user writes while it, or a member with a recent report, is
+//! below the free-space threshold. Node reports (health, tables and pins) continue, because traffic depends on them. A
+//! member without room for those gives up leadership, and one with almost no room stops appending and lags. When the
+//! disk is full or the store has failed, the ballast file is deleted so that the log can continue. It is recreated when
+//! space returns.
 
 use std::collections::BTreeMap;
 use std::fs::{File, OpenOptions};
@@ -20,45 +20,45 @@ use serde::{Deserialize, Serialize};
 
 use crate::raft::propose::ProposeError;
 
-/// Name of the ballast file in the data folder.
+/// Name of the ballast file in the data directory.
 pub(crate) const BALLAST: &str = "ballast";
 
-/// How often free space is measured. What can be written in between must be less than the mark.
+/// How often free space is measured. The writes of one interval must fit within the threshold.
 pub(crate) const SAMPLE_INTERVAL: Duration = Duration::from_millis(250);
 
-/// By this the mark is divided for what nodes tell: so much of it is there for them alone.
-const OF_NODES: u64 = 3;
+/// Node reports are accepted down to the threshold divided by this.
+const NODE_REPORT_DIVISOR: u64 = 3;
 
-/// By this it is divided for a member's log: with less, and without its ballast, it takes no entry.
-const OF_LOG: u64 = 16;
+/// Below the threshold divided by this, a member releases its ballast and appends no entries.
+const LOG_DIVISOR: u64 = 16;
 
-/// How long a member's report counts: one that is silent no longer stands in the way.
-const REPORT_LIFE: Duration = Duration::from_secs(3);
+/// How long a member's report is valid, so that an unreachable member does not block writes.
+const REPORT_TTL: Duration = Duration::from_secs(3);
 
-/// On whose account something is proposed, which says how much space must be left for it.
+/// The class of a command, which determines the free space that it requires.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum WriteClass {
-    /// Users write it: every member must have room.
+    /// User writes: every member must be above the threshold.
     Users,
-    /// Nodes tell what they find, or the leader acts on it: most members must have some room.
+    /// Node reports and the leader's responses to them: a majority must have some room.
     Nodes,
-    /// A member is concerned. That is little and bounded, and the way out of a full disk leads through it.
+    /// Membership changes are always allowed: they are small, bounded, and needed to recover from a full disk.
     Members,
 }
 
-/// What a member says of its disk.
+/// A member's free disk space.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct SpaceReport {
-    /// Its data folder.
+    /// Its data directory.
     pub(crate) path: PathBuf,
-    /// What is free, in bytes.
+    /// Free bytes on the data directory's file system.
     pub(crate) free_bytes: u64,
-    /// What must be.
+    /// The free-space threshold in bytes.
     pub(crate) mark_bytes: u64,
 }
 
-/// Free space of this node and what the others said of theirs.
-pub(crate) struct Space {
+/// This node's free space, and the latest reports of its peers.
+pub(crate) struct DiskSpace {
     data_dir: PathBuf,
     mark_bytes: u64,
     ballast_bytes: u64,
@@ -66,14 +66,14 @@ pub(crate) struct Space {
     reports: Mutex<BTreeMap<u64, (SpaceReport, Instant)>>,
 }
 
-impl Space {
-    /// Measures once and lays the ballast down if there is room. Blocks on the disk.
-    pub(crate) fn new(data_dir: &Path, mark_bytes: u64, ballast_bytes: u64) -> Space {
-        let space = Space {
+impl DiskSpace {
+    /// Takes a first sample, and creates the ballast file if there is room. Blocks on the disk.
+    pub(crate) fn new(data_dir: &Path, mark_bytes: u64, ballast_bytes: u64) -> DiskSpace {
+        let space = DiskSpace {
             data_dir: data_dir.to_owned(),
             mark_bytes,
             ballast_bytes,
-            // More than there is: the first look knows of none before.
+            // Makes the first sample count as a decrease.
             free_bytes: AtomicU64::new(u64::MAX),
             reports: Mutex::default(),
         };
@@ -81,18 +81,19 @@ impl Space {
         space
     }
 
-    /// Measures. Gives the ballast up when there is no room for the log, and lays it down again when there is room for it and the
-    /// mark twice over. Blocks on the disk.
+    /// Samples free space. Releases the ballast when the log has no room, and recreates it when the threshold plus
+    /// twice its size is free. Blocks on the disk.
     pub(crate) fn sample(&self) {
         match free_bytes(&self.data_dir) {
             Ok(free) => {
-                // Whatever fills the disk would have the ballast, too, while it goes on.
-                let stands_still = self.free_bytes.swap(free, Ordering::Relaxed) <= free;
-                if stands_still && !self.report().has_room(OF_LOG) {
+                // Wait until free space stops falling, or the process that fills the disk would consume the ballast
+                // too.
+                let is_stable = self.free_bytes.swap(free, Ordering::Relaxed) <= free;
+                if is_stable && !self.report().has_room(LOG_DIVISOR) {
                     self.drop_ballast();
                 }
                 if free >= self.mark_bytes + 2 * self.ballast_bytes
-                    && let Err(error) = self.lay_ballast()
+                    && let Err(error) = self.create_ballast()
                 {
                     tracing::warn!(path = ?self.data_dir, %error, "failed to create the ballast file");
                 }
@@ -101,7 +102,7 @@ impl Space {
         }
     }
 
-    /// Gives the ballast up if space is short. Blocks on the disk.
+    /// Deletes the ballast file if space is low. Blocks on the disk.
     pub(crate) fn drop_ballast(&self) {
         let short = free_bytes(&self.data_dir).is_ok_and(|free| free < self.mark_bytes);
         if short && std::fs::remove_file(self.data_dir.join(BALLAST)).is_ok() {
@@ -109,7 +110,7 @@ impl Space {
         }
     }
 
-    /// What this node says of its disk.
+    /// This node's latest sample.
     pub(crate) fn report(&self) -> SpaceReport {
         SpaceReport {
             path: self.data_dir.clone(),
@@ -118,36 +119,36 @@ impl Space {
         }
     }
 
-    /// Notes what a member said.
+    /// Records a member's report.
     pub(crate) fn note(&self, node: u64, report: SpaceReport) {
         let mut reports = self.reports.lock().unwrap_or_else(PoisonError::into_inner);
-        // Only members are asked, so there are never more reports than members had numbers.
-        reports.retain(|_, (_, at)| at.elapsed() < REPORT_LIFE);
+        // Only members are pinged, which bounds the map.
+        reports.retain(|_, (_, at)| at.elapsed() < REPORT_TTL);
         reports.insert(node, (report, Instant::now()));
     }
 
-    /// Refuses what this node (`me`), one of `members`, is to have agreed on while they have too little space.
-    pub(crate) fn guard(&self, account: WriteClass, me: u64, members: usize) -> Result<(), ProposeError> {
-        match account {
-            WriteClass::Users => self.short(me, 1).0.into_iter().next().map_or(Ok(()), Err),
+    /// Checks that a cluster of `members` nodes has room for a write of this class. `me` is this node.
+    pub(crate) fn check_write(&self, class: WriteClass, me: u64, members: usize) -> Result<(), ProposeError> {
+        match class {
+            WriteClass::Users => self.low_space_members(me, 1).0.into_iter().next().map_or(Ok(()), Err),
             WriteClass::Nodes => {
-                check(me, &self.report(), OF_NODES)?;
+                check(me, &self.report(), NODE_REPORT_DIVISOR)?;
                 self.majority(me, members)
             }
             WriteClass::Members => Ok(()),
         }
     }
 
-    /// Whether this node (`me`), which leads `members`, should leave that to another: it has no room, and most others have.
+    /// Whether the leader `me` should step down: it is out of space, and a majority is not.
     pub(crate) fn should_resign(&self, me: u64, members: usize) -> bool {
         !self.report().can_lead() && self.majority(me, members).is_ok()
     }
 
-    /// Refuses if those who have no room for what nodes tell are so many that the others are no majority.
+    /// Fails unless a majority has room for node reports.
     fn majority(&self, me: u64, members: usize) -> Result<(), ProposeError> {
-        let (short, known) = self.short(me, OF_NODES);
+        let (short, known) = self.low_space_members(me, NODE_REPORT_DIVISOR);
         let spared = members.saturating_sub(1) / 2;
-        // One that is silent may be lost, and then those that are short are needed.
+        // A member without a report may be down, and then quorum needs those that are low on space.
         let missing = short.len() + members.saturating_sub(known);
         match short.into_iter().next() {
             Some(first) if missing > spared => Err(first),
@@ -155,10 +156,10 @@ impl Space {
         }
     }
 
-    /// The members, this node included, that have less than a part of their mark; and how many are known.
-    fn short(&self, me: u64, part: u64) -> (Vec<ProposeError>, usize) {
+    /// Returns an error for each member below its threshold divided by `part`, and the number of members checked.
+    fn low_space_members(&self, me: u64, part: u64) -> (Vec<ProposeError>, usize) {
         let reports = self.reports.lock().unwrap_or_else(PoisonError::into_inner);
-        let fresh = reports.iter().filter(|(_, (_, at))| at.elapsed() < REPORT_LIFE);
+        let fresh = reports.iter().filter(|(_, (_, at))| at.elapsed() < REPORT_TTL);
         let fresh = fresh.map(|(node, (report, _))| check(*node, report, part));
         let all: Vec<_> = std::iter::once(check(me, &self.report(), part)).chain(fresh).collect();
         let known = all.len();
@@ -166,17 +167,17 @@ impl Space {
     }
 
     /// Refuses while this node (`me`) has too little space.
-    pub(crate) fn guard_here(&self, me: u64) -> Result<(), ProposeError> {
+    pub(crate) fn check_local(&self, me: u64) -> Result<(), ProposeError> {
         check(me, &self.report(), 1)
     }
 
-    /// Refuses entries for the log of this node (`me`) before they fill its disk: a log that lags behind catches up by itself, and
-    /// one that has failed must be opened again.
-    pub(crate) fn guard_log(&self, me: u64) -> Result<(), ProposeError> {
-        check(me, &self.report(), OF_LOG)
+    /// Refuses appends before they fill the disk: a lagging log catches up by itself, but a failed store must be
+    /// reopened.
+    pub(crate) fn check_append(&self, me: u64) -> Result<(), ProposeError> {
+        check(me, &self.report(), LOG_DIVISOR)
     }
 
-    fn lay_ballast(&self) -> io::Result<()> {
+    fn create_ballast(&self) -> io::Result<()> {
         let path = self.data_dir.join(BALLAST);
         if File::open(&path)
             .and_then(|file| file.metadata())
@@ -193,19 +194,19 @@ impl Space {
 }
 
 impl SpaceReport {
-    /// Whether there is room for what nodes tell, without which nobody should lead.
+    /// Whether there is room for node reports, which a leader needs.
     pub(crate) fn can_lead(&self) -> bool {
-        self.has_room(OF_NODES)
+        self.has_room(NODE_REPORT_DIVISOR)
     }
 
-    /// Whether a part of the mark is free.
+    /// Whether the threshold divided by `part` is free.
     fn has_room(&self, part: u64) -> bool {
         self.free_bytes >= self.mark_bytes / part
     }
 }
 
 impl WriteClass {
-    /// Whose a command is.
+    /// Classifies a command.
     pub(crate) fn of(command: &Command) -> WriteClass {
         match command {
             Command::InitCluster { .. }
@@ -244,7 +245,7 @@ impl WriteClass {
     }
 }
 
-/// Refuses if a node has less than a part of its mark free.
+/// Fails if a node is below its threshold divided by `part`.
 fn check(node: u64, report: &SpaceReport, part: u64) -> Result<(), ProposeError> {
     if report.has_room(part) {
         return Ok(());
@@ -275,14 +276,16 @@ mod tests {
     }
 
     #[test]
-    fn a_member_that_is_short_of_space_stands_in_the_way_of_users_until_it_is_not() {
-        let folder = tempfile::tempdir().expect("a folder");
-        let space = Space::new(folder.path(), 1, 4096);
+    fn low_space_member_blocks_user_writes() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let space = DiskSpace::new(dir.path(), 1, 4096);
         assert_eq!(
-            std::fs::metadata(folder.path().join(BALLAST)).expect("laid down").len(),
+            std::fs::metadata(dir.path().join(BALLAST))
+                .expect("the ballast exists")
+                .len(),
             4096
         );
-        assert_eq!(space.guard(WriteClass::Users, 1, 3), Ok(()));
+        assert_eq!(space.check_write(WriteClass::Users, 1, 3), Ok(()));
 
         space.note(2, report(99));
         let refused = ProposeError::DiskFull {
@@ -291,45 +294,48 @@ mod tests {
             free_bytes: 99,
             mark_bytes: 100,
         };
-        assert_eq!(space.guard(WriteClass::Users, 1, 3), Err(refused));
-        assert_eq!(space.guard(WriteClass::Nodes, 1, 3), Ok(()));
+        assert_eq!(space.check_write(WriteClass::Users, 1, 3), Err(refused));
+        assert_eq!(space.check_write(WriteClass::Nodes, 1, 3), Ok(()));
         space.note(2, report(100));
-        assert_eq!(space.guard(WriteClass::Users, 1, 3), Ok(()));
+        assert_eq!(space.check_write(WriteClass::Users, 1, 3), Ok(()));
 
-        let full = Space::new(folder.path(), u64::MAX / 2, 4096);
-        for account in [WriteClass::Users, WriteClass::Nodes] {
-            let refused = full.guard(account, 7, 3);
+        let full = DiskSpace::new(dir.path(), u64::MAX / 2, 4096);
+        for class in [WriteClass::Users, WriteClass::Nodes] {
+            let refused = full.check_write(class, 7, 3);
             assert!(
                 matches!(refused, Err(ProposeError::DiskFull { node: 7, .. })),
-                "{account:?}"
+                "{class:?}"
             );
         }
-        assert_eq!(full.guard(WriteClass::Members, 7, 3), Ok(()));
-        assert!(folder.path().join(BALLAST).exists(), "the disk may still be filled");
-        // Others write there, too.
+        assert_eq!(full.check_write(WriteClass::Members, 7, 3), Ok(()));
+        assert!(
+            dir.path().join(BALLAST).exists(),
+            "the ballast stays while free space is falling"
+        );
+        // Retry, because other processes write to the same file system.
         let given_up = (0..1000).any(|_| {
             full.sample();
-            !folder.path().join(BALLAST).exists()
+            !dir.path().join(BALLAST).exists()
         });
         assert!(given_up);
     }
 
     #[test]
-    fn who_leads_without_room_goes_on_unless_most_others_have_some() {
-        let folder = tempfile::tempdir().expect("a folder");
-        let space = Space::new(folder.path(), u64::MAX / 2, 4096);
-        assert!(!space.should_resign(1, 3), "nothing is known of the others");
+    fn full_leader_resigns_if_majority_has_space() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let space = DiskSpace::new(dir.path(), u64::MAX / 2, 4096);
+        assert!(!space.should_resign(1, 3), "no peer has reported");
         space.note(2, report(33));
         space.note(3, report(32));
-        assert!(!space.should_resign(1, 3), "they would be no majority");
+        assert!(!space.should_resign(1, 3), "no majority has space");
         space.note(3, report(33));
         assert!(space.should_resign(1, 3));
-        space.guard_log(1).expect_err("there is no room");
+        space.check_append(1).expect_err("there is no room");
     }
 
     #[test]
-    fn nodes_go_on_while_most_members_have_some_room() {
-        let folder = tempfile::tempdir().expect("a folder");
+    fn node_reports_need_majority_with_space() {
+        let dir = tempfile::tempdir().expect("a directory");
         for (members, full, silent, may_go_on) in [
             (2, 1, 0, false),
             (3, 1, 0, true),
@@ -340,12 +346,12 @@ mod tests {
             (5, 1, 1, true),
             (5, 3, 0, false),
         ] {
-            let space = Space::new(folder.path(), 1, 0);
+            let space = DiskSpace::new(dir.path(), 1, 0);
             for other in 0..members - 1 - silent {
                 space.note(2 + other, report(if other < full { 32 } else { 33 }));
             }
-            let members = usize::try_from(members).expect("few");
-            let guarded = space.guard(WriteClass::Nodes, 1, members);
+            let members = usize::try_from(members).expect("fits");
+            let guarded = space.check_write(WriteClass::Nodes, 1, members);
             assert_eq!(guarded.is_ok(), may_go_on, "{full} of {members} are full: {guarded:?}");
         }
         assert!(report(33).can_lead() && !report(32).can_lead());

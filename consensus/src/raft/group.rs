@@ -1,5 +1,4 @@
-//! What the leader does so that the Raft group follows the members of the replicated state. Pure: it looks at both and
-//! says the next step.
+//! Computes the next step that reconciles the Raft group with the members in the replicated state. Pure.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -9,14 +8,14 @@ use guideway_model::state::State;
 
 use crate::runtime::raft_types::RaftMetrics;
 
-/// Entries that a learner may lack when it becomes a voter: a moment's worth, so that it does not hold up a majority.
+/// Maximum lag, in entries, of a learner that is promoted. Small, so that the new voter does not delay commits.
 const PROMOTION_LAG: u64 = 64;
 
-/// The next step from the Raft group as it is to the members of the replicated state.
+/// One membership change.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Step {
-    /// A change was begun, by this leader or one before: until it is done, two majorities must agree.
-    Settle,
+    /// Leave a joint configuration that this or an earlier leader has entered.
+    LeaveJoint,
     /// A member of the state is not in the group.
     AddLearner { node: u64, address: String },
     /// A learner is live and has caught up.
@@ -24,28 +23,28 @@ pub(crate) enum Step {
     /// A node of the group is no longer a member of the state.
     Remove { node: u64 },
     /// The leader itself is no longer a member; another must remove it.
-    HandOver { to: u64 },
+    TransferLeadership { to: u64 },
 }
 
 /// Why leadership is handed over.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Handover {
-    /// This node is about to go, and anyone is better than nobody.
-    Needed,
-    /// This node could lead on.
-    Wanted,
+pub(crate) enum TransferReason {
+    /// This node is leaving, so any successor will do.
+    Leaving,
+    /// This node could remain the leader.
+    Voluntary,
 }
 
 /// The Raft group as its leader sees it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Group {
     pub(crate) leader: u64,
-    /// Whether a change is under way.
+    /// Whether a change is in progress.
     pub(crate) changing: bool,
-    /// Those whose vote counts, in the group as it was or as it will be.
+    /// Voters of the old or the new configuration.
     pub(crate) voters: BTreeSet<u64>,
     pub(crate) learners: BTreeSet<u64>,
-    /// Last entry of each node's log that the leader knows of.
+    /// Each node's match index.
     pub(crate) matched: BTreeMap<u64, u64>,
     /// The leader's last entry.
     pub(crate) last: u64,
@@ -73,24 +72,23 @@ impl Group {
             .is_some_and(|matched| matched + PROMOTION_LAG >= self.last)
     }
 
-    /// The live voters that have caught up, other than the leader, the one that is furthest in the log first; those that a Drain
-    /// empties come last.
-    pub(crate) fn successors(&self, state: &State, handover: Handover) -> Vec<u64> {
+    /// The other live, caught-up voters, by descending match index, with draining nodes last.
+    pub(crate) fn successors(&self, state: &State, reason: TransferReason) -> Vec<u64> {
         let drained: BTreeSet<u64> = state.draining_nodes().map(|(node, _)| node.0).collect();
-        // Two such nodes would hand leadership back and forth.
-        let spares_drained = handover == Handover::Wanted && drained.contains(&self.leader);
+        // Two draining nodes would pass leadership back and forth.
+        let spares_drained = reason == TransferReason::Voluntary && drained.contains(&self.leader);
         let live = |node: &&u64| state.node(NodeId(**node)).is_some_and(|record| record.live);
         let others = self.voters.iter().filter(|node| **node != self.leader).filter(live);
-        let able = others.filter(|node| self.has_caught_up(**node) && !(spares_drained && drained.contains(*node)));
-        let mut able: Vec<u64> = able.copied().collect();
-        able.sort_by_key(|node| (drained.contains(node), Reverse(self.matched.get(node))));
-        able
+        let eligible = others.filter(|node| self.has_caught_up(**node) && !(spares_drained && drained.contains(*node)));
+        let mut eligible: Vec<u64> = eligible.copied().collect();
+        eligible.sort_by_key(|node| (drained.contains(node), Reverse(self.matched.get(node))));
+        eligible
     }
 
-    /// What to do next, one step at a time.
+    /// The next membership change, if one is needed.
     pub(crate) fn next_step(&self, state: &State) -> Option<Step> {
         if self.changing {
-            return Some(Step::Settle);
+            return Some(Step::LeaveJoint);
         }
         let in_group = |node: u64| self.voters.contains(&node) || self.learners.contains(&node);
         let gone = |node: &&u64| state.node(NodeId(**node)).is_none();
@@ -103,8 +101,8 @@ impl Group {
             return Some(Step::Remove { node: *node });
         }
         if gone(&&self.leader) {
-            let to = self.successors(state, Handover::Needed).first().copied();
-            return to.map(|to| Step::HandOver { to });
+            let to = self.successors(state, TransferReason::Leaving).first().copied();
+            return to.map(|to| Step::TransferLeadership { to });
         }
         let missing = state.nodes().find(|(node, _)| !in_group(node.0));
         if let Some((node, record)) = missing {
@@ -179,7 +177,7 @@ mod tests {
         }
     }
 
-    /// Empties a node.
+    /// Creates a Drain for a node.
     fn drain(state: &mut State, node: u64) {
         let name = facts(node).name;
         let mut drain = Drain::default();
@@ -196,10 +194,12 @@ mod tests {
     }
 
     #[test]
-    fn a_node_that_is_emptied_leads_only_if_no_other_can() {
+    fn draining_node_is_last_choice_of_successor() {
         let group = group(1, &[1, 2, 3], &[], &[(2, 999), (3, 990)]);
         let mut state = state(3, &[1, 2, 3]);
-        let successors = |state: &State| [Handover::Needed, Handover::Wanted].map(|why| group.successors(state, why));
+        let successors = |state: &State| {
+            [TransferReason::Leaving, TransferReason::Voluntary].map(|why| group.successors(state, why))
+        };
         assert_eq!(successors(&state), [vec![2, 3], vec![2, 3]]);
         drain(&mut state, 2);
         assert_eq!(successors(&state), [vec![3, 2], vec![3, 2]]);
@@ -210,7 +210,7 @@ mod tests {
     }
 
     #[test]
-    fn the_group_follows_the_state_step_by_step() {
+    fn group_reconciles_one_step_at_a_time() {
         let add = |node: u64| Step::AddLearner {
             node,
             address: facts(node).peer_address,
@@ -260,13 +260,13 @@ mod tests {
                     changing: true,
                     ..group(1, &[1], &[], &[])
                 },
-                Some(Step::Settle),
+                Some(Step::LeaveJoint),
             ),
             (
                 "the leader left",
                 state(3, &[1, 2, 3]),
                 group(9, &[1, 2, 3, 9], &[], &[(1, 3), (2, 999), (3, 5)]),
-                Some(Step::HandOver { to: 2 }),
+                Some(Step::TransferLeadership { to: 2 }),
             ),
             (
                 "the leader left and no one is live",

@@ -7,11 +7,11 @@ use openraft::async_runtime::watch::WatchReceiver;
 use tokio::sync::watch;
 
 use crate::config::latency::DiskLatency;
-use crate::raft::state_machine::Machine;
+use crate::raft::state_machine::StateMachine;
 use crate::runtime::raft_types::{RaftMetrics, Types};
 use crate::store::{LogStore, Snapshots, Store};
 
-pub(crate) type Raft = openraft::Raft<Types, Machine>;
+pub(crate) type Raft = openraft::Raft<Types, StateMachine>;
 
 /// How long Raft may take to stop.
 const STOP_TIMEOUT: Duration = Duration::from_secs(2);
@@ -31,7 +31,7 @@ pub(crate) struct Running {
     pub(crate) snapshots: Arc<Snapshots>,
 }
 
-/// What is known while Raft does not run.
+/// The failure reason and the last metrics, kept while Raft is stopped.
 #[derive(Default)]
 struct Down {
     problem: Option<String>,
@@ -44,12 +44,12 @@ impl RaftInstance {
         self.running.borrow().clone()
     }
 
-    /// Raft, or why it does not run: the store's problem, or nothing if the node is shutting down.
+    /// The running instance, or else the store's error, which is `None` during shutdown.
     pub(crate) fn running_or_problem(&self) -> Result<Running, Option<String>> {
         self.running().ok_or_else(|| self.problem())
     }
 
-    /// Why the store does not work.
+    /// The store's error, while Raft is stopped.
     pub(crate) fn problem(&self) -> Option<String> {
         self.down.lock().unwrap_or_else(PoisonError::into_inner).problem.clone()
     }
@@ -81,7 +81,7 @@ impl RaftInstance {
         self.running.send_replace(Some(running));
     }
 
-    /// Stops Raft and closes its store; `problem` says why, if it is not that the node is shutting down.
+    /// Stops Raft and closes its store; `problem` is the reason, or `None` for a shutdown.
     pub(crate) async fn close(&self, store: Store, problem: Option<String>) {
         let running = self.running();
         {
@@ -102,14 +102,13 @@ impl RaftInstance {
         }
     }
 
-    /// Notes why Raft could not be started again.
-    pub(crate) fn still_down(&self, problem: String) {
+    /// Records why Raft failed to restart.
+    pub(crate) fn set_problem(&self, problem: String) {
         self.down.lock().unwrap_or_else(PoisonError::into_inner).problem = Some(problem);
     }
 }
 
 impl Running {
-    /// Raft's metrics.
     pub(crate) fn metrics(&self) -> RaftMetrics {
         self.raft.metrics().borrow_watched().clone()
     }

@@ -7,33 +7,33 @@ use guideway_model::NodeId;
 use openraft::ServerState;
 
 use crate::raft::context::Context;
-use crate::raft::group::{Group, Handover};
+use crate::raft::group::{Group, TransferReason};
 use crate::raft::instance::Running;
 use crate::raft::messages::Pong;
 use crate::runtime::raft_types::RaftMetrics;
 
-/// Why leadership did not move.
+/// Why a leadership transfer failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum TransferError {
-    /// This node does not lead.
+    /// This node is not the leader.
     #[error("this node is not the leader; {}", describe_leader(*.leader))]
     NotLeader {
-        /// Who does, as far as this node knows.
+        /// The leader known to this node.
         leader: Option<NodeId>,
     },
-    /// No other voter is alive and caught up, or none but such as are emptied like this node.
+    /// No other voter is live and caught up, or they are all draining like this node.
     #[error("no other voter is eligible: a successor must be live, caught up and not leaving")]
     NoSuccessor,
-    /// The chosen voter did not take over in time; this node may lead on.
+    /// The target did not take over in time; this node may still be the leader.
     #[error("leadership transfer to node {to} timed out")]
     TimedOut {
-        /// Who was chosen.
+        /// The transfer's target.
         to: NodeId,
     },
     /// Raft has stopped on this node.
     #[error("Raft has stopped on this node: {problem}")]
     Stopped {
-        /// Why.
+        /// The cause of the stop.
         problem: String,
     },
 }
@@ -45,17 +45,17 @@ fn describe_leader(leader: Option<NodeId>) -> String {
     )
 }
 
-/// How long handing leadership over waits for a change of membership that is under way.
-const SETTLE_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long a transfer waits for a membership change in progress.
+const JOINT_CONFIG_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// How long a possible successor may take to say that it is there.
-const ANSWER_TIMEOUT: Duration = Duration::from_millis(250);
+/// Timeout for pinging a possible successor.
+const RESPONSE_TIMEOUT: Duration = Duration::from_millis(250);
 
-/// How often a change that someone waits for is looked for.
-const LOOK_INTERVAL: Duration = Duration::from_millis(50);
+/// Interval for polling Raft's metrics and the successor.
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
-/// Hands leadership to the first possible successor, of those that answer and are not about to stop.
-pub(crate) async fn transfer_leadership(context: &Context, handover: Handover) -> Result<NodeId, TransferError> {
+/// Transfers leadership to the best successor that is reachable and not shutting down.
+pub(crate) async fn transfer_leadership(context: &Context, reason: TransferReason) -> Result<NodeId, TransferError> {
     let running = context
         .raft
         .running_or_problem()
@@ -68,37 +68,37 @@ pub(crate) async fn transfer_leadership(context: &Context, handover: Handover) -
             leader: metrics.current_leader.map(NodeId),
         });
     }
-    if able_successor(context, &running, handover).await.is_none() {
+    if eligible_successor(context, &running, reason).await.is_none() {
         return Err(TransferError::NoSuccessor);
     }
-    // In the middle of a change the next leader may need a majority that counts this node.
-    if !wait_for(context, SETTLE_TIMEOUT, |metrics| !Group::new(metrics).changing).await {
-        tracing::warn!(waited = ?SETTLE_TIMEOUT, "transferring leadership during a membership change");
+    // During a membership change, the next leader's majority may depend on this node.
+    if !wait_for(context, JOINT_CONFIG_TIMEOUT, |metrics| !Group::new(metrics).changing).await {
+        tracing::warn!(waited = ?JOINT_CONFIG_TIMEOUT, "transferring leadership during a membership change");
     }
-    let to = able_successor(context, &running, handover).await;
+    let to = eligible_successor(context, &running, reason).await;
     let to = to.ok_or(TransferError::NoSuccessor)?;
-    hand_over_to(context, &running, to).await
+    transfer_to(context, &running, to).await
 }
 
-/// The first possible successor that says that it could: the state may not know yet that a member has gone.
-async fn able_successor(context: &Context, running: &Running, handover: Handover) -> Option<u64> {
+/// The first eligible successor that responds to a ping. The replicated liveness may be out of date.
+async fn eligible_successor(context: &Context, running: &Running, reason: TransferReason) -> Option<u64> {
     let state = context.applied.current().state;
-    let successors = Group::new(&running.metrics()).successors(&state, handover);
+    let successors = Group::new(&running.metrics()).successors(&state, reason);
     let pongs = join_all(
         successors
             .iter()
-            .map(|node| context.ping(NodeId(*node), ANSWER_TIMEOUT)),
+            .map(|node| context.ping(NodeId(*node), RESPONSE_TIMEOUT)),
     )
     .await;
-    let has_room = |pong: &Pong| handover == Handover::Needed || pong.space.can_lead();
-    let able = |pong: &Option<Pong>| pong.as_ref().is_some_and(|pong| !pong.resigned && has_room(pong));
+    let has_room = |pong: &Pong| reason == TransferReason::Leaving || pong.space.can_lead();
+    let eligible = |pong: &Option<Pong>| pong.as_ref().is_some_and(|pong| !pong.resigned && has_room(pong));
     successors
         .into_iter()
         .zip(&pongs)
-        .find_map(|(node, pong)| able(pong).then_some(node))
+        .find_map(|(node, pong)| eligible(pong).then_some(node))
 }
 
-pub(crate) async fn hand_over_to(context: &Context, running: &Running, to: u64) -> Result<NodeId, TransferError> {
+pub(crate) async fn transfer_to(context: &Context, running: &Running, to: u64) -> Result<NodeId, TransferError> {
     running
         .raft
         .trigger()
@@ -107,23 +107,23 @@ pub(crate) async fn hand_over_to(context: &Context, running: &Running, to: u64) 
         .map_err(|fatal| TransferError::Stopped {
             problem: fatal.to_string(),
         })?;
-    let patience = 2 * context.config.tuning.election_timeout_max;
-    let wait = running.raft.wait(Some(patience));
+    let timeout = 2 * context.config.tuning.election_timeout_max;
+    let wait = running.raft.wait(Some(timeout));
     let taken = wait.metrics(|metrics| metrics.current_leader == Some(to), "leadership is taken over");
     tokio::select! {
         taken = taken => match taken {
             Ok(_) => Ok(NodeId(to)),
             Err(_) => Err(TransferError::TimedOut { to: NodeId(to) }),
         },
-        () = gone(context, NodeId(to)) => Err(TransferError::NoSuccessor),
+        () = until_unavailable(context, NodeId(to)) => Err(TransferError::NoSuccessor),
     }
 }
 
-/// Returns when a member does not answer any more, or is about to stop.
-async fn gone(context: &Context, node: NodeId) {
+/// Returns when the member becomes unreachable or begins to shut down.
+async fn until_unavailable(context: &Context, node: NodeId) {
     loop {
-        tokio::time::sleep(LOOK_INTERVAL).await;
-        match context.ping(node, ANSWER_TIMEOUT).await {
+        tokio::time::sleep(POLL_INTERVAL).await;
+        match context.ping(node, RESPONSE_TIMEOUT).await {
             Some(pong) if !pong.resigned => {}
             Some(_) | None => return,
         }
@@ -131,13 +131,13 @@ async fn gone(context: &Context, node: NodeId) {
 }
 
 /// Waits until Raft's metrics satisfy `condition`; `false` if they do not in time.
-pub(crate) async fn wait_for(context: &Context, patience: Duration, condition: impl Fn(&RaftMetrics) -> bool) -> bool {
-    let deadline = Instant::now() + context.timeouts.for_log(patience);
+pub(crate) async fn wait_for(context: &Context, timeout: Duration, condition: impl Fn(&RaftMetrics) -> bool) -> bool {
+    let deadline = Instant::now() + context.timeouts.for_log(timeout);
     while Instant::now() < deadline {
         if context.raft.metrics().is_some_and(|metrics| condition(&metrics)) {
             return true;
         }
-        if context.shutdown.pause(LOOK_INTERVAL).await {
+        if context.shutdown.pause(POLL_INTERVAL).await {
             return false;
         }
     }

@@ -12,15 +12,15 @@ use crate::identity::credentials::keyring::StoredAuthorities;
 use crate::raft::disk_space::SpaceReport;
 use crate::transport::authentication::MemberList;
 
-/// How long members may take to agree on a place for a new one.
+/// Timeout of a join request.
 pub(crate) const JOIN_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// What a node says that is alive.
+/// The response to a ping.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Pong {
-    /// This start of it.
+    /// Identifies this run of the process.
     pub(crate) incarnation: Incarnation,
-    /// Its disk.
+    /// A member's free disk space.
     pub(crate) space: SpaceReport,
     /// Whether it is about to stop, so that leadership must not be handed to it.
     pub(crate) resigned: bool,
@@ -35,43 +35,42 @@ pub(crate) struct Pong {
     pub(crate) key_step: u64,
 }
 
-/// What a node says of itself that asks for a place.
+/// A request to join the cluster.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) struct JoinRequest {
-    /// As it is replicated.
+    /// The node's metadata.
     pub(crate) facts: NodeFacts,
-    /// For its certificate.
+    /// Subject alternative names of the node certificate, in addition to the node name and loopback.
     pub(crate) names: Names,
 }
 
-/// What a node answers a command beside it: what came of it, or why nothing did.
-pub(crate) type Beside<T> = Result<T, String>;
+/// The response to a local admin request: the result, or an error message.
+pub(crate) type AdminResult<T> = Result<T, String>;
 
-/// What a node says that was asked for a place in the cluster.
+/// The response to a [`JoinRequest`].
 #[derive(Clone, PartialEq, Serialize, Deserialize)]
 pub(crate) enum JoinResponse {
-    /// There is one.
+    /// The node was admitted.
     Given {
-        /// The number of the new node.
+        /// The new node's ID.
         node: NodeId,
-        /// Identity of the cluster.
+        /// The cluster ID.
         cluster: String,
-        /// Certificate of the new node, followed by the authority's, in PEM.
+        /// Certificate of the new node, followed by the CA's, in PEM.
         certificate: String,
-        /// Certificate of the cluster's authority, in PEM.
+        /// Certificate of the cluster CA, in PEM.
         authority: String,
         /// Its key, in PEM: the new node signs its own certificates from then on.
         authority_key: String,
-        /// The keys with which Secrets are sealed, as their file has them.
+        /// The Secret encryption keys, in their file format.
         sealing_key: String,
         /// The CAs, if they have been rotated.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         keyring: Option<Box<StoredAuthorities>>,
-        /// Members.
         roster: MemberList,
     },
-    /// The cluster decided against it.
+    /// The cluster rejected the node.
     Refused(Refusal),
-    /// The cluster could not decide.
+    /// The join could not be committed.
     Undecided(String),
 }

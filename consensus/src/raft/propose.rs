@@ -1,4 +1,4 @@
-//! Proposals: from any node to the leader, and into the log at most once.
+//! Proposals, which are forwarded to the leader and appended at most once.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::raft::context::Context;
 use crate::raft::disk_space::WriteClass;
-use crate::raft::group::Handover;
+use crate::raft::group::TransferReason;
 use crate::raft::instance::Running;
 use crate::raft::{leadership, read};
 use crate::runtime::clock::{self, ClusterClock};
@@ -23,53 +23,53 @@ use crate::runtime::raft_types::Payload;
 use crate::store::record::BODY_LIMIT;
 use crate::transport::{Call, CallError};
 
-/// A command that is in the log for good and applied, or one that the cluster level kept out of the log: that has a refusal
-/// and the index of the state that refused it.
+/// A committed and applied command. For a command that the cluster level kept out of the log, it holds the refusal and
+/// the index of the state that refused it.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Committed {
     /// Its log index.
     pub index: u64,
-    /// What applying it gave; a refusal is an outcome, too.
+    /// The result of applying the command, which may be a refusal.
     pub outcome: Outcome,
 }
 
-/// Why a proposal has no outcome.
+/// Why a proposal failed.
 ///
-/// A proposal is handed to a leader again only when the one before has certainly not taken it into its log. So each
-/// command is in the log at most once, and [`ProposeError::may_have_happened`] says whether it can be there at all.
+/// A proposal is retried only if the previous attempt was certainly not appended, so each command is in the log at most
+/// once. [`ProposeError::may_have_happened`] tells whether it can be there at all.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error, Serialize, Deserialize)]
 pub enum ProposeError {
-    /// No leader took the proposal in time; it has not happened.
+    /// No leader accepted the proposal in time; it had no effect.
     #[error("no leader accepted the proposal within {waited:?}: the cluster has no quorum, or is electing a leader")]
     NoLeader {
-        /// How long one was looked for.
+        /// The time spent waiting.
         waited: Duration,
     },
-    /// A leader took the proposal, and its answer did not come: whether it happened is not known.
+    /// The leader received the proposal but did not respond; the outcome is unknown.
     #[error(
         "the proposal was sent to node {leader} and not confirmed within {waited:?}: it may or may not take effect; read before trying again"
     )]
     Unconfirmed {
-        /// Who took it.
+        /// The leader's ID.
         leader: u64,
-        /// How long its answer was waited for.
+        /// The time spent waiting.
         waited: Duration,
     },
-    /// A disk of the cluster is nearly full; it has not happened.
+    /// A member's disk is nearly full; the proposal had no effect.
     #[error(
         "disk full: node {node} has {free_bytes} bytes free at {path:?}, below the threshold of {mark_bytes} (see store.free_space_mark): free space there, then try again"
     )]
     DiskFull {
-        /// Whose disk.
+        /// The member's ID.
         node: u64,
-        /// Its data folder.
+        /// Its data directory.
         path: PathBuf,
-        /// What is free.
+        /// Free bytes on the data directory's file system.
         free_bytes: u64,
-        /// What must be.
+        /// The free-space threshold in bytes.
         mark_bytes: u64,
     },
-    /// The command is larger than one log entry may be; it has not happened.
+    /// The command exceeds the size limit of a log entry; it had no effect.
     #[error("the command is {bytes} bytes long; the limit for a log entry is {limit}")]
     TooLarge {
         /// Its encoded length.
@@ -77,13 +77,13 @@ pub enum ProposeError {
         /// The limit.
         limit: usize,
     },
-    /// This node's store has failed and Raft has stopped here; it has not happened.
+    /// This node's store has failed and its Raft has stopped; the proposal had no effect.
     #[error("this node's store has failed: {problem}")]
     StoreFailed {
-        /// What failed.
+        /// The cause of the failure.
         problem: String,
     },
-    /// This node is shutting down; it has not happened.
+    /// This node is shutting down; the proposal had no effect.
     #[error("this node is shutting down")]
     ShuttingDown,
 }
@@ -95,17 +95,16 @@ impl ProposeError {
     }
 }
 
-/// Pause before a leader is looked for again, unless one shows up sooner.
+/// Pause before a retry, cut short by a leader change.
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
 
-/// What a leader answers to a proposal that another node hands to it.
+/// The leader's response to a forwarded proposal.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub(crate) enum Handed {
-    /// Done.
+pub(crate) enum ProposeResponse {
     Committed(Committed),
-    /// Not taken: this node does not lead, or may not lead any more.
+    /// Not appended: this node is not the leader, or its lease has expired.
     NotLeader,
-    /// Failed for good.
+    /// Failed, and must not be retried.
     Failed(ProposeError),
 }
 
@@ -129,7 +128,7 @@ impl Proposer {
         self.clock.read(state, clock::now(), Instant::now())
     }
 
-    /// Has `command` committed through whichever node leads.
+    /// Commits `command` through the current leader.
     pub(crate) async fn propose(&self, command: &Command) -> Result<Committed, ProposeError> {
         let outcome = self
             .propose_until(command, Instant::now() + self.context.request_timeout())
@@ -151,44 +150,44 @@ impl Proposer {
         if let Some(refused) = self.refuse_by_level(command, deadline).await? {
             return Ok(refused);
         }
-        let mut handed_over: Option<Bytes> = None;
+        let mut encoded: Option<Bytes> = None;
         loop {
             if self.context.shutdown.is_stopping() {
                 return Err(ProposeError::ShuttingDown);
             }
             let running = self.running_for_propose()?;
             let leader = running.metrics().current_leader;
-            let answer = match leader {
-                Some(leader) if leader == self.context.id() => self.propose_here(command, deadline).await,
+            let reply = match leader {
+                Some(leader) if leader == self.context.id() => self.propose_as_leader(command, deadline).await,
                 Some(leader) => {
-                    let bytes = handed_over
+                    let bytes = encoded
                         .get_or_insert_with(|| encode(State::OLDEST_LEVEL, UnixMillis::default(), command).into());
                     fits(bytes)?;
-                    self.hand_over(leader, bytes.clone(), deadline).await
+                    self.forward(leader, bytes.clone(), deadline).await
                 }
-                None => Handed::NotLeader,
+                None => ProposeResponse::NotLeader,
             };
-            match answer {
-                Handed::Committed(committed) => return Ok(committed),
-                Handed::Failed(error) => return Err(error),
-                Handed::NotLeader if Instant::now() + RETRY_PAUSE >= deadline => {
+            match reply {
+                ProposeResponse::Committed(committed) => return Ok(committed),
+                ProposeResponse::Failed(error) => return Err(error),
+                ProposeResponse::NotLeader if Instant::now() + RETRY_PAUSE >= deadline => {
                     return Err(ProposeError::NoLeader {
                         waited: self.context.request_timeout(),
                     });
                 }
-                Handed::NotLeader => running.another_leader(leader).await,
+                ProposeResponse::NotLeader => running.wait_for_leader_change(leader).await,
             }
         }
     }
 
-    /// Has a proposal that another node handed over committed, if this node leads.
-    pub(crate) async fn propose_for_another(&self, bytes: &[u8]) -> Result<Handed, wire::WireError> {
+    /// Commits a proposal that another node has forwarded, if this node is the leader.
+    pub(crate) async fn propose_forwarded(&self, bytes: &[u8]) -> Result<ProposeResponse, wire::WireError> {
         let command = wire::decode_proposal(bytes)?.command;
         let deadline = Instant::now() + self.context.request_timeout();
         Ok(match self.refuse_by_level(&command, deadline).await {
-            Ok(None) => self.propose_here(&command, deadline).await,
-            Ok(Some(refused)) => Handed::Committed(refused),
-            Err(error) => Handed::Failed(error),
+            Ok(None) => self.propose_as_leader(&command, deadline).await,
+            Ok(Some(refused)) => ProposeResponse::Committed(refused),
+            Err(error) => ProposeResponse::Failed(error),
         })
     }
 
@@ -207,37 +206,37 @@ impl Proposer {
         }))
     }
 
-    /// Stamps the time on a command and takes it into the log, if this node leads.
-    async fn propose_here(&self, command: &Command, deadline: Instant) -> Handed {
+    /// Timestamps and appends a command, if this node is the leader.
+    async fn propose_as_leader(&self, command: &Command, deadline: Instant) -> ProposeResponse {
         let running = match self.running_for_propose() {
             Ok(running) => running,
-            Err(error) => return Handed::Failed(error),
+            Err(error) => return ProposeResponse::Failed(error),
         };
-        // Once it is no member, others do not hear its leader any more: leadership goes first.
+        // Transfer leadership first, because peers reject a removed node.
         if matches!(command, Command::RemoveNode { node } if *node == self.context.node_id())
-            && let Ok(to) = leadership::transfer_leadership(&self.context, Handover::Needed).await
+            && let Ok(to) = leadership::transfer_leadership(&self.context, TransferReason::Leaving).await
         {
             tracing::info!(
                 to = self.context.applied.name_of(to),
                 "transferred leadership: this node is being removed"
             );
-            return Handed::NotLeader;
+            return ProposeResponse::NotLeader;
         }
         let members = self.context.applied.current().state.nodes().count();
         if let Err(error) = self
             .context
             .space
-            .guard(WriteClass::of(command), self.context.id(), members)
+            .check_write(WriteClass::of(command), self.context.id(), members)
         {
-            return Handed::Failed(error);
+            return ProposeResponse::Failed(error);
         }
         let bytes = encode(self.context.applied.current().state.level(), self.time(), command);
         if let Err(error) = fits(&bytes) {
-            return Handed::Failed(error);
+            return ProposeResponse::Failed(error);
         }
         let began = Instant::now();
         let unconfirmed = || {
-            Handed::Failed(ProposeError::Unconfirmed {
+            ProposeResponse::Failed(ProposeError::Unconfirmed {
                 leader: self.context.id(),
                 waited: began.elapsed(),
             })
@@ -246,29 +245,29 @@ impl Proposer {
         match tokio::time::timeout_at(deadline.into(), write).await {
             Ok(Ok(written)) => {
                 metrics::committed(began.elapsed());
-                Handed::Committed(Committed {
+                ProposeResponse::Committed(Committed {
                     index: written.log_id.index,
                     outcome: written.data,
                 })
             }
             // Refused before it was appended: by a node that does not lead or whose lease has run out.
-            Ok(Err(RaftError::APIError(ClientWriteError::ForwardToLeader(_)))) => Handed::NotLeader,
-            // Appended, and the log went another way or Raft stopped; or still under way.
+            Ok(Err(RaftError::APIError(ClientWriteError::ForwardToLeader(_)))) => ProposeResponse::NotLeader,
+            // Appended, but then overwritten, interrupted by a Raft stop, or still in flight.
             Ok(Err(_)) | Err(_) => unconfirmed(),
         }
     }
 
-    /// Has `command` committed by a certain member, if it leads and is reached; says whether it was done.
+    /// Forwards `command` to a specific member. Returns whether it was committed and not refused.
     pub(crate) async fn propose_through(&self, node: NodeId, command: &Command) -> bool {
         let bytes: Bytes = encode(State::OLDEST_LEVEL, UnixMillis::default(), command).into();
         let deadline = Instant::now() + self.context.request_timeout();
-        let answer = self.hand_over(node.0, bytes, deadline).await;
-        matches!(answer, Handed::Committed(committed) if !matches!(committed.outcome, Outcome::Refused(_)))
+        let reply = self.forward(node.0, bytes, deadline).await;
+        matches!(reply, ProposeResponse::Committed(committed) if !matches!(committed.outcome, Outcome::Refused(_)))
     }
 
-    async fn hand_over(&self, leader: u64, proposal: Bytes, deadline: Instant) -> Handed {
+    async fn forward(&self, leader: u64, proposal: Bytes, deadline: Instant) -> ProposeResponse {
         let Some(target) = self.context.members.target(leader) else {
-            return Handed::NotLeader;
+            return ProposeResponse::NotLeader;
         };
         let began = Instant::now();
         let timeout = deadline.saturating_duration_since(began);
@@ -278,7 +277,7 @@ impl Proposer {
             .call_bytes(&target, Call::Propose, proposal, timeout)
             .await
         {
-            Ok(handed) => handed,
+            Ok(response) => response,
             Err(error) => {
                 tracing::debug!(leader = self.context.applied.name_of(NodeId(leader)), error = %self.context.applied.named(&error), "failed to forward a proposal to the leader");
                 not_confirmed(&error, leader, began)
@@ -295,8 +294,8 @@ impl Proposer {
 }
 
 impl Running {
-    /// Waits a little, or until another node than `leader` leads.
-    pub(crate) async fn another_leader(&self, leader: Option<u64>) {
+    /// Waits for a leader other than `leader`, for at most [`RETRY_PAUSE`].
+    pub(crate) async fn wait_for_leader_change(&self, leader: Option<u64>) {
         let mut watched = self.raft.server_metrics();
         let changed = async {
             loop {
@@ -306,7 +305,7 @@ impl Running {
                 }
             }
         };
-        // The pause itself is what is wanted of the timeout.
+        // Timing out is the normal case.
         drop(tokio::time::timeout(RETRY_PAUSE, changed).await);
     }
 }
@@ -321,11 +320,11 @@ fn fits(proposal: &[u8]) -> Result<(), ProposeError> {
     })
 }
 
-fn not_confirmed(error: &CallError, leader: u64, began: Instant) -> Handed {
-    if error.certainly_not_done() {
-        return Handed::NotLeader;
+fn not_confirmed(error: &CallError, leader: u64, began: Instant) -> ProposeResponse {
+    if error.was_not_executed() {
+        return ProposeResponse::NotLeader;
     }
-    Handed::Failed(ProposeError::Unconfirmed {
+    ProposeResponse::Failed(ProposeError::Unconfirmed {
         leader,
         waited: began.elapsed(),
     })
@@ -346,7 +345,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_call_that_may_have_been_done_leaves_doubt() {
+    fn only_ambiguous_failures_are_unconfirmed() {
         let address = || "127.0.0.1:1".to_owned();
         let problem = String::new;
         let calls = [
@@ -381,10 +380,10 @@ mod tests {
             ),
         ];
         for (error, doubt) in calls {
-            let handed = not_confirmed(&error, 2, Instant::now());
-            let in_doubt = matches!(&handed, Handed::Failed(error) if error.may_have_happened());
+            let response = not_confirmed(&error, 2, Instant::now());
+            let in_doubt = matches!(&response, ProposeResponse::Failed(error) if error.may_have_happened());
             assert_eq!(in_doubt, doubt, "{error}");
-            assert_eq!(handed == Handed::NotLeader, !doubt, "{error}");
+            assert_eq!(response == ProposeResponse::NotLeader, !doubt, "{error}");
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Linearizable reads: the leader names the log index to wait for.
+//! Linearizable reads, using Raft's ReadIndex.
 
 use std::time::{Duration, Instant};
 
@@ -19,23 +19,23 @@ pub enum ReadError {
         "no leader could confirm its leadership within {waited:?}: the cluster has no quorum, or is electing a leader"
     )]
     NoLeader {
-        /// How long one was looked for.
+        /// The time spent waiting.
         waited: Duration,
     },
-    /// The leader named an index that this node has not applied in time.
+    /// This node did not apply the read index in time.
     #[error("this node has applied log index {applied} and did not catch up to {wanted} within {waited:?}")]
     Behind {
-        /// What this node has applied.
+        /// This node's applied index.
         applied: u64,
-        /// What the leader named.
+        /// The read index.
         wanted: u64,
-        /// How long it was waited for.
+        /// The time spent waiting.
         waited: Duration,
     },
     /// This node's store has failed and Raft has stopped here.
     #[error("this node's store has failed: {problem}")]
     StoreFailed {
-        /// What failed.
+        /// The cause of the failure.
         problem: String,
     },
     /// This node is shutting down.
@@ -46,21 +46,21 @@ pub enum ReadError {
 /// How long a state is held back for its encryption key, which takes one round trip to fetch.
 const KEY_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// How long a leader may take to hear from a majority before it is asked again.
+/// How long the leader may take to confirm its leadership before the read is retried.
 const CONFIRM_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// What a node answers that is asked for the index to wait for.
+/// The response to a ReadIndex request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum ReadIndex {
-    /// It leads; every write acknowledged before the call is at or below this index.
+    /// Every write acknowledged before the request is at or below this index.
     Index(u64),
-    /// It does not lead, or cannot be sure of it.
+    /// The node is not the leader, or could not confirm that it is.
     NotLeader,
 }
 
 /// A state that has every write acknowledged before the call.
-pub(crate) async fn linearizable(context: &Context, patience: Duration) -> Result<Applied, ReadError> {
-    let outcome = linearizable_until(context, Instant::now() + patience, patience).await;
+pub(crate) async fn linearizable(context: &Context, timeout: Duration) -> Result<Applied, ReadError> {
+    let outcome = linearizable_until(context, Instant::now() + timeout, timeout).await;
     if let Ok(applied) = &outcome {
         await_keys(context, &applied.state).await;
     }
@@ -74,8 +74,8 @@ pub(crate) async fn linearizable(context: &Context, patience: Duration) -> Resul
     outcome
 }
 
-/// Waits until this node has the key that encrypts the Secrets of a state. Only a node that missed a rotation has to, and not for
-/// long: without the key everything but Secrets still works.
+/// Waits until this node has the key that encrypts the Secrets of a state. Only a node that missed a rotation has to,
+/// and not for long: without the key everything but Secrets still works.
 pub(crate) async fn await_keys(context: &Context, state: &State) {
     if let Some(record) = state.cluster_keys() {
         let mut keyring = context.credentials.watch_keyring();
@@ -95,15 +95,15 @@ async fn linearizable_until(context: &Context, deadline: Instant, waited: Durati
             None => ReadError::ShuttingDown,
         })?;
         let leader = running.metrics().current_leader;
-        let answer = match leader {
+        let reply = match leader {
             Some(leader) if leader == context.id() => read_index(context).await,
             Some(leader) => ask_read_index(context, leader).await,
             None => ReadIndex::NotLeader,
         };
-        match answer {
+        match reply {
             ReadIndex::Index(index) => break index,
             ReadIndex::NotLeader if Instant::now() >= deadline => return Err(ReadError::NoLeader { waited }),
-            ReadIndex::NotLeader => running.another_leader(leader).await,
+            ReadIndex::NotLeader => running.wait_for_leader_change(leader).await,
         }
     };
     let mut applied = context.applied.subscribe();
@@ -135,7 +135,7 @@ async fn ask_read_index(context: &Context, leader: u64) -> ReadIndex {
     let Some(target) = context.members.target(leader) else {
         return ReadIndex::NotLeader;
     };
-    let answer = context
+    let reply = context
         .peers
         .call(
             &target,
@@ -144,7 +144,7 @@ async fn ask_read_index(context: &Context, leader: u64) -> ReadIndex {
             context.timeouts.for_log(2 * CONFIRM_TIMEOUT),
         )
         .await;
-    answer.unwrap_or_else(|error| {
+    reply.unwrap_or_else(|error| {
         tracing::debug!(leader = context.applied.name_of(NodeId(leader)), %error, "read index request to the leader failed");
         ReadIndex::NotLeader
     })

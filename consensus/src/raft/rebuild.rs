@@ -31,7 +31,7 @@ pub(crate) async fn rebuild_store(context: &Context) -> io::Result<()> {
     closed.map_err(io::Error::other)
 }
 
-/// Appends what makes `node` the only voter and member.
+/// Appends the entries that make `node` the only voter and member.
 pub(crate) async fn rebuild(store: &Store, node: NodeId, peer_address: &str, state: &State) -> io::Result<()> {
     let mut log = store.log.clone();
     let last = log.get_log_state().await?.last_log_id;
@@ -53,7 +53,7 @@ pub(crate) async fn rebuild(store: &Store, node: NodeId, peer_address: &str, sta
         payload,
     });
     let entries: Vec<Entry> = entries.collect();
-    // A term that nobody else has voted in, so that these entries are nobody else's.
+    // Use a new term, so that these log IDs cannot collide with another leader's.
     log.save_vote(&Vote::new(term, node.0)).await?;
     log.blocking_append(entries).await.map_err(io::Error::other)
 }

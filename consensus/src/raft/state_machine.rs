@@ -1,7 +1,7 @@
 //! The state machine: [`State`] in memory, rebuilt from the snapshot and the log at every start.
 //!
-//! What is applied is published on a watch. The watch belongs to the node, not to Raft: when the store fails and Raft is
-//! started again, the state that was last published stays, and is followed only by later ones.
+//! The applied state is published on a watch channel that outlives Raft. When Raft restarts after a store failure, the
+//! last state stays published, and only a newer one replaces it.
 
 use std::io;
 use std::sync::Arc;
@@ -22,22 +22,22 @@ use crate::store::{Snapshots, StoredSnapshot};
 
 type Snapshot = openraft::type_config::alias::SnapshotOf<Types, StoredSnapshot>;
 
-/// Object changes after which a snapshot is due, however few bytes they take. A start replays them before any listener opens, which is
-/// much slower than restoring the objects.
+/// Object changes after which a snapshot is due, however few bytes they take. A start replays them before any listener
+/// opens, which is much slower than restoring the objects.
 const REPLAYED_CHANGES: u64 = 512;
 /// Such a snapshot waits for a pause this long, so that a bulk load causes one and not many.
 const PAUSE: Duration = Duration::from_secs(1);
 const LONGEST_WAIT_FOR_PAUSE: Duration = Duration::from_secs(60);
 
-/// How long a snapshot is worked at before others may have the processor. A relay thread that wakes on it may otherwise wait for
-/// the scheduler's next tick, which is milliseconds away; nobody waits for a snapshot.
-const SNAPSHOT_TURN: Duration = Duration::from_micros(400);
+/// How long snapshot building runs before it yields the CPU. A relay thread that wakes on the same core might otherwise
+/// wait milliseconds for the next scheduler tick, and snapshots are not urgent.
+const SNAPSHOT_TIME_SLICE: Duration = Duration::from_micros(400);
 
-/// Entries that are applied before the state is published and those who wait are answered.
+/// Maximum entries applied before the state is published and proposers get their results.
 const APPLY_SLICE: usize = 256;
 
 /// The state machine of one node.
-pub(crate) struct Machine {
+pub(crate) struct StateMachine {
     state: Arc<State>,
     applied: Option<LogId>,
     membership: StoredMembership,
@@ -50,7 +50,7 @@ pub(crate) struct Machine {
     entries: Entries,
 }
 
-/// Says when enough log has been applied to make a snapshot.
+/// Signals when a snapshot is due.
 #[derive(Debug)]
 pub(crate) struct SnapshotPressure {
     limit: u64,
@@ -59,7 +59,7 @@ pub(crate) struct SnapshotPressure {
     changes: watch::Sender<u64>,
 }
 
-/// What a snapshot is made of: the state at one index, shared with the one that goes on.
+/// The state at one index, shared copy-on-write with the live state.
 pub(crate) struct SnapshotBuilder {
     state: Arc<State>,
     meta: SnapshotMeta,
@@ -98,14 +98,14 @@ impl SnapshotPressure {
     }
 }
 
-impl Machine {
+impl StateMachine {
     /// An empty machine; Raft fills it from `snapshots` and the log.
     pub(crate) fn new(
         snapshots: Arc<Snapshots>,
         published: Arc<watch::Sender<Applied>>,
         pressure: Arc<SnapshotPressure>,
-    ) -> Machine {
-        Machine {
+    ) -> StateMachine {
+        StateMachine {
             state: Arc::default(),
             applied: None,
             membership: StoredMembership::default(),
@@ -118,9 +118,9 @@ impl Machine {
         }
     }
 
-    /// Lets this stand between the log and the state.
-    pub(crate) fn reading(self, entries: Entries) -> Machine {
-        Machine { entries, ..self }
+    /// Sets the hook that entries pass through before they are applied.
+    pub(crate) fn with_entry_hook(self, entries: Entries) -> StateMachine {
+        StateMachine { entries, ..self }
     }
 
     fn apply_entry(&mut self, entry: Entry) -> io::Result<Outcome> {
@@ -143,7 +143,7 @@ impl Machine {
         Ok(outcome)
     }
 
-    /// Publishes the state, then answers those who wait for it.
+    /// Publishes the state, then sends the proposers their results.
     fn publish(&mut self, answers: &mut Vec<(ApplyResponder<Types>, Outcome)>) {
         let index = self.applied.map_or(0, |applied| applied.index);
         self.published.send_if_modified(|published| {
@@ -174,7 +174,7 @@ impl Machine {
     }
 }
 
-impl RaftStateMachine<Types> for Machine {
+impl RaftStateMachine<Types> for StateMachine {
     type SnapshotData = StoredSnapshot;
     type SnapshotBuilder = SnapshotBuilder;
 
@@ -252,7 +252,7 @@ impl RaftSnapshotBuilder<Types> for SnapshotBuilder {
             let mut turn = Instant::now();
             for record in state.snapshot_records() {
                 writer.push_record(&record)?;
-                if turn.elapsed() >= SNAPSHOT_TURN {
+                if turn.elapsed() >= SNAPSHOT_TIME_SLICE {
                     std::thread::yield_now();
                     turn = Instant::now();
                 }
@@ -276,11 +276,11 @@ mod tests {
     use crate::store::Store;
 
     #[tokio::test(flavor = "multi_thread")]
-    async fn an_unknown_command_stops_the_machine_and_is_named() {
-        let folder = tempfile::tempdir().expect("a folder");
-        let store = Store::open(folder.path(), true).expect("a new store");
+    async fn unknown_command_stops_state_machine() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let store = Store::open(dir.path(), true).expect("a new store");
         let (published, watched) = watch::channel(Applied::default());
-        let mut machine = Machine::new(
+        let mut machine = StateMachine::new(
             store.snapshots.clone(),
             published.into(),
             SnapshotPressure::new(u64::MAX),
@@ -309,10 +309,6 @@ mod tests {
         );
         let (applied, _) = machine.applied_state().await.expect("known");
         assert_eq!(applied.map(|applied| applied.index), Some(7));
-        assert_eq!(
-            watched.borrow().index,
-            0,
-            "a state that may be halfway is not published"
-        );
+        assert_eq!(watched.borrow().index, 0, "a partly applied batch is not published");
     }
 }

@@ -1,4 +1,4 @@
-//! What a node knows about consensus at this moment.
+//! This node's Raft status, and the stats of all members.
 
 use std::time::Duration;
 
@@ -14,17 +14,17 @@ use crate::transport::Call;
 /// A node's view of the Raft group.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Status {
-    /// Who leads, as far as this node knows.
+    /// The leader known to this node.
     pub leader: Option<NodeId>,
     /// Current Raft term.
     pub term: u64,
-    /// What this node is.
+    /// This node's Raft role.
     pub role: Role,
     /// Log index of the last entry that was applied here.
     pub last_applied: u64,
     /// Log index of the last entry that this node knows committed.
     pub commit: u64,
-    /// Members that vote; one that is about to, or about to leave, is not among them.
+    /// The voters, excluding members that a joint configuration is adding or removing.
     pub voters: Vec<NodeId>,
     /// The other members.
     pub learners: Vec<NodeId>,
@@ -37,27 +37,26 @@ pub struct Status {
 /// Whether the store works.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum StoreHealth {
-    /// It does.
+    /// The store is working.
     Healthy,
-    /// Free space is below the mark: the cluster refuses proposals while this lasts.
+    /// Free space is below the threshold, so the cluster refuses proposals.
     LowSpace {
-        /// Bytes that are free beside the data folder.
+        /// Free bytes on the data directory's file system.
         free_bytes: u64,
-        /// The mark.
+        /// The free-space threshold in bytes.
         mark_bytes: u64,
     },
-    /// It failed: Raft has stopped on this node, the last state goes on being published, and the store is opened
-    /// again with back-off.
+    /// The store has failed and is being reopened with backoff. Raft is stopped, and the last state stays published.
     Failed {
-        /// What failed, with path and reason.
+        /// The error, with its path and cause.
         problem: String,
     },
 }
 
-/// How long members may take to tell their figures.
-const FIGURES_TIMEOUT: Duration = Duration::from_millis(500);
+/// Timeout for fetching a member's stats.
+const STATS_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// What this node knows about the Raft group.
+/// This node's view of the Raft group.
 pub(crate) fn status(context: &Context) -> Status {
     let metrics = context.raft.metrics();
     let (voters, learners) = metrics.as_ref().map(members).unwrap_or_default();
@@ -83,7 +82,7 @@ pub(crate) fn status(context: &Context) -> Status {
     }
 }
 
-/// Every member with its own figures.
+/// Every member, with the stats fetched from it.
 pub(crate) async fn nodes(context: &Context) -> Vec<NodeView> {
     let status = status(context);
     let state = context.applied.current().state;
@@ -99,15 +98,15 @@ pub(crate) async fn nodes(context: &Context) -> Vec<NodeView> {
                 id,
                 record,
                 role,
-                figures: figures_of(context, id).await,
+                figures: stats_of(context, id).await,
             }
         }
     });
     join_all(views).await
 }
 
-/// This node's own figures.
-pub(crate) fn own_figures(context: &Context) -> NodeFigures {
+/// This node's own stats.
+pub(crate) fn local_stats(context: &Context) -> NodeFigures {
     NodeFigures {
         term: context.raft.metrics().map_or(0, |metrics| metrics.current_term),
         applied_index: context.applied.current().index,
@@ -115,13 +114,13 @@ pub(crate) fn own_figures(context: &Context) -> NodeFigures {
     }
 }
 
-async fn figures_of(context: &Context, id: NodeId) -> Option<NodeFigures> {
+async fn stats_of(context: &Context, id: NodeId) -> Option<NodeFigures> {
     if id == context.node_id() {
-        return Some(own_figures(context));
+        return Some(local_stats(context));
     }
     let target = context.members.target(id.0)?;
-    let timeout = context.timeouts.for_call(id, FIGURES_TIMEOUT);
-    context.peers.call(&target, Call::Figures, &(), timeout).await.ok()
+    let timeout = context.timeouts.for_call(id, STATS_TIMEOUT);
+    context.peers.call(&target, Call::Stats, &(), timeout).await.ok()
 }
 
 fn store_health(context: &Context) -> StoreHealth {
@@ -138,7 +137,7 @@ fn store_health(context: &Context) -> StoreHealth {
     StoreHealth::Healthy
 }
 
-/// Those that vote before and after any change that is under way, and the others.
+/// Splits the members into voters of every current configuration, and the rest.
 fn members(metrics: &RaftMetrics) -> (Vec<NodeId>, Vec<NodeId>) {
     let membership = metrics.membership_config.membership();
     let configs = membership.get_joint_config();

@@ -6,9 +6,9 @@
 //!     │                          │
 //!     ├────────── stopping ──────┴──► closed
 //!     ├── suspended for an upgrade ──► closed ── resumed ──► running
-//!     └── the quorum is lost for good ──► rebuilt for this node alone ──► running
+//!     └── the quorum is lost permanently ──► rebuilt for this node alone ──► running
 //! ```
-//! While Raft is down the node's last state goes on being published and its transport answers pings.
+//! While Raft is down the node's last state stays published and its transport answers pings.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,7 +20,7 @@ use crate::config::error::StartError;
 use crate::raft::context::{Context, blocking};
 use crate::raft::instance::{Raft, Running};
 use crate::raft::rebuild;
-use crate::raft::state_machine::{Machine, SnapshotPressure};
+use crate::raft::state_machine::{SnapshotPressure, StateMachine};
 use crate::runtime::metrics;
 use crate::runtime::raft_types::RaftServerMetrics;
 use crate::store::Store;
@@ -31,7 +31,7 @@ const BACKOFF: [Duration; 2] = [Duration::from_millis(500), Duration::from_secs(
 
 /// A request to close the store for another process.
 pub(crate) struct Suspension {
-    /// Told when the store is closed.
+    /// Signalled when the store is closed.
     pub(crate) closed: oneshot::Sender<()>,
     /// The store is reopened when the sender is dropped.
     pub(crate) resumed: oneshot::Receiver<()>,
@@ -57,12 +57,12 @@ impl Supervisor {
         let raft_config = config.tuning.raft().map_err(|problem| StartError::Tuning { problem })?;
         let data_dir = config.data_dir.clone();
         let store = blocking(move || Store::open(&data_dir, fresh)).await??;
-        let machine = Machine::new(
+        let machine = StateMachine::new(
             store.snapshots.clone(),
             self.context.applied.sender(),
             self.pressure.clone(),
         )
-        .reading(config.entries.clone());
+        .with_entry_hook(config.entries.clone());
         let network = Network {
             peers: self.context.peers.clone(),
             members: self.context.members.clone(),
@@ -136,7 +136,7 @@ impl Supervisor {
         }
     }
 
-    /// Keeps the store closed until the suspension ends; `None` when the node is to stop.
+    /// Keeps the store closed until the suspension ends; `None` on shutdown.
     async fn suspend(&self, store: Store, suspension: Suspension) -> Option<Store> {
         let Suspension { closed, resumed } = suspension;
         if closed.is_closed() {
@@ -157,7 +157,7 @@ impl Supervisor {
             Ok(store) => return Some(store),
             Err(error) => {
                 tracing::error!(%error, "failed to reopen the store after an upgrade; retrying");
-                self.context.raft.still_down(error.to_string());
+                self.context.raft.set_problem(error.to_string());
             }
         }
         self.reopen().await
@@ -173,24 +173,24 @@ impl Supervisor {
             tracing::error!(%error, "failed to rebuild the store; reopening it as it is");
         }
         let opened = self.reopen().await;
-        // Who has asked may have gone away: what was done is in the log all the same.
+        // The requester may have disconnected; the recovery stands regardless.
         request.send(rebuilt).ok();
         opened
     }
 
-    /// Waits until Raft has failed, and says why; `None` when the node is to stop.
+    /// Waits until Raft has failed, and says why; `None` on shutdown.
     async fn failure(&self) -> Option<String> {
         let mut stopping = self.context.shutdown.subscribe();
         let Some(running) = self.context.raft.running() else {
             return Some("Raft is not running".to_owned());
         };
-        // All metrics change with every tick of Raft; these seldom do, and end with it.
+        // Unlike the full metrics, server metrics do not change on every tick. The channel closes when Raft stops.
         let mut watched = running.raft.server_metrics();
         loop {
             let (is_alone, group) = {
                 let metrics = watched.borrow_watched();
                 let group = metrics.membership_config.nodes().map(|(node, _)| *node).collect();
-                (leads_nobody(&metrics), group)
+                (is_sole_member(&metrics), group)
             };
             running.raft.runtime_config().tick(!is_alone);
             self.context.trust.follow_group(group);
@@ -204,7 +204,7 @@ impl Supervisor {
         }
     }
 
-    /// Opens the store again, however long it takes; `None` when the node is to stop.
+    /// Opens the store again, however long it takes; `None` on shutdown.
     async fn reopen(&self) -> Option<Store> {
         let mut length = BACKOFF[0];
         loop {
@@ -223,25 +223,24 @@ impl Supervisor {
                 }
                 Err(error) => {
                     tracing::error!(%error, "failed to reopen the store; retrying");
-                    self.context.raft.still_down(error.to_string());
+                    self.context.raft.set_problem(error.to_string());
                 }
             }
         }
     }
 }
 
-/// Why Raft does not go on as it was.
+/// Why Raft must be stopped.
 enum Ended {
-    /// The store has failed; without a problem the node is to stop.
+    /// The store has failed, or with `None`, the node is shutting down.
     Failed(Option<String>),
-    /// The others are lost for good.
+    /// A forced recovery was requested.
     Rebuild(RebuildRequest),
     /// Another process needs the store.
     Suspend(Suspension),
 }
 
-/// Whether a node leads and is the only member: there is no one to send heartbeats to, and no one who could stand for election, so
-/// Raft's clock can rest.
-fn leads_nobody(metrics: &RaftServerMetrics) -> bool {
+/// Whether the node is the leader and the only member. It then needs no heartbeats or elections, so ticks can stop.
+fn is_sole_member(metrics: &RaftServerMetrics) -> bool {
     metrics.state.is_leader() && metrics.membership_config.nodes().count() == 1
 }

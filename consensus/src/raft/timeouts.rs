@@ -1,7 +1,8 @@
 //! Adapts Raft's timeouts to the measured latency of disks and links, and warns when they are close.
 //!
-//! Two tasks run on every node, own nothing and end when it stops: [`adapt`] and [`send_heartbeats`]. Each node decides for itself, from
-//! its own disk and from pings of its peers, which report theirs. The nodes need not agree, because heartbeats keep their interval.
+//! Two tasks run on every node, own nothing and end when it stops: [`adapt`] and [`send_heartbeats`]. Each node decides
+//! for itself, from its own disk and from pings of its peers, which report theirs. The nodes need not agree, because
+//! heartbeats keep their interval.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -35,9 +36,9 @@ const REMINDER_INTERVAL: Duration = Duration::from_secs(600);
 const EXTRA_ROUNDS: u32 = 4;
 
 /// The most that is added to a timeout.
-const MOST_EXTRA: Duration = Duration::from_secs(15);
+const MAX_EXTRA: Duration = Duration::from_secs(15);
 
-/// What a node has measured.
+/// Measured peer latencies, and the timeouts derived from them.
 #[derive(Debug, Default)]
 pub(crate) struct Timeouts {
     /// The members that answered their last ping.
@@ -60,7 +61,7 @@ impl Timeouts {
         base + *self.extra.borrow()
     }
 
-    /// What [`Timeouts::for_log`] adds.
+    /// Watches the extra time that [`Timeouts::for_log`] adds.
     pub(crate) fn extra(&self) -> watch::Receiver<Duration> {
         self.extra.subscribe()
     }
@@ -85,7 +86,8 @@ impl Timeouts {
         let mut peers = self.peers();
         let before = peers.remove(&node);
         if let Some(pong) = pong {
-            // The first ping may have waited for a connection. Counting it as zero also keeps one slow sample from deciding alone.
+            // The first ping may have waited for a connection. Counting it as zero also keeps one slow sample from
+            // deciding alone.
             let took = before.as_ref().map_or(Duration::ZERO, |_| took);
             let mut round_trips = before.map(|peer| peer.round_trips).unwrap_or_default();
             round_trips.push(took);
@@ -145,7 +147,7 @@ pub(crate) async fn adapt(context: Arc<Context>) {
             request = ScaleRequest::new(scale);
         }
         let extra = if scale > 1 {
-            (EXTRA_ROUNDS * latency.round()).min(MOST_EXTRA)
+            (EXTRA_ROUNDS * latency.round()).min(MAX_EXTRA)
         } else {
             Duration::ZERO
         };
@@ -239,6 +241,6 @@ impl Warnings {
     }
 }
 
-/// What to do when latency exceeds the timeouts.
+/// The advice given when latency exceeds the timeouts.
 pub(crate) const REMEDY: &str =
     "use faster disks or links, or raise raft.max_timeout_scale, or raft.election_timeout and raft.heartbeat_interval";

@@ -5,9 +5,8 @@ use std::time::{Instant, SystemTime, UNIX_EPOCH};
 
 use guideway_model::meta::UnixMillis;
 
-/// The time of the cluster, as a leader stamps it on proposals: that of its own clock, unless the state is ahead of it, since another
-/// led whose clock was. Then time goes on at half its pace until this clock has caught up, so that what ends by time ends late, and not
-/// never.
+/// The clock that timestamps proposals. It follows the wall clock, unless an earlier leader's clock put the state
+/// ahead. Then it runs at half speed until the wall clock catches up, so that deadlines still expire, only later.
 #[derive(Debug, Default)]
 pub(crate) struct ClusterClock {
     /// The state's time when it was found ahead, and when that was.
@@ -15,19 +14,19 @@ pub(crate) struct ClusterClock {
 }
 
 impl ClusterClock {
-    /// The time, given that of the state, of the wall clock, and a moment.
+    /// The cluster time, given the state's time, the wall clock and the monotonic clock.
     pub(crate) fn read(&self, state: UnixMillis, wall: UnixMillis, now: Instant) -> UnixMillis {
         let mut ahead = self.ahead.lock().unwrap_or_else(PoisonError::into_inner);
         if wall >= state {
             *ahead = None;
             return wall;
         }
-        let told = ahead.map(|(from, since)| {
+        let slewed = ahead.map(|(from, since)| {
             let passed = now.saturating_duration_since(since).as_millis() / 2;
             UnixMillis(from.0.saturating_add(u64::try_from(passed).unwrap_or(u64::MAX)))
         });
-        match told.filter(|told| *told >= state) {
-            Some(told) => told,
+        match slewed.filter(|slewed| *slewed >= state) {
+            Some(slewed) => slewed,
             None => {
                 *ahead = Some((state, now));
                 state
@@ -49,7 +48,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn time_goes_on_though_a_leader_before_was_hours_ahead() {
+    fn time_advances_after_leader_with_fast_clock() {
         let clock = ClusterClock::default();
         let (hour, start) = (3_600_000, Instant::now());
         let at = |millis: u64, state: u64| {
@@ -59,7 +58,7 @@ mod tests {
         assert_eq!(at(0, 0), 0);
         assert_eq!(at(0, 2 * hour), 2 * hour);
         assert_eq!(at(hour, 2 * hour), 2 * hour + hour / 2);
-        // Somebody has proposed something: the state is there, too.
+        // A proposal has advanced the state's time too.
         assert_eq!(at(2 * hour, 3 * hour), 3 * hour);
         assert_eq!(at(4 * hour, 3 * hour + 1), 4 * hour, "this clock has caught up");
         assert_eq!(at(4 * hour + 5, 4 * hour), 4 * hour + 5);

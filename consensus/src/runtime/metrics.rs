@@ -27,13 +27,13 @@ const SNAPSHOT_BYTES: &str = "guideway_consensus_snapshot_bytes";
 const SNAPSHOTS_RECEIVED: &str = "guideway_consensus_snapshots_received_total";
 const PEER_ERRORS: &str = "guideway_consensus_peer_rpc_errors_total";
 const PEER_CONNECTIONS: &str = "guideway_consensus_peer_connections_total";
-const QUESTIONS: &str = "guideway_consensus_questions_waiting";
+const QUEUED_REQUESTS: &str = "guideway_consensus_questions_waiting";
 const HANDSHAKES: &str = "guideway_consensus_handshakes_total";
 const CERTIFICATE_EXPIRES: &str = "guideway_consensus_certificate_expires_seconds";
 const TRUSTED_AUTHORITIES: &str = "guideway_consensus_trusted_authorities";
 const CERTIFICATES: &str = "guideway_consensus_certificates_total";
 
-/// Says what each metric means; called once, when a node starts.
+/// Registers the metric descriptions. Called once at startup.
 pub fn describe() {
     describe_gauge!(TERM, "Raft term of this node");
     describe_gauge!(IS_LEADER, "1 if this node is the leader, otherwise 0");
@@ -95,7 +95,7 @@ fn describe_peers() {
     describe_counter!(PEER_ERRORS, Unit::Count, "Failed peer RPCs, by call and kind of error");
     describe_counter!(PEER_CONNECTIONS, Unit::Count, "Outgoing peer connections, by outcome");
     describe_gauge!(
-        QUESTIONS,
+        QUEUED_REQUESTS,
         Unit::Count,
         "Requests from peers, such as session listings, queued behind the concurrency limit"
     );
@@ -139,7 +139,7 @@ pub(crate) fn timeouts(scale: u32, usage: f64, round_trip: Duration) {
     gauge!(ROUND_TRIP_SECONDS).set(round_trip.as_secs_f64());
 }
 
-/// What Raft is at this moment.
+/// Updates the Raft gauges.
 pub(crate) fn raft(term: u64, leads: bool, applied: u64, commit: u64) {
     gauge!(TERM).set(as_gauge(term));
     gauge!(IS_LEADER).set(f64::from(u8::from(leads)));
@@ -153,29 +153,26 @@ pub(crate) fn levels(cluster: u32, supported: u32) {
     gauge!(SUPPORTED_LEVEL).set(f64::from(supported));
 }
 
-/// Another node leads now.
 pub(crate) fn leader_changed() {
     counter!(LEADER_CHANGES).increment(1);
 }
 
-/// What the store is at this moment.
+/// Updates the store gauges.
 pub(crate) fn store(healthy: bool, log_bytes: u64, free_bytes: u64) {
     gauge!(STORE_HEALTHY).set(f64::from(u8::from(healthy)));
     gauge!(LOG_BYTES).set(as_gauge(log_bytes));
     gauge!(FREE_BYTES).set(as_gauge(free_bytes));
 }
 
-/// The store failed.
 pub(crate) fn store_failed() {
     counter!(STORE_FAILURES).increment(1);
 }
 
-/// The log was synced.
 pub(crate) fn fsync(took: Duration) {
     histogram!(FSYNC_SECONDS).record(took.as_secs_f64());
 }
 
-/// This node, as leader, had a proposal applied.
+/// Records the commit latency on the leader.
 pub(crate) fn committed(took: Duration) {
     histogram!(COMMIT_SECONDS).record(took.as_secs_f64());
 }
@@ -190,13 +187,11 @@ pub(crate) fn read(outcome: &'static str) {
     counter!(READS, "outcome" => outcome).increment(1);
 }
 
-/// A snapshot was made here.
 pub(crate) fn snapshot_built(took: Duration, bytes: u64) {
     histogram!(SNAPSHOT_SECONDS).record(took.as_secs_f64());
     gauge!(SNAPSHOT_BYTES).set(as_gauge(bytes));
 }
 
-/// A snapshot was received from a leader.
 pub(crate) fn snapshot_received(bytes: u64) {
     counter!(SNAPSHOTS_RECEIVED).increment(1);
     gauge!(SNAPSHOT_BYTES).set(as_gauge(bytes));
@@ -212,25 +207,24 @@ pub(crate) fn peer_connection(outcome: &'static str) {
     counter!(PEER_CONNECTIONS, "outcome" => outcome).increment(1);
 }
 
-/// Counts a question that waits for its turn, until it is dropped: whoever asked may lose patience.
-pub(crate) struct QuestionWait(::metrics::Gauge);
+/// Counts a queued request until dropped, so that a cancelled request is subtracted too.
+pub(crate) struct QueuedRequest(::metrics::Gauge);
 
-impl QuestionWait {
-    /// One more.
-    pub(crate) fn start() -> QuestionWait {
-        let waiting = gauge!(QUESTIONS);
+impl QueuedRequest {
+    pub(crate) fn start() -> QueuedRequest {
+        let waiting = gauge!(QUEUED_REQUESTS);
         waiting.increment(1);
-        QuestionWait(waiting)
+        QueuedRequest(waiting)
     }
 }
 
-impl Drop for QuestionWait {
+impl Drop for QueuedRequest {
     fn drop(&mut self) {
         self.0.decrement(1);
     }
 }
 
-/// A caller was `accepted`, or why it was not, or not any longer.
+/// Counts an incoming connection: `accepted`, or why it was rejected or closed.
 pub(crate) fn handshake(outcome: &'static str) {
     counter!(HANDSHAKES, "outcome" => outcome).increment(1);
 }
@@ -239,7 +233,7 @@ pub(crate) fn trusted_authorities(has_standby: bool) {
     gauge!(TRUSTED_AUTHORITIES).set(f64::from(1 + u8::from(has_standby)));
 }
 
-/// This node's certificate ends at this second since 1970.
+/// Sets the node certificate's expiry, in Unix seconds.
 pub(crate) fn certificate(expires: u64) {
     gauge!(CERTIFICATE_EXPIRES).set(as_gauge(expires));
 }

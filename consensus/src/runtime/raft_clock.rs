@@ -1,10 +1,11 @@
-//! The monotonic clock that openraft runs on. It can be slowed down, which stretches every Raft timeout by the same factor.
+//! The monotonic clock that openraft runs on. It can be slowed down, which stretches every Raft timeout by the same
+//! factor.
 //!
-//! openraft fixes its timeouts when it starts, and derives its RPC timeouts and the leader lease from them. Slowing its clock changes
-//! them all without a restart. Safety does not depend on this clock: reads use ReadIndex, not the lease.
+//! openraft fixes its timeouts when it starts, and derives its RPC timeouts and the leader lease from them. Slowing its
+//! clock changes them all without a restart. Safety does not depend on this clock: reads use ReadIndex, not the lease.
 //!
-//! openraft reads the time through a static function, so the clock belongs to the process. If a process runs several nodes, as tests do,
-//! the largest factor applies.
+//! openraft reads the time through a static function, so the clock belongs to the process. If a process runs several
+//! nodes, as tests do, the largest factor applies.
 
 use std::collections::BTreeMap;
 use std::future::Future;
@@ -206,7 +207,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_clock_is_continuous_and_follows_the_largest_factor() {
+    fn clock_is_continuous_and_uses_largest_factor() {
         let (mut clock, start) = (Clock::new(), Instant::now());
         let at = |seconds| start + Duration::from_secs(seconds);
         assert_eq!(clock.read(at(10)), at(10));

@@ -29,10 +29,10 @@ pub(crate) type SnapshotMeta = openraft::type_config::alias::SnapshotMetaOf<Type
 pub(crate) type RaftMetrics = openraft::RaftMetrics<Types>;
 pub(crate) type RaftServerMetrics = openraft::metrics::RaftServerMetrics<Types>;
 
-/// One proposal as the model encodes it: it is encoded once, by the leader, and travels and is stored as these bytes.
+/// An encoded proposal. The leader encodes it once, and the same bytes are replicated and stored.
 ///
-/// It is decoded only when it is applied, so a node stores and passes on commands that it does not know; applying one
-/// stops Raft on that node, which is the only safe answer.
+/// It is decoded only when applied, so a node can store and replicate commands that it does not know. Applying one
+/// stops Raft on that node, which is the only safe option.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(from = "Vec<u8>", into = "Vec<u8>")]
 pub(crate) struct Payload(pub(crate) Bytes);

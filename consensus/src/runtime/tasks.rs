@@ -1,19 +1,18 @@
-//! The tasks of a node, of which none may panic without being missed.
+//! Spawns tasks and reports their panics.
 
 use std::future::Future;
 
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
-/// Starts tasks and names the first that panics.
+/// A set of named tasks.
 pub(crate) struct Tasks {
-    /// What was started.
     pub(crate) running: JoinSet<()>,
     panicked: watch::Sender<Option<&'static str>>,
 }
 
 impl Tasks {
-    /// None yet; the name of one that panics goes to `panicked`.
+    /// The name of a task that panics is sent to `panicked`.
     pub(crate) fn new(panicked: watch::Sender<Option<&'static str>>) -> Tasks {
         Tasks {
             running: JoinSet::new(),
@@ -21,26 +20,25 @@ impl Tasks {
         }
     }
 
-    /// Starts one.
     pub(crate) fn spawn(&mut self, name: &'static str, task: impl Future<Output = ()> + Send + 'static) {
-        let alarm = Alarm {
+        let guard = PanicGuard {
             name,
             panicked: self.panicked.clone(),
         };
         self.running.spawn(async move {
-            let _alarm = alarm;
+            let _guard = guard;
             task.await;
         });
     }
 }
 
-/// Goes off when it is dropped by a panic.
-struct Alarm {
+/// Reports the task if it is dropped during a panic.
+struct PanicGuard {
     name: &'static str,
     panicked: watch::Sender<Option<&'static str>>,
 }
 
-impl Drop for Alarm {
+impl Drop for PanicGuard {
     fn drop(&mut self) {
         if std::thread::panicking() {
             tracing::error!(task = self.name, "a consensus task panicked");
@@ -54,7 +52,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_panic_is_told_and_an_end_is_not() {
+    async fn task_panic_is_reported() {
         let panicked = watch::Sender::new(None);
         let mut tasks = Tasks::new(panicked.clone());
         tasks.spawn("ends", async {});

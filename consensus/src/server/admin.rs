@@ -1,8 +1,7 @@
 //! Audited administrative requests from local commands and joining nodes.
 //!
-//! What a command on this node's machine, or a node that joins, may have the node do. Each is written down by whoever
-//! [`crate::Config::ledger`] leads to: a place for its line is taken first, so that nothing is done that could not be
-//! written down.
+//! Each request is recorded in [`crate::Config::ledger`]. Capacity for the record is reserved first, so no operation
+//! runs unaudited.
 
 use std::future::Future;
 use std::net::IpAddr;
@@ -21,12 +20,12 @@ use crate::membership::finalize;
 use crate::membership::key_rotation::ClusterKeyRotator;
 use crate::membership::renewal::NodeKeyRotator;
 use crate::raft::context::Context;
-use crate::raft::messages::Beside;
-use crate::raft::propose::{Handed, ProposeError, Proposer};
+use crate::raft::messages::AdminResult;
+use crate::raft::propose::{ProposeError, ProposeResponse, Proposer};
 use crate::transport::authentication::{Caller, RemotePeer};
-use crate::transport::{Answer, Call};
+use crate::transport::{Call, Reply};
 
-/// What was done, and at which index of the log if at one.
+/// An operation's result, with its log index if it has one.
 type Done<T> = Result<(T, Option<u64>), String>;
 
 /// Runs and audits administrative requests.
@@ -55,79 +54,80 @@ impl Admin {
         }
     }
 
-    /// Answers what only a command on the node's own machine may ask.
-    pub(crate) async fn answer_beside(&self, visitor: &RemotePeer, call: Call, body: Bytes) -> Answer {
-        if !matches!(&visitor.caller, Caller::Member(member) if member.number == self.context.id()) {
-            return Answer::forbidden("this request is accepted only from a command on the node's own machine");
+    /// Handles a request that only a command on the node's own machine may send.
+    pub(crate) async fn handle(&self, remote: &RemotePeer, call: Call, body: Bytes) -> Reply {
+        if !matches!(&remote.caller, Caller::Member(member) if member.number == self.context.id()) {
+            return Reply::forbidden("this request is accepted only from a command on the node's own machine");
         }
-        let who = (self.context.config.facts.name.clone(), visitor.from);
+        let caller = (self.context.config.facts.name.clone(), remote.from);
         match call {
-            Call::Submit => self.invite_for(who, &body).await,
+            Call::Submit => self.register_join_token(caller, &body).await,
             Call::Rotate => {
-                let work = async { whole(self.node_key.rotate().await.map(|key| (key, None))) };
-                Answer::json(&self.errand(who, Act::RotateKey, work).await)
+                let work = async { stringify_error(self.node_key.rotate().await.map(|key| (key, None))) };
+                Reply::json(&self.audited(caller, Act::RotateKey, work).await)
             }
             Call::Remove => match serde_json::from_slice::<NodeId>(&body) {
                 Ok(node) => {
                     let work = async {
-                        whole(
+                        stringify_error(
                             membership::remove_node(&self.context, &self.proposer, node)
                                 .await
                                 .map(|index| ((), Some(index))),
                         )
                     };
-                    Answer::json(&self.errand(who, Act::Remove { node }, work).await)
+                    Reply::json(&self.audited(caller, Act::Remove { node }, work).await)
                 }
-                Err(error) => Answer::bad_request(error.to_string()),
+                Err(error) => Reply::bad_request(error.to_string()),
             },
             Call::Recover => {
-                let work = async { whole(self.recovery.recover().await.map(|loss| (loss, None))) };
-                Answer::json(&self.errand(who, Act::Recover, work).await)
+                let work = async { stringify_error(self.recovery.recover().await.map(|loss| (loss, None))) };
+                Reply::json(&self.audited(caller, Act::Recover, work).await)
             }
             Call::Finalize => match serde_json::from_slice::<bool>(&body) {
-                Ok(true) => Answer::json(
-                    &whole(finalize::finalize(&self.context, &self.proposer, true).await)
+                Ok(true) => Reply::json(
+                    &stringify_error(finalize::finalize(&self.context, &self.proposer, true).await)
                         .map(|(finalized, _)| finalized),
                 ),
                 Ok(false) => {
-                    let work = async { whole(finalize::finalize(&self.context, &self.proposer, false).await) };
-                    Answer::json(&self.errand(who, Act::Finalize, work).await)
+                    let work =
+                        async { stringify_error(finalize::finalize(&self.context, &self.proposer, false).await) };
+                    Reply::json(&self.audited(caller, Act::Finalize, work).await)
                 }
-                Err(error) => Answer::bad_request(error.to_string()),
+                Err(error) => Reply::bad_request(error.to_string()),
             },
             Call::RotateKeys => match serde_json::from_slice(&body) {
                 Ok(extent) => {
                     let work = async {
-                        whole(
+                        stringify_error(
                             self.cluster_keys
                                 .rotate_keys(extent)
                                 .await
                                 .map(|rotated| (rotated, None)),
                         )
                     };
-                    Answer::json(&self.errand(who, Act::RotateClusterKeys, work).await)
+                    Reply::json(&self.audited(caller, Act::RotateClusterKeys, work).await)
                 }
-                Err(error) => Answer::bad_request(error.to_string()),
+                Err(error) => Reply::bad_request(error.to_string()),
             },
             Call::Loss => {
-                let loss: Beside<_> = self.recovery.loss().await.map_err(|error| error.to_string());
-                Answer::json(&loss)
+                let loss: AdminResult<_> = self.recovery.loss().await.map_err(|error| error.to_string());
+                Reply::json(&loss)
             }
-            other => Answer::bad_request(format!("{} is not an admin request", other.name())),
+            other => Reply::bad_request(format!("{} is not an admin request", other.name())),
         }
     }
 
-    /// Carries an errand out and has it written down, also if whoever asked goes away meanwhile.
-    pub(crate) async fn errand<T>(
+    /// Runs an operation and audits it, even if the caller disconnects.
+    pub(crate) async fn audited<T>(
         &self,
         (by, from): (String, IpAddr),
         act: Act,
         work: impl Future<Output = Done<T>>,
-    ) -> Beside<T> {
+    ) -> AdminResult<T> {
         let write = (self.context.config.ledger)().await?;
-        let mut line = Line {
+        let mut guard = AuditGuard {
             write: Some(write),
-            errand: Errand {
+            record: Errand {
                 act,
                 by,
                 from,
@@ -138,23 +138,23 @@ impl Admin {
             },
         };
         let done = work.await.map_err(|problem| self.context.applied.named(&problem));
-        line.errand.index = done.as_ref().ok().and_then(|(_, index)| *index);
-        line.errand.outcome = done.as_ref().map(|_| ()).map_err(Clone::clone);
-        done.map(|(answer, _)| answer)
+        guard.record.index = done.as_ref().ok().and_then(|(_, index)| *index);
+        guard.record.outcome = done.as_ref().map(|_| ()).map_err(Clone::clone);
+        done.map(|(reply, _)| reply)
     }
 
-    /// Has a token to join with, which was made beside this node, told to the cluster.
-    async fn invite_for(&self, who: (String, IpAddr), bytes: &[u8]) -> Answer {
+    /// Registers a join token that a local command has generated.
+    async fn register_join_token(&self, caller: (String, IpAddr), bytes: &[u8]) -> Reply {
         let command = match wire::decode_proposal(bytes) {
             Ok(proposal) => proposal.command,
-            Err(error) => return Answer::bad_request(error.to_string()),
+            Err(error) => return Reply::bad_request(error.to_string()),
         };
         let Command::CreateJoinToken { id, .. } = &command else {
-            return Answer::bad_request("this request can only create join tokens");
+            return Reply::bad_request("this request can only create join tokens");
         };
         let act = Act::Invite { token: id.clone() };
-        let mut handed = None;
-        let told = async {
+        let mut response = None;
+        let work = async {
             let committed = self.proposer.propose(&command).await;
             let done = match &committed {
                 Ok(committed) => match &committed.outcome {
@@ -163,43 +163,46 @@ impl Admin {
                 },
                 Err(error) => Err(error.to_string()),
             };
-            handed = Some(match committed {
+            response = Some(match committed {
                 Ok(committed) => {
-                    // Who asks next asks this node: a joining one with the token that this made.
-                    self.context.applied_here(committed.index).await;
-                    Handed::Committed(committed)
+                    // The joining node will present the token to this node, which must have applied it by then.
+                    self.context.wait_applied(committed.index).await;
+                    ProposeResponse::Committed(committed)
                 }
-                Err(error) => Handed::Failed(error),
+                Err(error) => ProposeResponse::Failed(error),
             });
             done
         };
-        let written = self.errand(who, act, told).await;
-        match (handed, written) {
+        let written = self.audited(caller, act, work).await;
+        match (response, written) {
             // Only this node knows the name of the node that these errors are about.
-            (Some(Handed::Failed(ProposeError::DiskFull { .. } | ProposeError::Unconfirmed { .. })), Err(problem)) => {
+            (
+                Some(ProposeResponse::Failed(ProposeError::DiskFull { .. } | ProposeError::Unconfirmed { .. })),
+                Err(problem),
+            ) => {
                 let status = StatusCode::CONFLICT;
-                Answer::NotDone { status, problem }
+                Reply::NotDone { status, problem }
             }
-            (Some(handed), _) => Answer::json(&handed),
-            (None, written) => Answer::unavailable(written.err().unwrap_or_default()),
+            (Some(response), _) => Reply::json(&response),
+            (None, written) => Reply::unavailable(written.err().unwrap_or_default()),
         }
     }
 }
 
-/// The line of an errand, which is written when it is dropped.
-struct Line {
+/// An audit record that is written on drop.
+struct AuditGuard {
     write: Option<WriteErrand>,
-    errand: Errand,
+    record: Errand,
 }
 
-impl Drop for Line {
+impl Drop for AuditGuard {
     fn drop(&mut self) {
         if let Some(write) = self.write.take() {
-            write(self.errand.clone());
+            write(self.record.clone());
         }
     }
 }
 
-fn whole<T, E: std::fmt::Display>(done: Result<(T, Option<u64>), E>) -> Done<T> {
+fn stringify_error<T, E: std::fmt::Display>(done: Result<(T, Option<u64>), E>) -> Done<T> {
     done.map_err(|error| error.to_string())
 }

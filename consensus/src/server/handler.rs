@@ -28,7 +28,7 @@ use crate::server::admin::Admin;
 use crate::server::rpc::ApplicationRpc;
 use crate::transport::authentication::{Caller, MemberList, RemotePeer};
 use crate::transport::snapshot::{Frames, Preamble};
-use crate::transport::{Answer, Call, Levels, Service, append};
+use crate::transport::{Call, Levels, Reply, Service, append};
 
 /// Routes each peer request to the component that serves it.
 pub(crate) struct Handler {
@@ -63,8 +63,8 @@ impl Handler {
         self.resigned.store(true, Ordering::Relaxed);
     }
 
-    fn raft_is_down(&self) -> Answer {
-        Answer::unavailable(
+    fn raft_is_down(&self) -> Reply {
+        Reply::unavailable(
             self.context
                 .raft
                 .problem()
@@ -72,46 +72,46 @@ impl Handler {
         )
     }
 
-    async fn append(&self, request: AppendEntriesRequest<Types>) -> Answer {
+    async fn append(&self, request: AppendEntriesRequest<Types>) -> Reply {
         let Some(running) = self.context.raft.running() else {
             return self.raft_is_down();
         };
-        // A heartbeat has none, and is answered all the same.
+        // Heartbeats carry no entries, and are accepted on a full disk.
         if !request.entries.is_empty()
-            && let Err(full) = self.context.space.guard_log(self.context.id())
+            && let Err(full) = self.context.space.check_append(self.context.id())
         {
-            return Answer::unavailable(self.context.applied.named(&full));
+            return Reply::unavailable(self.context.applied.named(&full));
         }
-        raft_answer(running.raft.append_entries(request).await)
+        raft_reply(running.raft.append_entries(request).await)
     }
 
-    async fn give_place(&self, visitor: &RemotePeer, question: JoinRequest) -> JoinResponse {
-        let Caller::Joiner(joiner) = &visitor.caller else {
+    async fn handle_join(&self, remote: &RemotePeer, request: JoinRequest) -> JoinResponse {
+        let Caller::Joiner(joiner) = &remote.caller else {
             return JoinResponse::Undecided("the caller is already a member".to_owned());
         };
         let act = Act::Join {
             token: joiner.token.clone(),
         };
-        let name = question.facts.name.clone();
-        let mut place = None;
+        let name = request.facts.name.clone();
+        let mut response = None;
         let work = async {
-            let (given, index) = self.admit(joiner, question).await;
-            let done = match &given {
+            let (admission, index) = self.admit(joiner, request).await;
+            let done = match &admission {
                 JoinResponse::Given { .. } => Ok(((), index)),
                 JoinResponse::Refused(refusal) => Err(refusal.to_string()),
                 JoinResponse::Undecided(problem) => Err(problem.clone()),
             };
-            place = Some(given);
+            response = Some(admission);
             done
         };
-        let written = self.admin.errand((name, visitor.from), act, work).await;
-        place.unwrap_or_else(|| JoinResponse::Undecided(written.err().unwrap_or_default()))
+        let written = self.admin.audited((name, remote.from), act, work).await;
+        response.unwrap_or_else(|| JoinResponse::Undecided(written.err().unwrap_or_default()))
     }
 
-    async fn admit(&self, joiner: &Joiner, question: JoinRequest) -> (JoinResponse, Option<u64>) {
-        let name = question.facts.name.clone();
+    async fn admit(&self, joiner: &Joiner, request: JoinRequest) -> (JoinResponse, Option<u64>) {
+        let name = request.facts.name.clone();
         let command = Command::Admit {
-            node: question.facts,
+            node: request.facts,
             key: Digest(joiner.key.0),
             token: joiner.token.clone(),
             secret: Digest(joiner.secret.0),
@@ -127,7 +127,7 @@ impl Handler {
             },
             Err(error) => return (JoinResponse::Undecided(self.context.applied.named(&error)), None),
         };
-        let subject = question.names.subject(&Identity::new(
+        let subject = request.names.subject(&Identity::new(
             node,
             self.context.identity.cluster.clone(),
             name.clone(),
@@ -135,7 +135,7 @@ impl Handler {
         let validity = Validity::starting(UnixTime::now(), self.context.credentials.life());
         let keyring = self.context.credentials.keyring();
         let authority = keyring.active();
-        let place = match authority.issue_node(&subject, &joiner.public_key, validity) {
+        let response = match authority.issue_node(&subject, &joiner.public_key, validity) {
             Ok(certificate) => {
                 tracing::info!(node = name, id = %node, token = joiner.token, "node joined the cluster");
                 JoinResponse::Given {
@@ -151,14 +151,14 @@ impl Handler {
             }
             Err(error) => JoinResponse::Undecided(error.to_string()),
         };
-        (place, index)
+        (response, index)
     }
 
     /// Stores the chunks of a snapshot as they come, then has Raft install it.
-    async fn receive(&self, running: Running, mut frames: Frames) -> Result<Answer, Answer> {
-        let bad = |error: std::io::Error| Answer::bad_request(error.to_string());
-        let failed = |error: std::io::Error| Answer::unavailable(error.to_string());
-        let crashed = |error: crate::config::error::StartError| Answer::unavailable(error.to_string());
+    async fn receive(&self, running: Running, mut frames: Frames) -> Result<Reply, Reply> {
+        let bad = |error: std::io::Error| Reply::bad_request(error.to_string());
+        let failed = |error: std::io::Error| Reply::unavailable(error.to_string());
+        let crashed = |error: crate::config::error::StartError| Reply::unavailable(error.to_string());
         let preamble: Preamble = read(&frames.next().await.map_err(bad)?)?;
         let snapshots = running.snapshots.clone();
         let mut writer = blocking(move || snapshots.begin())
@@ -170,8 +170,8 @@ impl Handler {
             // A disk that is filled by a snapshot would stop the log, too.
             self.context
                 .space
-                .guard_here(self.context.id())
-                .map_err(|full| Answer::unavailable(self.context.applied.named(&full)))?;
+                .check_local(self.context.id())
+                .map_err(|full| Reply::unavailable(self.context.applied.named(&full)))?;
             let written = blocking(move || writer.push_chunk(&chunk).map(|()| writer))
                 .await
                 .map_err(crashed)?;
@@ -184,7 +184,7 @@ impl Handler {
             meta: preamble.meta,
             snapshot,
         };
-        Ok(raft_answer(
+        Ok(raft_reply(
             running.raft.install_full_snapshot(preamble.vote, snapshot).await,
         ))
     }
@@ -207,9 +207,9 @@ impl Service for Handler {
         self.context.trust.members_changed()
     }
 
-    async fn answer(&self, visitor: &RemotePeer, call: Call, body: Bytes) -> Answer {
+    async fn handle(&self, remote: &RemotePeer, call: Call, body: Bytes) -> Reply {
         match call {
-            Call::Ping => Answer::json(&Pong {
+            Call::Ping => Reply::json(&Pong {
                 incarnation: self.context.config.incarnation,
                 space: self.context.space.report(),
                 resigned: self.resigned.load(Ordering::Relaxed),
@@ -217,75 +217,75 @@ impl Service for Handler {
                 problem: self.context.raft.problem(),
                 key_step: self.cluster_keys.key_step(),
             }),
-            Call::Figures => Answer::json(&status::own_figures(&self.context)),
-            Call::Ask => self.rpc.answer_question(body).await,
-            Call::Propose => match self.proposer.propose_for_another(&body).await {
-                Ok(handed) => Answer::json(&handed),
-                Err(error) => Answer::bad_request(error.to_string()),
+            Call::Stats => Reply::json(&status::local_stats(&self.context)),
+            Call::Ask => self.rpc.handle(body).await,
+            Call::Propose => match self.proposer.propose_forwarded(&body).await {
+                Ok(response) => Reply::json(&response),
+                Err(error) => Reply::bad_request(error.to_string()),
             },
-            Call::ReadIndex => Answer::json(&read::read_index(&self.context).await),
+            Call::ReadIndex => Reply::json(&read::read_index(&self.context).await),
             Call::Join => match serde_json::from_slice(&body) {
-                Ok(question) => Answer::json(&self.give_place(visitor, question).await),
-                Err(error) => Answer::bad_request(error.to_string()),
+                Ok(request) => Reply::json(&self.handle_join(remote, request).await),
+                Err(error) => Reply::bad_request(error.to_string()),
             },
             // The connection of a member that was just removed may still be open.
-            Call::Keyring => match self.context.trust.judge_again(&visitor.caller) {
-                Ok(()) => Answer::json(&self.context.credentials.keyring().sent()),
-                Err(stranger) => Answer::forbidden(stranger.to_string()),
+            Call::Keyring => match self.context.trust.revalidate(&remote.caller) {
+                Ok(()) => Reply::json(&self.context.credentials.keyring().sent()),
+                Err(rejection) => Reply::forbidden(rejection.to_string()),
             },
-            Call::MemberList => Answer::json(&MemberList::of(&self.context.applied.current())),
+            Call::MemberList => Reply::json(&MemberList::of(&self.context.applied.current())),
             Call::Submit
             | Call::Rotate
             | Call::Remove
             | Call::Loss
             | Call::Recover
             | Call::Finalize
-            | Call::RotateKeys => self.admin.answer_beside(visitor, call, body).await,
+            | Call::RotateKeys => self.admin.handle(remote, call, body).await,
             Call::Append => match append::decode(body) {
                 Ok(request) => self.append(request).await,
-                Err(error) => Answer::bad_request(error.to_string()),
+                Err(error) => Reply::bad_request(error.to_string()),
             },
             Call::Vote | Call::PreVote | Call::TransferLeader => match self.context.raft.running() {
                 Some(running) => raft_call(&running, call, body).await,
                 None => self.raft_is_down(),
             },
-            Call::Snapshot => Answer::bad_request("a snapshot must be sent as a stream of frames"),
+            Call::Snapshot => Reply::bad_request("a snapshot must be sent as a stream of frames"),
         }
     }
 
-    async fn receive_snapshot(&self, frames: Frames) -> Answer {
+    async fn receive_snapshot(&self, frames: Frames) -> Reply {
         match self.context.raft.running() {
-            Some(running) => self.receive(running, frames).await.unwrap_or_else(|answer| answer),
+            Some(running) => self.receive(running, frames).await.unwrap_or_else(|reply| reply),
             None => self.raft_is_down(),
         }
     }
 }
 
-async fn raft_call(running: &Running, call: Call, body: Bytes) -> Answer {
+async fn raft_call(running: &Running, call: Call, body: Bytes) -> Reply {
     let raft = &running.raft;
     match call {
         Call::Vote => match read::<VoteRequest<Types>>(&body) {
-            Ok(request) => raft_answer(raft.vote(request).await),
-            Err(answer) => answer,
+            Ok(request) => raft_reply(raft.vote(request).await),
+            Err(reply) => reply,
         },
         Call::PreVote => match read::<VoteRequest<Types>>(&body) {
-            Ok(request) => raft_answer(raft.pre_vote(request).await),
-            Err(answer) => answer,
+            Ok(request) => raft_reply(raft.pre_vote(request).await),
+            Err(reply) => reply,
         },
         _ => match read::<TransferLeaderRequest<Types>>(&body) {
-            Ok(request) => raft_answer(raft.handle_transfer_leader(request).await),
-            Err(answer) => answer,
+            Ok(request) => raft_reply(raft.handle_transfer_leader(request).await),
+            Err(reply) => reply,
         },
     }
 }
 
-fn read<T: DeserializeOwned>(body: &[u8]) -> Result<T, Answer> {
-    serde_json::from_slice(body).map_err(|error| Answer::bad_request(error.to_string()))
+fn read<T: DeserializeOwned>(body: &[u8]) -> Result<T, Reply> {
+    serde_json::from_slice(body).map_err(|error| Reply::bad_request(error.to_string()))
 }
 
-fn raft_answer<T: Serialize, E: std::fmt::Display>(answer: Result<T, E>) -> Answer {
-    match answer {
-        Ok(answer) => Answer::json(&answer),
-        Err(fatal) => Answer::unavailable(fatal.to_string()),
+fn raft_reply<T: Serialize, E: std::fmt::Display>(reply: Result<T, E>) -> Reply {
+    match reply {
+        Ok(reply) => Reply::json(&reply),
+        Err(fatal) => Reply::unavailable(fatal.to_string()),
     }
 }

@@ -10,23 +10,23 @@ use super::Consensus;
 use crate::raft::context::Context;
 use crate::raft::supervisor::Suspension;
 
-/// A node whose store is closed. It answers pings, so the leader does not mark it down, and its last state stays published.
-/// Dropping this reopens the store.
+/// A node whose store is closed. It answers pings, so the leader does not mark it down, and its last state stays
+/// published. Dropping this reopens the store.
 pub struct Suspended {
     context: Arc<Context>,
     _resume: oneshot::Sender<()>,
 }
 
 impl Suspended {
-    /// Leaves the store closed for good and closes the transport, without waiting for it.
+    /// Leaves the store closed permanently and closes the transport, without waiting for it.
     pub fn stop(self) {
         self.context.shutdown.begin();
     }
 }
 
 impl Consensus {
-    /// Stops Raft and closes the store. While the store has failed, this waits until it has been reopened. `None` if the node
-    /// has stopped. If the future is dropped, the store is reopened.
+    /// Stops Raft and closes the store. While the store has failed, this waits until it has been reopened. `None` if
+    /// the node has stopped. If the future is dropped, the store is reopened.
     pub async fn suspend(&self) -> Option<Suspended> {
         let (closed, is_closed) = oneshot::channel();
         let (resume, resumed) = oneshot::channel();

@@ -12,13 +12,13 @@ use crate::raft::propose::{Committed, ProposeError};
 use crate::server::Consensus;
 use crate::server::local_client::{Beside, BesideError};
 
-/// Why there is no token.
+/// Why a join token could not be created.
 #[derive(Debug, thiserror::Error)]
 pub enum InviteError {
-    /// None could be made.
+    /// Token generation failed.
     #[error(transparent)]
     Token(#[from] TokenError),
-    /// The cluster does not take it.
+    /// The cluster rejected the token.
     #[error("failed to create a join token: {0}; revoke unused tokens, or wait until they expire")]
     Refused(Box<Refusal>),
     /// The cluster level has no tokens for several nodes.
@@ -29,35 +29,35 @@ pub enum InviteError {
         /// The level that has them.
         needed: u32,
     },
-    /// The cluster was not told.
+    /// The proposal failed.
     #[error(transparent)]
     Propose(#[from] ProposeError),
-    /// The node beside this command did not do it.
+    /// The request to the local node failed.
     #[error(transparent)]
     Beside(#[from] BesideError),
 }
 
 impl Consensus {
-    /// Makes a token with which one node can join within `life`, by asking the member at `address` (`host:port`).
+    /// Creates a token that lets one node join within `life`, through the member at `address` (`host:port`).
     ///
     /// # Errors
-    /// The cluster was not told of it, or refused.
+    /// The proposal failed or was refused.
     pub async fn invite(&self, address: &str, life: Duration) -> Result<JoinToken, InviteError> {
         let authority = self.credentials().keyring().active().fingerprint();
         let (token, command) = invitation(authority, address, life, 1)?;
         let committed = self.propose(command).await?;
-        taken(&committed)?;
-        // The node that joins asks this one.
-        self.node.context.applied_here(committed.index).await;
+        check_accepted(&committed)?;
+        // The joining node will present the token to this node, which must have applied it by then.
+        self.node.context.wait_applied(committed.index).await;
         Ok(token)
     }
 }
 
 impl Beside {
-    /// Makes a token with which one node can join within `life`, by asking the member at `address` (`host:port`).
+    /// Creates a token that lets one node join within `life`, through the member at `address` (`host:port`).
     ///
     /// # Errors
-    /// The node does not answer, or the cluster refused.
+    /// The node is unreachable, or the cluster refused.
     pub async fn invite(&self, address: &str, life: Duration) -> Result<JoinToken, InviteError> {
         self.invite_nodes(address, life, 1).await
     }
@@ -65,10 +65,10 @@ impl Beside {
     /// Like [`Beside::invite`], for up to `nodes` nodes, and at least one.
     ///
     /// # Errors
-    /// The node does not answer, or the cluster refused.
+    /// The node is unreachable, or the cluster refused.
     pub async fn invite_nodes(&self, address: &str, life: Duration, nodes: u8) -> Result<JoinToken, InviteError> {
         let (token, command) = invitation(self.authority(), address, life, nodes)?;
-        taken(&self.propose(command).await?)?;
+        check_accepted(&self.propose(command).await?)?;
         Ok(token)
     }
 }
@@ -86,7 +86,7 @@ fn invitation(authority: Digest, address: &str, life: Duration, nodes: u8) -> Re
     Ok((token, command))
 }
 
-fn taken(committed: &Committed) -> Result<(), InviteError> {
+fn check_accepted(committed: &Committed) -> Result<(), InviteError> {
     match &committed.outcome {
         Outcome::Refused(Refusal::LevelTooLow { needed, .. }) => Err(InviteError::LevelTooLow { needed: *needed }),
         Outcome::Refused(refusal) => Err(InviteError::Refused(Box::new(refusal.clone()))),

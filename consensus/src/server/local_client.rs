@@ -17,13 +17,13 @@ use crate::identity::credentials::{CredentialsError, certified};
 use crate::identity::file::Identity;
 use crate::membership::finalize::Finalized;
 use crate::membership::key_rotation::{self, RotatedKeys, Rotation};
-use crate::raft::propose::{Committed, Handed, ProposeError};
+use crate::raft::propose::{Committed, ProposeError, ProposeResponse};
 use crate::transport::{Call, CallError, Dialer, Peers, Target};
 
-/// How long the node may take to answer.
-const PATIENCE: Duration = Duration::from_secs(30);
+/// Request timeout.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// A node that runs, as a command on its machine reaches it.
+/// An admin client for the node that runs on this machine.
 pub struct Beside {
     peers: Peers,
     target: Target,
@@ -31,46 +31,46 @@ pub struct Beside {
     node: NodeId,
 }
 
-/// Why a node did not do what a command beside it asked.
+/// Why a request to the local node failed.
 #[derive(Debug, thiserror::Error)]
 pub enum BesideError {
-    /// The folder holds no node.
+    /// The directory holds no node.
     #[error("{0} holds no node: run this command on a member's machine, with that member's configuration")]
     NoNode(String),
-    /// The folder cannot be read.
+    /// The directory cannot be read.
     #[error(transparent)]
     Credentials(#[from] CredentialsError),
-    /// The node does not answer.
+    /// The node is unreachable.
     #[error("the node at {address} is unreachable: {problem}; is it running?")]
     Silent {
         /// Its peer address.
         address: String,
-        /// What happened.
+        /// The cause of the failure.
         problem: String,
     },
-    /// The cluster did not agree.
+    /// The proposal failed.
     #[error(transparent)]
     Propose(#[from] ProposeError),
-    /// The node could not do it.
+    /// The operation failed on the node.
     #[error("the request failed on the node: {0}")]
     Failed(String),
 }
 
 impl Beside {
-    /// The node in `data_dir`, whose transport listens at `peer_listen`. Nothing is called yet.
+    /// A client for the node in `data_dir` that listens at `peer_listen`. Connects lazily.
     ///
     /// # Errors
-    /// The folder holds no node, or cannot be read.
+    /// The directory holds no node, or cannot be read.
     pub fn new(data_dir: &Path, peer_listen: SocketAddr) -> Result<Beside, BesideError> {
         let none = || BesideError::NoNode(data_dir.display().to_string());
         let identity = Identity::read(data_dir).ok().flatten().ok_or_else(none)?;
-        let folder = IdentityDirectory::of(data_dir);
-        let authority = folder.authority()?.fingerprint();
-        let chain = certificates(&folder.read(NODE_CERTIFICATE)?);
+        let dir = IdentityDirectory::of(data_dir);
+        let authority = dir.authority()?.fingerprint();
+        let chain = certificates(&dir.read(NODE_CERTIFICATE)?);
         let chain = chain.map_err(|error| BesideError::Failed(error.to_string()))?;
-        let shown = certified(chain, &folder.key()?)?;
+        let presented = certified(chain, &dir.key()?)?;
         Ok(Beside {
-            peers: Peers::new(identity.cluster, Some(Dialer::pinned(authority, shown))),
+            peers: Peers::new(identity.cluster, Some(Dialer::pinned(authority, presented))),
             target: Target {
                 address: peer_listen.to_string(),
                 node: Some(identity.node.0),
@@ -80,119 +80,122 @@ impl Beside {
         })
     }
 
-    /// Fingerprint of the cluster's authority.
+    /// Fingerprint of the cluster CA.
     pub fn authority(&self) -> Digest {
         self.authority
     }
 
-    /// The node's number.
+    /// The node's ID.
     pub fn node(&self) -> NodeId {
         self.node
     }
 
-    /// Has a command committed through the node.
+    /// Commits a command through the node.
     ///
     /// # Errors
-    /// The node does not answer, or the cluster did not agree.
+    /// The node is unreachable, or the proposal failed.
     pub async fn propose(&self, command: Command) -> Result<Committed, BesideError> {
         let bytes = wire::encode_proposal(&Proposal {
             time: UnixMillis::default(),
             command,
         });
-        let handed = self
+        let response = self
             .peers
-            .call_bytes::<Handed>(&self.target, Call::Submit, bytes.into(), PATIENCE)
+            .call_bytes::<ProposeResponse>(&self.target, Call::Submit, bytes.into(), REQUEST_TIMEOUT)
             .await;
-        let handed = handed.map_err(|error| match error {
+        let response = response.map_err(|error| match error {
             CallError::Refused {
                 status: 409, problem, ..
             } => BesideError::Failed(problem),
-            other => self.silent(&other),
+            other => self.unreachable(&other),
         });
-        match handed? {
-            Handed::Committed(committed) => Ok(committed),
-            Handed::NotLeader => Err(BesideError::Propose(ProposeError::NoLeader { waited: PATIENCE })),
-            Handed::Failed(error) => Err(error.into()),
+        match response? {
+            ProposeResponse::Committed(committed) => Ok(committed),
+            ProposeResponse::NotLeader => Err(BesideError::Propose(ProposeError::NoLeader {
+                waited: REQUEST_TIMEOUT,
+            })),
+            ProposeResponse::Failed(error) => Err(error.into()),
         }
     }
 
-    /// Has the node take another key; returns its fingerprint.
+    /// Rotates the node's key, and returns the new fingerprint.
     ///
     /// # Errors
-    /// The node does not answer, or could not do it.
+    /// The node is unreachable, or the rotation failed.
     pub async fn rotate(&self) -> Result<Digest, BesideError> {
-        self.ask(Call::Rotate, &()).await
+        self.call(Call::Rotate, &()).await
     }
 
-    /// Has a member removed for good.
+    /// Permanently removes a member.
     ///
     /// # Errors
-    /// The node does not answer, there is no such member, or it is the last voter.
+    /// The node is unreachable, there is no such member, or it is the last voter.
     pub async fn remove(&self, node: NodeId) -> Result<(), BesideError> {
-        self.ask(Call::Remove, &node).await
+        self.call(Call::Remove, &node).await
     }
 
     /// Raises the cluster level to that of the node's binary. A dry run only checks.
     ///
     /// # Errors
-    /// The node does not answer, some member is down or runs an older binary, or there is no quorum.
+    /// The node is unreachable, some member is down or runs an older binary, or there is no quorum.
     pub async fn finalize(&self, dry_run: bool) -> Result<Finalized, BesideError> {
         match self
             .peers
-            .call::<_, crate::raft::messages::Beside<_>>(&self.target, Call::Finalize, &dry_run, PATIENCE)
+            .call::<_, crate::raft::messages::AdminResult<_>>(&self.target, Call::Finalize, &dry_run, REQUEST_TIMEOUT)
             .await
         {
-            Ok(answer) => answer.map_err(BesideError::Failed),
+            Ok(reply) => reply.map_err(BesideError::Failed),
             Err(CallError::Refused { status: 404, .. }) => Err(BesideError::Failed(
                 "it still runs the previous binary; restart every node on the new one first".to_owned(),
             )),
-            Err(error) => Err(self.silent(&error)),
+            Err(error) => Err(self.unreachable(&error)),
         }
     }
 
     /// Rotates the cluster's CA and Secret encryption key, and waits until every live member has followed.
     ///
     /// # Errors
-    /// The node does not answer, the cluster is not at the level for it, or the rotation has not ended in time and goes on.
+    /// The node is unreachable, the cluster is not at the level for it, or the rotation has not ended in time and goes
+    /// on.
     pub async fn rotate_keys(&self, extent: Rotation) -> Result<RotatedKeys, BesideError> {
-        let timeout = 2 * key_rotation::TIMEOUT + PATIENCE;
+        let timeout = 2 * key_rotation::TIMEOUT + REQUEST_TIMEOUT;
         match self
             .peers
-            .call::<_, crate::raft::messages::Beside<_>>(&self.target, Call::RotateKeys, &extent, timeout)
+            .call::<_, crate::raft::messages::AdminResult<_>>(&self.target, Call::RotateKeys, &extent, timeout)
             .await
         {
-            Ok(answer) => answer.map_err(BesideError::Failed),
+            Ok(reply) => reply.map_err(BesideError::Failed),
             Err(CallError::Refused { status: 404, .. }) => Err(BesideError::Failed(
                 "it still runs the previous binary; upgrade every node and run `guideway cluster finalize` first"
                     .to_owned(),
             )),
-            Err(error) => Err(self.silent(&error)),
+            Err(error) => Err(self.unreachable(&error)),
         }
     }
 
-    /// What is lost, if all others are.
+    /// Previews a forced recovery.
     ///
     /// # Errors
-    /// The node does not answer, or most of the others do.
+    /// The node is unreachable, or the cluster still has quorum.
     pub async fn loss(&self) -> Result<Loss, BesideError> {
-        self.ask(Call::Loss, &()).await
+        self.call(Call::Loss, &()).await
     }
 
-    /// Has the node become the only member of its cluster.
+    /// Makes the node the only member of its cluster.
     ///
     /// # Errors
-    /// The node does not answer, most of the others do, or its store cannot be written.
+    /// The node is unreachable, the cluster still has quorum, or the store cannot be written.
     pub async fn recover(&self) -> Result<Loss, BesideError> {
-        self.ask(Call::Recover, &()).await
+        self.call(Call::Recover, &()).await
     }
 
-    async fn ask<T: DeserializeOwned>(&self, call: Call, question: &impl Serialize) -> Result<T, BesideError> {
-        let answer = self.peers.call(&self.target, call, question, PATIENCE).await;
-        let answer: crate::raft::messages::Beside<T> = answer.map_err(|error| self.silent(&error))?;
-        answer.map_err(BesideError::Failed)
+    async fn call<T: DeserializeOwned>(&self, call: Call, request: &impl Serialize) -> Result<T, BesideError> {
+        let reply = self.peers.call(&self.target, call, request, REQUEST_TIMEOUT).await;
+        let reply: crate::raft::messages::AdminResult<T> = reply.map_err(|error| self.unreachable(&error))?;
+        reply.map_err(BesideError::Failed)
     }
 
-    fn silent(&self, error: &dyn std::fmt::Display) -> BesideError {
+    fn unreachable(&self, error: &dyn std::fmt::Display) -> BesideError {
         BesideError::Silent {
             address: self.target.address.clone(),
             problem: error.to_string(),

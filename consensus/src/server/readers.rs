@@ -1,14 +1,14 @@
-//! The readers of what other members send, as plain functions: for tests that give them any bytes at all.
+//! The decoders of peer requests, exposed for fuzzing.
 
 use bytes::{Bytes, BytesMut};
 
 use crate::runtime::raft_types::EntryPayload;
 use crate::transport;
 
-/// The proposals in an append call, as they are encoded.
+/// Extracts the encoded proposals from an append request.
 ///
 /// # Errors
-/// What is wrong with the call.
+/// The request is malformed.
 pub fn read_append(call: &[u8]) -> Result<Vec<Vec<u8>>, String> {
     let request = transport::append::decode(Bytes::copy_from_slice(call)).map_err(|error| error.to_string())?;
     let proposals = request.entries.into_iter().filter_map(|entry| match entry.payload {
@@ -18,10 +18,10 @@ pub fn read_append(call: &[u8]) -> Result<Vec<Vec<u8>>, String> {
     Ok(proposals.collect())
 }
 
-/// The frames of a snapshot call that arrives in pieces of this many bytes (at least one), as far as they are whole.
+/// Extracts the complete frames from a snapshot request that arrives `piece` bytes (at least one) at a time.
 ///
 /// # Errors
-/// A frame is longer than any may be.
+/// A frame exceeds the size limit.
 pub fn read_frames(call: &[u8], piece: usize) -> Result<Vec<Vec<u8>>, String> {
     let (mut buffer, mut frames) = (BytesMut::new(), Vec::new());
     for piece in call.chunks(piece.max(1)) {

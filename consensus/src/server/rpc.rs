@@ -1,4 +1,4 @@
-//! Opaque requests between members, carried for other crates.
+//! Peer RPCs that the application defines; consensus only transports them.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,21 +9,21 @@ use tokio::sync::Semaphore;
 
 use crate::raft::context::Context;
 use crate::runtime::metrics;
-use crate::transport::{ANSWER_LIMIT, Answer, Call, CallError, QUESTION_LIMIT};
+use crate::transport::{Call, CallError, REQUEST_LIMIT, RESPONSE_LIMIT, Reply};
 
 /// Further requests queue until their callers time out.
 const MAX_CONCURRENT_REQUESTS: usize = 16;
 
-/// Why a question has no answer.
+/// Why a peer RPC failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum AskError {
     /// No such member.
     #[error("node {node} is not a member")]
     NotAMember {
-        /// Who was to be asked.
+        /// The target node.
         node: NodeId,
     },
-    /// The question is too long; nobody was asked.
+    /// The request exceeds the size limit, and was not sent.
     #[error("the request is {bytes} bytes long; the limit is {limit}")]
     QuestionTooLong {
         /// Its length.
@@ -31,30 +31,30 @@ pub enum AskError {
         /// The limit.
         limit: usize,
     },
-    /// The answer is too long.
+    /// The response exceeds the size limit.
     #[error("the response of node {node} is {bytes} bytes long; the limit is {limit}: narrow the request")]
     AnswerTooLong {
-        /// Who was asked.
+        /// The target node.
         node: NodeId,
         /// Its length.
         bytes: usize,
         /// The limit.
         limit: usize,
     },
-    /// The answer did not come in time.
+    /// The request timed out.
     #[error("request to node {node} failed: timeout after {waited:?}")]
     TimedOut {
-        /// Who was asked.
+        /// The target node.
         node: NodeId,
-        /// How long.
+        /// The time spent waiting.
         waited: Duration,
     },
-    /// It cannot be reached, or refused, or the answer was lost.
+    /// The node is unreachable or refused the request, or the response was lost.
     #[error("request to node {node} failed: {problem}")]
     NoAnswer {
-        /// Who was asked.
+        /// The target node.
         node: NodeId,
-        /// What happened.
+        /// The cause of the failure.
         problem: String,
     },
 }
@@ -73,24 +73,24 @@ impl ApplicationRpc {
         }
     }
 
-    /// Asks a member; this node answers itself without the network.
-    pub(crate) async fn ask(&self, node: NodeId, question: Bytes, patience: Duration) -> Result<Bytes, AskError> {
-        if question.len() > QUESTION_LIMIT {
+    /// Sends a request to a member. A request to this node bypasses the network.
+    pub(crate) async fn ask(&self, node: NodeId, request: Bytes, timeout: Duration) -> Result<Bytes, AskError> {
+        if request.len() > REQUEST_LIMIT {
             return Err(AskError::QuestionTooLong {
-                bytes: question.len(),
-                limit: QUESTION_LIMIT,
+                bytes: request.len(),
+                limit: REQUEST_LIMIT,
             });
         }
         if node == self.context.node_id() {
-            let answer = tokio::time::timeout(patience, self.own_answer(question)).await;
-            return match answer {
-                Ok(answer) if answer.len() > ANSWER_LIMIT => Err(AskError::AnswerTooLong {
+            let reply = tokio::time::timeout(timeout, self.call_handler(request)).await;
+            return match reply {
+                Ok(reply) if reply.len() > RESPONSE_LIMIT => Err(AskError::AnswerTooLong {
                     node,
-                    bytes: answer.len(),
-                    limit: ANSWER_LIMIT,
+                    bytes: reply.len(),
+                    limit: RESPONSE_LIMIT,
                 }),
-                Ok(answer) => Ok(answer),
-                Err(_) => Err(AskError::TimedOut { node, waited: patience }),
+                Ok(reply) => Ok(reply),
+                Err(_) => Err(AskError::TimedOut { node, waited: timeout }),
             };
         }
         let target = self
@@ -98,12 +98,12 @@ impl ApplicationRpc {
             .members
             .target(node.0)
             .ok_or(AskError::NotAMember { node })?;
-        let answer = self
+        let reply = self
             .context
             .peers
-            .call_opaque(&target, Call::Ask, question, patience)
+            .call_opaque(&target, Call::Ask, request, timeout)
             .await;
-        answer.map_err(|error| match error {
+        reply.map_err(|error| match error {
             CallError::TimedOut { waited, .. } => AskError::TimedOut { node, waited },
             other => AskError::NoAnswer {
                 node,
@@ -112,23 +112,23 @@ impl ApplicationRpc {
         })
     }
 
-    /// Answers what another member asks.
-    pub(crate) async fn answer_question(&self, question: Bytes) -> Answer {
-        let answer = self.own_answer(question).await;
-        if answer.len() > ANSWER_LIMIT {
-            return Answer::unavailable(format!(
-                "the response is {} bytes long; the limit is {ANSWER_LIMIT}: narrow the request",
-                answer.len()
+    /// Handles a request from a peer.
+    pub(crate) async fn handle(&self, request: Bytes) -> Reply {
+        let reply = self.call_handler(request).await;
+        if reply.len() > RESPONSE_LIMIT {
+            return Reply::unavailable(format!(
+                "the response is {} bytes long; the limit is {RESPONSE_LIMIT}: narrow the request",
+                reply.len()
             ));
         }
-        Answer::Done(answer)
+        Reply::Done(reply)
     }
 
-    async fn own_answer(&self, question: Bytes) -> Bytes {
-        let waiting = metrics::QuestionWait::start();
-        // Never closed, so there always is a permit in the end.
+    async fn call_handler(&self, request: Bytes) -> Bytes {
+        let waiting = metrics::QueuedRequest::start();
+        // Cannot fail: the semaphore is never closed.
         let _permit = self.permits.acquire().await;
         drop(waiting);
-        (self.context.config.answers)(question).await
+        (self.context.config.answers)(request).await
     }
 }

@@ -20,7 +20,7 @@ const ROUND: u64 = 5_000;
 const BATCH: u64 = 50;
 const LENGTH: usize = 600;
 
-/// Five times what is there at most: entries kept and not yet purged, two snapshots.
+/// Five times the maximum live data: the unpurged entries and two snapshots.
 const LIMIT: u64 = 64 << 20;
 
 fn entry(index: u64) -> Entry {
@@ -33,22 +33,22 @@ fn entry(index: u64) -> Entry {
 
 fn size(path: &Path) -> u64 {
     let entries = std::fs::read_dir(path)
-        .expect("a folder")
+        .expect("a directory")
         .map(|entry| entry.expect("an entry"));
     entries
-        .map(|entry| match entry.metadata().expect("there") {
-            folder if folder.is_dir() => size(&entry.path()),
+        .map(|entry| match entry.metadata().expect("exists") {
+            dir if dir.is_dir() => size(&entry.path()),
             file => file.len(),
         })
         .sum()
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_is_purged_is_used_again() {
+async fn purged_space_is_reused() {
     let entries = std::env::var("GUIDEWAY_SOAK_ENTRIES");
     let entries = entries.map_or(ENTRIES, |entries| entries.parse().expect("a number of entries"));
-    let folder = tempfile::tempdir().expect("a folder");
-    let mut store = Store::open(folder.path(), true).expect("a new store");
+    let dir = tempfile::tempdir().expect("a directory");
+    let mut store = Store::open(dir.path(), true).expect("a new store");
     let mut largest = 0;
     for start in (0..entries).step_by(usize::try_from(BATCH).expect("small")) {
         store
@@ -72,11 +72,11 @@ async fn what_is_purged_is_used_again() {
                 .publish(&meta, &snapshot.finish().expect("finished"))
                 .expect("published");
             store.log.purge(upto).await.expect("purged");
-            largest = size(folder.path()).max(largest);
+            largest = size(dir.path()).max(largest);
         }
     }
     let log = Arc::clone(&store.log.shared);
-    // The last purge may be under way when it is closed; those before it are done.
+    // The last purge may be in progress when it is closed; those before it are done.
     tokio::task::spawn_blocking(move || store.close())
         .await
         .expect("no panic");
@@ -84,16 +84,16 @@ async fn what_is_purged_is_used_again() {
     assert!(bytes < 3 * KEPT * 700, "{bytes} bytes of log are kept");
     eprintln!("{entries} entries written and purged: {} MiB at most", largest >> 20);
     assert!(largest < LIMIT, "the store has grown to {largest} bytes");
-    let store = Store::open(folder.path(), false).expect("whole");
+    let store = Store::open(dir.path(), false).expect("valid");
     tokio::task::spawn_blocking(move || store.close())
         .await
         .expect("no panic");
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_writer_that_is_never_idle_removes_what_is_purged() {
-    let folder = tempfile::tempdir().expect("a folder");
-    let mut store = Store::open(folder.path(), true).expect("a new store");
+async fn busy_writer_still_deletes_purged_entries() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let mut store = Store::open(dir.path(), true).expect("a new store");
     let log = &mut store.log;
     log.blocking_append((0..ROUND).map(entry)).await.expect("appended");
     let one_round = log.bytes();

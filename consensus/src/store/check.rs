@@ -1,4 +1,4 @@
-//! What a store must prove before it is used again: that all it has acknowledged is there.
+//! The startup check that a store still contains everything it has acknowledged.
 
 use std::io;
 use std::path::Path;
@@ -7,13 +7,13 @@ use openraft::LogIdOptionExt;
 
 use super::database::Database;
 use super::snapshot::{self, Manifest};
-use super::watermark::Promise;
+use super::watermark::Watermark;
 use super::{OpenError, meta, record};
 use crate::runtime::raft_types::{LogId, Vote};
 
-/// What a whole store holds.
+/// The contents of a store that has passed the check.
 #[derive(Debug, Default)]
-pub(crate) struct Found {
+pub(crate) struct Contents {
     pub(crate) vote: Option<Vote>,
     pub(crate) committed: Option<LogId>,
     pub(crate) purged: Option<LogId>,
@@ -24,15 +24,15 @@ pub(crate) struct Found {
     pub(crate) manifest: Option<Manifest>,
 }
 
-/// An error of the database before or while its contents are looked at.
-pub(crate) fn damaged(path: &Path, promised: Promise, source: io::Error) -> OpenError {
+/// Classifies a database error as corruption or as an I/O failure.
+pub(crate) fn damaged(path: &Path, acknowledged: Watermark, source: io::Error) -> OpenError {
     match source.kind() {
         // sled says `InvalidData` for a page it cannot read and `Other` for what it does not expect in its files; the
         // rest comes from the operating system.
         io::ErrorKind::InvalidData | io::ErrorKind::UnexpectedEof | io::ErrorKind::InvalidInput => {
             OpenError::Corrupted {
                 path: path.join("db"),
-                index: promised.last.index().unwrap_or_default(),
+                index: acknowledged.last.index().unwrap_or_default(),
                 problem: source.to_string(),
             }
         }
@@ -43,48 +43,48 @@ pub(crate) fn damaged(path: &Path, promised: Promise, source: io::Error) -> Open
     }
 }
 
-/// Checks a store that has `promised`; cuts a torn tail that it had not.
-pub(crate) fn check(database: &Database, promised: Promise) -> Result<Found, OpenError> {
-    let damaged = |source| damaged(database.path(), promised, source);
-    let mut found = Found {
+/// Checks the store against its watermark, and truncates a torn tail that was never acknowledged.
+pub(crate) fn check(database: &Database, acknowledged: Watermark) -> Result<Contents, OpenError> {
+    let damaged = |source| damaged(database.path(), acknowledged, source);
+    let mut found = Contents {
         vote: meta::get(database, meta::VOTE).map_err(damaged)?,
         committed: meta::get(database, meta::COMMITTED).map_err(damaged)?,
         purged: meta::get(database, meta::PURGED).map_err(damaged)?,
         manifest: meta::get(database, meta::MANIFEST).map_err(damaged)?,
-        ..Found::default()
+        ..Contents::default()
     };
-    check_vote(database, promised, found.vote)?;
-    check_log(database, promised, &mut found)?;
+    check_vote(database, acknowledged, found.vote)?;
+    check_log(database, acknowledged, &mut found)?;
     check_snapshot(database, &found)?;
-    // Written without a sync of its own after entries that were, and dropped with a tail that is cut.
+    // The commit index is not synced separately, and may point into a truncated tail.
     found.committed = found.committed.min(found.last);
     Ok(found)
 }
 
-fn check_vote(database: &Database, promised: Promise, vote: Option<Vote>) -> Result<(), OpenError> {
-    if vote >= promised.vote {
+fn check_vote(database: &Database, acknowledged: Watermark, vote: Option<Vote>) -> Result<(), OpenError> {
+    if vote >= acknowledged.vote {
         return Ok(());
     }
     let text = |vote: Option<Vote>| vote.map_or_else(|| "no vote".to_owned(), |vote| vote.to_string());
     Err(corrupted(
         database,
-        promised.last.index().unwrap_or_default(),
+        acknowledged.last.index().unwrap_or_default(),
         format!(
             "vote {} was acknowledged, but the store has {}",
-            text(promised.vote),
+            text(acknowledged.vote),
             text(vote)
         ),
     ))
 }
 
-fn check_log(database: &Database, promised: Promise, found: &mut Found) -> Result<(), OpenError> {
+fn check_log(database: &Database, acknowledged: Watermark, found: &mut Contents) -> Result<(), OpenError> {
     found.last = found.purged;
     // The first entry of a log, which makes node 1 its voter, is number 0.
     let mut next = found.purged.index().map_or(0, |purged| purged + 1);
     let mut problem = None;
     for entry in database
         .entries_from(next)
-        .map_err(|error| damaged(database.path(), promised, error))?
+        .map_err(|error| damaged(database.path(), acknowledged, error))?
     {
         match entry
             .map_err(|error| error.to_string())
@@ -101,7 +101,7 @@ fn check_log(database: &Database, promised: Promise, found: &mut Found) -> Resul
             }
         }
     }
-    if let Some(last) = promised.last
+    if let Some(last) = acknowledged.last
         && found.last < Some(last)
     {
         let text = problem.unwrap_or_else(|| format!("the log is truncated: {last} was acknowledged"));
@@ -121,7 +121,7 @@ fn check_log(database: &Database, promised: Promise, found: &mut Found) -> Resul
         }
         database.sync()
     };
-    cut().map_err(|error| damaged(database.path(), promised, error))
+    cut().map_err(|error| damaged(database.path(), acknowledged, error))
 }
 
 fn read(wanted: u64, index: u64, mut bytes: bytes::Bytes) -> Result<(LogId, u64), String> {
@@ -139,7 +139,7 @@ fn read(wanted: u64, index: u64, mut bytes: bytes::Bytes) -> Result<(LogId, u64)
     Ok((entry.log_id, length))
 }
 
-fn check_snapshot(database: &Database, found: &Found) -> Result<(), OpenError> {
+fn check_snapshot(database: &Database, found: &Contents) -> Result<(), OpenError> {
     let covered = found.manifest.as_ref().and_then(|manifest| manifest.meta.last_log_id);
     if covered < found.purged {
         let purged = found.purged.index().unwrap_or_default();

@@ -1,4 +1,4 @@
-//! What a store does at its next start with a log that is not as it left it.
+//! Tests of reopening a corrupt store.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -9,7 +9,7 @@ use openraft::storage::{RaftLogStorage, RaftLogStorageExt};
 use tempfile::TempDir;
 
 use super::database::Database;
-use super::{FOLDER, OpenError, Store, meta, record};
+use super::{DIRECTORY, OpenError, Store, meta, record};
 use crate::runtime::raft_types::{Entry, EntryPayload, LeaderId, LogId, Payload, SnapshotMeta, Vote};
 
 const LEADER: LeaderId = LeaderId { term: 2, node_id: 1 };
@@ -36,12 +36,12 @@ fn record_of(index: u64) -> Vec<u8> {
 
 /// A closed store that has acknowledged a vote and entries 0 to 5.
 async fn closed_store() -> TempDir {
-    let folder = tempfile::tempdir().expect("a folder");
-    let mut store = Store::open(folder.path(), true).expect("a new store");
+    let dir = tempfile::tempdir().expect("a directory");
+    let mut store = Store::open(dir.path(), true).expect("a new store");
     store.log.save_vote(&Vote::new_committed(2, 1)).await.expect("saved");
     store.log.blocking_append((0..=5).map(entry)).await.expect("appended");
     close(store).await;
-    folder
+    dir
 }
 
 async fn close(store: Store) {
@@ -50,8 +50,8 @@ async fn close(store: Store) {
         .expect("no panic");
 }
 
-fn change(folder: &TempDir, damage: impl FnOnce(&Database)) {
-    let database = Database::open(&folder.path().join(FOLDER)).expect("opened");
+fn change(dir: &TempDir, damage: impl FnOnce(&Database)) {
+    let database = Database::open(&dir.path().join(DIRECTORY)).expect("opened");
     damage(&database);
     database.sync().expect("synced");
     database.close();
@@ -71,34 +71,34 @@ fn refused(path: &Path) -> (u64, String) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_torn_tail_that_was_not_acknowledged_is_cut() {
+async fn unacknowledged_torn_tail_is_truncated() {
     let cut_record = record_of(7)[..20].to_vec();
     type Tail = BTreeMap<u64, Vec<u8>>;
     let tails: [(&str, Tail, u64); 4] = [
         ("whole entries are kept", BTreeMap::from([(6, record_of(6))]), 6),
         ("a cut record", BTreeMap::from([(6, record_of(6)), (7, cut_record)]), 6),
         ("a hole", BTreeMap::from([(7, record_of(7)), (8, record_of(8))]), 5),
-        ("the record of another", BTreeMap::from([(6, record_of(9))]), 5),
+        ("a record with the wrong index", BTreeMap::from([(6, record_of(9))]), 5),
     ];
     for (what, tail, last) in tails {
-        let folder = closed_store().await;
-        change(&folder, |database| {
+        let dir = closed_store().await;
+        change(&dir, |database| {
             for (index, record) in &tail {
                 database.put_entry(*index, record).expect("written");
             }
         });
-        let mut store = Store::open(folder.path(), false).expect(what);
+        let mut store = Store::open(dir.path(), false).expect(what);
         assert_eq!(indexes(&mut store).await, (0..=last).collect::<Vec<_>>(), "{what}");
         store.log.blocking_append([entry(last + 1)]).await.expect("appended");
         close(store).await;
-        let mut store = Store::open(folder.path(), false).expect(what);
+        let mut store = Store::open(dir.path(), false).expect(what);
         assert_eq!(indexes(&mut store).await, (0..=last + 1).collect::<Vec<_>>(), "{what}");
         close(store).await;
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn damage_to_what_was_acknowledged_is_refused_with_its_index() {
+async fn acknowledged_corruption_reports_its_index() {
     type Damage = fn(&Database);
     let cases: [(&str, Damage, u64); 5] = [
         ("a hole", |database| drop(database.remove_entry(3)), 3),
@@ -126,44 +126,44 @@ async fn damage_to_what_was_acknowledged_is_refused_with_its_index() {
         ),
     ];
     for (what, damage, index) in cases {
-        let folder = closed_store().await;
-        change(&folder, damage);
-        let (found, problem) = refused(folder.path());
+        let dir = closed_store().await;
+        change(&dir, damage);
+        let (found, problem) = refused(dir.path());
         assert_eq!(found, index, "{what}: {problem}");
-        // Refused as it is, and again: nothing was repaired away.
-        assert_eq!(refused(folder.path()).0, index, "{what}");
+        // A second open fails the same way: the first changed nothing.
+        assert_eq!(refused(dir.path()).0, index, "{what}");
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_older_vote_is_refused() {
-    let folder = closed_store().await;
-    change(&folder, |database| {
+async fn older_vote_is_refused() {
+    let dir = closed_store().await;
+    change(&dir, |database| {
         meta::put(database, meta::VOTE, &Vote::new(2, 1)).expect("written");
     });
-    let (_, problem) = refused(folder.path());
+    let (_, problem) = refused(dir.path());
     assert!(problem.contains("vote"), "{problem}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn entries_that_were_cut_on_purpose_are_not_missed() {
-    let folder = closed_store().await;
-    let mut store = Store::open(folder.path(), false).expect("whole");
+async fn deliberate_truncation_is_not_corruption() {
+    let dir = closed_store().await;
+    let mut store = Store::open(dir.path(), false).expect("valid");
     store.log.truncate_after(Some(log_id(2))).await.expect("cut");
     close(store).await;
-    let mut store = Store::open(folder.path(), false).expect("whole");
+    let mut store = Store::open(dir.path(), false).expect("valid");
     assert_eq!(indexes(&mut store).await, [0, 1, 2]);
     store.log.truncate_after(None).await.expect("cut");
     close(store).await;
-    let mut store = Store::open(folder.path(), false).expect("whole");
+    let mut store = Store::open(dir.path(), false).expect("valid");
     assert!(indexes(&mut store).await.is_empty());
     close(store).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn purged_entries_need_a_snapshot_that_has_them() {
-    let folder = closed_store().await;
-    let mut store = Store::open(folder.path(), false).expect("whole");
+async fn purged_entries_require_covering_snapshot() {
+    let dir = closed_store().await;
+    let mut store = Store::open(dir.path(), false).expect("valid");
     let meta = SnapshotMeta {
         last_log_id: Some(log_id(4)),
         ..SnapshotMeta::default()
@@ -173,13 +173,13 @@ async fn purged_entries_need_a_snapshot_that_has_them() {
     drop(snapshot);
     store.log.purge(log_id(4)).await.expect("purged");
     close(store).await;
-    let mut store = Store::open(folder.path(), false).expect("whole");
+    let mut store = Store::open(dir.path(), false).expect("valid");
     assert_eq!(indexes(&mut store).await, [5]);
-    // As after a snapshot from a leader that is ahead: the log goes on behind it.
+    // As after installing a leader's snapshot: the log continues past the purge point.
     store.log.purge(log_id(100)).await.expect("purged");
     store.log.blocking_append([entry(101)]).await.expect("appended");
     close(store).await;
-    let (index, problem) = refused(folder.path());
+    let (index, problem) = refused(dir.path());
     assert_eq!(index, 5, "{problem}");
     assert!(problem.contains("purged"), "{problem}");
 }

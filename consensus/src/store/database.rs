@@ -1,15 +1,17 @@
-//! The only module that names sled.
+//! The only module that uses sled.
 //!
 //! Three trees: `log` (entries), `meta` (small records) and `snapshot` (chunks). What sled 0.34 needs from its user:
 //! - Its `flush` waits for `sync_file_range`, which leaves the disk's cache and the file's size out. [`Database::sync`]
-//!   calls `fdatasync` on the same file after it. The folder is synced once, when the files are made.
+//!   calls `fdatasync` on the same file after it. The directory is synced once, when the files are made.
 //! - A page that is longer than a quarter of a segment goes into a file of its own that sled never syncs. Values are
 //!   therefore split into pieces, so that a page full of them stays below that.
-//! - It gives the space of removed pages back to itself, not to the file system: the file stays as large as it has been.
-//!   1 000 000 entries of 400 bytes, written and purged, leave 21 MiB when 10 000 are kept and 408 MiB (peak: 200 000).
-//! - Unless it is flushed it writes a whole segment with one call, which keeps a core from relay threads for milliseconds.
-//!   The log is synced as it is written; a snapshot is flushed bit by bit, while it is written and while it is removed.
-//! - It may panic when its files are damaged; [`Database::open`] turns that into an error.
+//! - It gives the space of removed pages back to itself, not to the file system: the file stays as large as it has
+//!   been. 1 000 000 entries of 400 bytes, written and purged, leave 21 MiB when 10 000 are kept and 408 MiB (peak: 200
+//!   000).
+//! - Unless it is flushed it writes a whole segment with one call, which keeps a core from relay threads for
+//!   milliseconds. The log is synced as it is written; a snapshot is flushed bit by bit, while it is written and while
+//!   it is removed.
+//! - It may panic when its files are corrupt; [`Database::open`] turns that into an error.
 
 use std::collections::BTreeSet;
 use std::fs::File;
@@ -29,14 +31,14 @@ const SEGMENT: usize = 2 << 20;
 const PIECE: usize = 16 << 10;
 const _: () = assert!(20 * (PIECE + 64) < SEGMENT / 4);
 
-/// Pieces of a snapshot that are removed between two flushes: sled writes anew what is left of their pages.
-const REMOVED_AT_ONCE: usize = 4;
+/// Snapshot pieces deleted between two flushes, because sled rewrites the remainder of their pages.
+const REMOVAL_BATCH: usize = 4;
 
 /// Memory for pages; the log's tail is kept in memory elsewhere.
 const CACHE: u64 = 16 << 20;
 
 /// How long [`Database::open`] waits for the lock that threads of a database closed a moment ago may still hold.
-const LOCK_PATIENCE: Duration = Duration::from_secs(2);
+const LOCK_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// An open database. All calls block on the disk.
 pub(crate) struct Database {
@@ -56,7 +58,7 @@ struct Trees {
 impl Database {
     /// Opens the database in `path`, making it if it is not there.
     pub(crate) fn open(path: &Path) -> io::Result<Database> {
-        let deadline = Instant::now() + LOCK_PATIENCE;
+        let deadline = Instant::now() + LOCK_TIMEOUT;
         let trees = loop {
             // Damaged files can make sled panic. It has then no thread and no lock left that outlives the unwinding.
             let opened = std::panic::catch_unwind(AssertUnwindSafe(|| open_trees(path)))
@@ -82,18 +84,17 @@ impl Database {
         Ok(database)
     }
 
-    /// The folder.
     pub(crate) fn path(&self) -> &Path {
         &self.path
     }
 
-    /// Returns when all that was written before is on the disk.
+    /// Makes all earlier writes durable.
     pub(crate) fn sync(&self) -> io::Result<()> {
         self.trees()?.database.flush()?;
         self.file.sync_data()
     }
 
-    /// Lets go of the files. Calls that are under way finish, later ones fail.
+    /// Closes the files. Calls in progress finish, and later ones fail.
     pub(crate) fn close(&self) {
         drop(self.trees.write().unwrap_or_else(PoisonError::into_inner).take());
     }
@@ -119,7 +120,7 @@ impl Database {
         remove_pieces(&self.trees()?.log, &index.to_be_bytes())
     }
 
-    /// Records of the entries that are there, from `index` on, in order.
+    /// Iterates over the stored records from `index` on.
     pub(crate) fn entries_from(
         &self,
         index: u64,
@@ -138,13 +139,13 @@ impl Database {
         }))
     }
 
-    /// The number of the first entry that is there.
+    /// The index of the first stored entry.
     pub(crate) fn first_index(&self) -> io::Result<Option<u64>> {
         let first = self.trees()?.log.first()?;
         Ok(first.and_then(|(key, _)| Some(u64::from_be_bytes(key.get(..8)?.try_into().ok()?))))
     }
 
-    /// Writes a chunk of a snapshot into the file; it is on the disk for good only after a sync.
+    /// Writes and flushes a snapshot chunk. It is durable only after a sync.
     pub(crate) fn put_chunk(&self, snapshot: u64, chunk: u32, bytes: &[u8]) -> io::Result<()> {
         let tree = self.trees()?.snapshot;
         put_pieces(&tree, &chunk_key(snapshot, chunk), bytes)?;
@@ -159,7 +160,7 @@ impl Database {
         Ok(joined.next().transpose()?.map(|(_, bytes)| bytes))
     }
 
-    /// Removes every snapshot but those.
+    /// Deletes every snapshot that is not in `keep`.
     pub(crate) fn remove_other_snapshots(&self, keep: &BTreeSet<u64>) -> io::Result<()> {
         let tree = self.trees()?.snapshot;
         let mut next = tree.first()?;
@@ -176,7 +177,7 @@ impl Database {
                 _ => {
                     tree.remove(&key)?;
                     removed += 1;
-                    if removed.is_multiple_of(REMOVED_AT_ONCE) {
+                    if removed.is_multiple_of(REMOVAL_BATCH) {
                         tree.flush()?;
                     }
                     next = tree.get_gt(&key)?;
@@ -241,7 +242,7 @@ fn remove_pieces(tree: &sled::Tree, key: &[u8]) -> io::Result<u64> {
     Ok(bytes)
 }
 
-/// Joins the pieces of values again: the key less the number of the piece, and the value.
+/// Reassembles split values. Yields each key, without the piece number, and its value.
 struct Joined {
     pieces: sled::Iter,
     next: Option<(sled::IVec, sled::IVec)>,
@@ -287,9 +288,9 @@ mod tests {
     }
 
     #[test]
-    fn values_of_every_length_come_back_and_none_becomes_a_blob() {
-        let folder = tempfile::tempdir().expect("a folder");
-        let path = folder.path().join("store");
+    fn values_round_trip_without_blob_files() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let path = dir.path().join("store");
         let lengths = [1, PIECE - 1, PIECE, PIECE + 1, 3 * PIECE, 2 << 20];
         let database = Database::open(&path).expect("opened");
         for round in 0..20 {
@@ -306,7 +307,7 @@ mod tests {
             .entries_from(10)
             .expect("read")
             .collect::<Result<_, _>>()
-            .expect("whole");
+            .expect("valid");
         assert_eq!(entries.len(), 19 * lengths.len());
         for (index, record) in entries {
             let length = lengths[usize::try_from(index % 10).expect("small")];
@@ -314,23 +315,23 @@ mod tests {
             assert_eq!(database.remove_entry(index).expect("removed"), length as u64);
         }
         assert_eq!(database.first_index().expect("read"), Some(0));
-        assert_eq!(std::fs::read_dir(path.join("blobs")).expect("a folder").count(), 0);
+        assert_eq!(std::fs::read_dir(path.join("blobs")).expect("a directory").count(), 0);
     }
 
     #[test]
-    fn a_chunk_is_in_the_file_without_a_sync() {
-        let folder = tempfile::tempdir().expect("a folder");
-        let database = Database::open(folder.path()).expect("opened");
+    fn chunk_is_flushed_without_sync() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let database = Database::open(dir.path()).expect("opened");
         let chunk = b"what a snapshot holds";
         database.put_chunk(1, 0, chunk).expect("written");
-        let file = std::fs::read(folder.path().join("db")).expect("read");
+        let file = std::fs::read(dir.path().join("db")).expect("read");
         assert!(file.windows(chunk.len()).any(|bytes| bytes == chunk));
     }
 
     #[test]
-    fn a_locked_folder_is_an_error() {
-        let folder = tempfile::tempdir().expect("a folder");
-        let _first = Database::open(folder.path()).expect("opened");
-        assert!(Database::open(folder.path()).is_err());
+    fn locked_directory_is_error() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let _first = Database::open(dir.path()).expect("opened");
+        assert!(Database::open(dir.path()).is_err());
     }
 }

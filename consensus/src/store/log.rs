@@ -1,7 +1,7 @@
-//! The log as openraft sees it: entries can be read at once, are acknowledged when they are on the disk.
+//! openraft's log storage. Entries are readable immediately, and acknowledged once durable.
 //!
-//! The tail of the log is kept in memory: what is not yet in the database, and beyond that as much as
-//! [`TAIL_BYTES`] holds, so that replication and apply seldom read the disk.
+//! Unwritten entries and up to [`TAIL_BYTES`] of the log's tail stay in memory, so that replication and apply rarely
+//! read the disk.
 
 use std::collections::BTreeMap;
 use std::fmt::Debug;
@@ -15,7 +15,7 @@ use openraft::storage::{IOFlushed, RaftLogStorage};
 use openraft::{LogState, OptionalSend, RaftLogReader};
 use tokio::sync::{mpsc, oneshot};
 
-use super::check::Found;
+use super::check::Contents;
 use super::database::Database;
 use super::record;
 use super::sync_timer::SyncTimer;
@@ -27,10 +27,10 @@ use crate::runtime::raft_types::{Entry, LogId, Types, Vote};
 /// How much of the tail is kept in memory once it is on the disk.
 const TAIL_BYTES: usize = 8 << 20;
 
-/// Bytes of entries that are handed out at once for replication; at least one entry is.
+/// Maximum bytes per replication batch, which always holds at least one entry.
 const REPLICATION_BYTES: usize = 1 << 20;
 
-/// Commands waiting for the writer; when there are so many, openraft waits with the next.
+/// Capacity of the writer's queue; openraft waits when it is full.
 const WRITER_QUEUE: usize = 256;
 
 /// A handle on the log.
@@ -40,7 +40,7 @@ pub(crate) struct LogStore {
     commands: mpsc::Sender<Command>,
 }
 
-/// What readers, openraft and the writer share.
+/// State shared by readers, openraft and the writer.
 pub(super) struct Shared {
     pub(super) database: Arc<Database>,
     tail: Mutex<Tail>,
@@ -58,8 +58,12 @@ struct Tail {
     bytes: usize,
 }
 
-/// Starts the writer of a store that was found whole.
-pub(super) fn open(database: Arc<Database>, mark: WatermarkFile, found: Found) -> (LogStore, writer::Handle) {
+/// Starts the writer of a checked store.
+pub(super) fn open(
+    database: Arc<Database>,
+    watermark_file: WatermarkFile,
+    found: Contents,
+) -> (LogStore, writer::Handle) {
     let shared = Arc::new(Shared {
         database,
         tail: Mutex::new(Tail {
@@ -76,7 +80,7 @@ pub(super) fn open(database: Arc<Database>, mark: WatermarkFile, found: Found) -
     let (commands, queue) = mpsc::channel(WRITER_QUEUE);
     let writer = writer::start(
         shared.clone(),
-        mark,
+        watermark_file,
         found.last,
         found.vote,
         found.purged,
@@ -96,7 +100,7 @@ impl LogStore {
         self.shared.syncs.latency()
     }
 
-    /// Has the writer time one small write, unless its queue is full: then it has syncs to time anyway.
+    /// Asks the writer to time one small write, unless its queue is full: then it has syncs to time anyway.
     pub(crate) fn probe(&self) {
         drop(self.commands.try_send(Command::Probe));
     }
@@ -106,9 +110,9 @@ impl LogStore {
     }
 
     async fn send_and_wait(&self, make: impl FnOnce(writer::Done) -> Command) -> io::Result<()> {
-        let (done, answer) = oneshot::channel();
+        let (done, reply) = oneshot::channel();
         self.send(make(done)).await?;
-        answer.await.map_err(|_| writer::stopped())?
+        reply.await.map_err(|_| writer::stopped())?
     }
 
     /// Entries of `range`, at most about `limit` bytes of them but at least one.
@@ -149,7 +153,7 @@ impl Shared {
         self.tail.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Notes that entries up to `index` are in the database, so that memory can be given back.
+    /// Evicts cached entries up to `index`, which have been written, while the cache is over its limit.
     pub(super) fn wrote(&self, index: u64) {
         let mut tail = self.tail();
         while tail.bytes > TAIL_BYTES
@@ -161,7 +165,7 @@ impl Shared {
         }
     }
 
-    /// Entries that are there, and whether `limit` has room for more.
+    /// Returns the stored entries, and whether `limit` has room for more.
     fn read_database(&self, start: u64, end: u64, limit: usize) -> io::Result<(Vec<Entry>, bool)> {
         let mut entries = Vec::new();
         let mut bytes = 0;
@@ -220,7 +224,7 @@ impl RaftLogReader<Types> for LogStore {
 
     async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> Result<Vec<Entry>, io::Error> {
         let mut entries = self.read(start..end, REPLICATION_BYTES).await?;
-        // Purged since it was asked for: with nothing to send, replication goes on to the snapshot.
+        // The range was purged meanwhile. An empty result makes replication send the snapshot.
         if entries.first().is_some_and(|first| first.log_id.index != start) {
             entries.clear();
         }

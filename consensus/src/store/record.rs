@@ -14,7 +14,7 @@ use crate::runtime::raft_types::{Entry, EntryPayload, LeaderId, LogId, Payload};
 /// Length of a record less its body.
 pub(crate) const OVERHEAD: usize = HEADER + 4;
 
-/// Longest body; a proposal that is longer is refused before it gets here.
+/// Maximum body size; a proposal that is longer is refused before it gets here.
 pub(crate) const BODY_LIMIT: usize = 16 << 20;
 
 const VERSION: u8 = 1;
@@ -23,7 +23,7 @@ const BLANK: u8 = 0;
 const NORMAL: u8 = 1;
 const MEMBERSHIP: u8 = 2;
 
-/// A record that is not one.
+/// Why a record cannot be decoded.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum RecordError {
     #[error("truncated record: {found} of {wanted} bytes")]
@@ -47,7 +47,7 @@ pub(crate) fn encode(entry: &Entry, out: &mut BytesMut) {
         EntryPayload::Blank => (BLANK, Bytes::new()),
         EntryPayload::Normal(payload) => (NORMAL, payload.0.clone()),
         EntryPayload::Membership(membership) => {
-            // A set of numbers with addresses always has a JSON form.
+            // Cannot fail: a membership holds only IDs and addresses.
             (
                 MEMBERSHIP,
                 Bytes::from(serde_json::to_vec(membership).unwrap_or_default()),
@@ -156,7 +156,7 @@ mod tests {
     }
 
     #[test]
-    fn records_follow_each_other_and_come_back() {
+    fn consecutive_records_round_trip() {
         let mut bytes = BytesMut::new();
         for entry in entries() {
             encode(&entry, &mut bytes);
@@ -181,7 +181,7 @@ mod tests {
     }
 
     #[test]
-    fn every_flipped_bit_and_every_cut_is_noticed() {
+    fn bit_flips_and_truncation_are_detected() {
         for entry in entries() {
             let mut record = BytesMut::new();
             encode(&entry, &mut record);

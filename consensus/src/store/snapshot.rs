@@ -1,4 +1,4 @@
-//! Snapshots: chunks of at most 1 MiB, then a manifest; the snapshot before is kept until the manifest is on the disk.
+//! Snapshot storage: bounded chunks, then a manifest. The previous snapshot is kept until the manifest is durable.
 //!
 //! A snapshot is the records of the state, each after its length (32 bits, big-endian), cut into chunks without regard
 //! for where records end. Each chunk starts with the CRC-32 of what follows.
@@ -20,37 +20,35 @@ pub(crate) const CHUNK_LIMIT: usize = 512 << 10;
 
 const CHECKSUM: usize = 4;
 
-/// Bytes in a chunk of a snapshot that is made here: whoever makes it can give way to others only between two of them.
+/// Payload size of locally built chunks. Small, because the builder can yield the CPU only between chunks.
 const CHUNK_BODY: usize = (96 << 10) - CHECKSUM;
 
-/// What the store knows about its current snapshot; written after all of its chunks are on the disk.
+/// Describes the current snapshot. Written after all of its chunks are durable.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Manifest {
     /// Number of the snapshot in this store.
     pub(crate) id: u64,
-    /// What it covers.
+    /// The snapshot's last log ID and membership.
     pub(crate) meta: SnapshotMeta,
-    /// How many chunks it has.
     pub(crate) chunks: u32,
-    /// How many bytes they have.
     pub(crate) bytes: u64,
 }
 
 /// The snapshots of one store.
 pub(crate) struct Snapshots {
     database: Arc<Database>,
-    ledger: Mutex<Ledger>,
-    clearing: Mutex<()>,
+    registry: Mutex<Registry>,
+    cleanup_lock: Mutex<()>,
 }
 
-struct Ledger {
+struct Registry {
     current: Option<Manifest>,
     next_id: u64,
-    /// Handles on each snapshot that is being written, read or sent.
-    held: BTreeMap<u64, usize>,
+    /// Reference counts of the snapshots that are being written, read or sent.
+    references: BTreeMap<u64, usize>,
 }
 
-/// A whole snapshot in a store; its chunks stay for as long as a handle does.
+/// A handle to a complete snapshot, which keeps its chunks from being deleted.
 pub(crate) struct StoredSnapshot {
     snapshots: Arc<Snapshots>,
     id: u64,
@@ -58,32 +56,32 @@ pub(crate) struct StoredSnapshot {
     bytes: u64,
 }
 
-/// A snapshot that is being written; unfinished, it is cleared away before the next one.
+/// A snapshot being written. An unfinished one is deleted before the next begins.
 pub(crate) struct SnapshotWriter {
     stored: StoredSnapshot,
     buffer: Vec<u8>,
 }
 
 impl Snapshots {
-    /// The snapshots in `database`; `current` is what its manifest says.
+    /// `current` is the manifest stored in `database`.
     pub(crate) fn new(database: Arc<Database>, current: Option<Manifest>) -> Arc<Snapshots> {
         let next_id = current.as_ref().map_or(1, |manifest| manifest.id.saturating_add(1));
         Arc::new(Snapshots {
             database,
-            ledger: Mutex::new(Ledger {
+            registry: Mutex::new(Registry {
                 current,
                 next_id,
-                held: BTreeMap::new(),
+                references: BTreeMap::new(),
             }),
-            clearing: Mutex::default(),
+            cleanup_lock: Mutex::default(),
         })
     }
 
     /// The current snapshot.
     pub(crate) fn current(self: &Arc<Self>) -> Option<(SnapshotMeta, StoredSnapshot)> {
-        let mut ledger = self.ledger();
-        let manifest = ledger.current.clone()?;
-        *ledger.held.entry(manifest.id).or_default() += 1;
+        let mut registry = self.registry();
+        let manifest = registry.current.clone()?;
+        *registry.references.entry(manifest.id).or_default() += 1;
         let stored = StoredSnapshot {
             snapshots: self.clone(),
             id: manifest.id,
@@ -95,12 +93,12 @@ impl Snapshots {
 
     /// Starts to write a snapshot. Blocks on the disk.
     pub(crate) fn begin(self: &Arc<Self>) -> io::Result<SnapshotWriter> {
-        let _clearing = self.clearing();
-        self.clear_away()?;
-        let mut ledger = self.ledger();
-        let id = ledger.next_id;
-        ledger.next_id += 1;
-        ledger.held.insert(id, 1);
+        let _cleanup = self.cleanup_lock();
+        self.delete_unused()?;
+        let mut registry = self.registry();
+        let id = registry.next_id;
+        registry.next_id += 1;
+        registry.references.insert(id, 1);
         Ok(SnapshotWriter {
             stored: StoredSnapshot {
                 snapshots: self.clone(),
@@ -127,33 +125,33 @@ impl Snapshots {
             chunks: stored.chunks,
             bytes: stored.bytes,
         };
-        if self.ledger().current.as_ref() == Some(&manifest) {
+        if self.registry().current.as_ref() == Some(&manifest) {
             return Ok(());
         }
         self.database.sync()?;
         meta::put(&self.database, meta::MANIFEST, &manifest)?;
         self.database.sync()?;
-        self.ledger().current = Some(manifest);
-        let _clearing = self.clearing();
-        self.clear_away()
+        self.registry().current = Some(manifest);
+        let _cleanup = self.cleanup_lock();
+        self.delete_unused()
     }
 
-    /// Held from the decision what is cleared away until it is, so that none is begun between.
-    fn clearing(&self) -> MutexGuard<'_, ()> {
-        self.clearing.lock().unwrap_or_else(PoisonError::into_inner)
+    /// Held throughout a cleanup, so that no snapshot begins between selecting and deleting.
+    fn cleanup_lock(&self) -> MutexGuard<'_, ()> {
+        self.cleanup_lock.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn clear_away(&self) -> io::Result<()> {
+    fn delete_unused(&self) -> io::Result<()> {
         let keep: BTreeSet<u64> = {
-            let ledger = self.ledger();
-            let current = ledger.current.as_ref().map(|manifest| manifest.id);
-            ledger.held.keys().copied().chain(current).collect()
+            let registry = self.registry();
+            let current = registry.current.as_ref().map(|manifest| manifest.id);
+            registry.references.keys().copied().chain(current).collect()
         };
         self.database.remove_other_snapshots(&keep)
     }
 
-    fn ledger(&self) -> MutexGuard<'_, Ledger> {
-        self.ledger.lock().unwrap_or_else(PoisonError::into_inner)
+    fn registry(&self) -> MutexGuard<'_, Registry> {
+        self.registry.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -183,7 +181,7 @@ impl SnapshotWriter {
         Ok(())
     }
 
-    /// Ends the snapshot. It is on the disk for good when it is published.
+    /// Completes the snapshot, which becomes durable when it is published.
     pub(crate) fn finish(mut self) -> io::Result<StoredSnapshot> {
         if !self.buffer.is_empty() {
             self.flush_buffer()?;
@@ -199,12 +197,10 @@ impl SnapshotWriter {
 }
 
 impl StoredSnapshot {
-    /// How many chunks there are.
     pub(crate) fn chunks(&self) -> u32 {
         self.chunks
     }
 
-    /// How many bytes there are.
     pub(crate) fn bytes(&self) -> u64 {
         self.bytes
     }
@@ -219,7 +215,7 @@ impl StoredSnapshot {
         Ok(chunk)
     }
 
-    /// The state in the snapshot. Holds the whole snapshot in memory beside it. Blocks on the disk.
+    /// Decodes the state, holding the whole snapshot in memory meanwhile. Blocks on the disk.
     pub(crate) fn read_state(&self) -> io::Result<State> {
         let mut bytes = Vec::with_capacity(usize::try_from(self.bytes).unwrap_or_default());
         for number in 0..self.chunks {
@@ -243,22 +239,22 @@ impl StoredSnapshot {
 
 impl Drop for StoredSnapshot {
     fn drop(&mut self) {
-        let mut ledger = self.snapshots.ledger();
-        if let Some(handles) = ledger.held.get_mut(&self.id) {
+        let mut registry = self.snapshots.registry();
+        if let Some(handles) = registry.references.get_mut(&self.id) {
             *handles -= 1;
             if *handles == 0 {
-                ledger.held.remove(&self.id);
+                registry.references.remove(&self.id);
             }
         }
     }
 }
 
 pub(crate) fn check_chunk(chunk: &[u8], number: u32) -> io::Result<()> {
-    let whole = chunk.len() <= CHUNK_LIMIT
+    let is_valid = chunk.len() <= CHUNK_LIMIT
         && chunk
             .split_first_chunk::<CHECKSUM>()
             .is_some_and(|(checksum, body)| u32::from_be_bytes(*checksum) == crc32fast::hash(body));
-    if whole {
+    if is_valid {
         return Ok(());
     }
     let problem = format!("chunk {number} of the snapshot has a wrong checksum or length");
@@ -284,21 +280,21 @@ mod tests {
     }
 
     #[test]
-    fn the_one_before_stays_until_the_next_is_published_and_while_it_is_held() {
-        let folder = tempfile::tempdir().expect("a folder");
-        let store = snapshots(folder.path());
+    fn snapshot_is_kept_while_current_or_referenced() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let store = snapshots(dir.path());
         let meta = SnapshotMeta::default();
         let first = write(&store, 1);
         assert_eq!(first.chunks(), 4);
         store.publish(&meta, &first).expect("published");
         drop(first);
 
-        let (_, held) = store.current().expect("the first");
+        let (_, references) = store.current().expect("the first");
         drop(write(&store, 2));
         let third = write(&store, 3);
         store.publish(&meta, &third).expect("published");
-        assert_eq!(held.chunk(0).expect("still there")[CHECKSUM + 4], 1);
-        drop((held, third));
+        assert_eq!(references.chunk(0).expect("still there")[CHECKSUM + 4], 1);
+        drop((references, third));
 
         let fourth = write(&store, 4);
         store.publish(&meta, &fourth).expect("published");
@@ -308,30 +304,30 @@ mod tests {
         }
         drop(fourth);
         database.close();
-        let (_, current) = snapshots(folder.path()).current().expect("the fourth");
-        assert_eq!(current.chunk(3).expect("there").last(), Some(&4));
+        let (_, current) = snapshots(dir.path()).current().expect("the fourth");
+        assert_eq!(current.chunk(3).expect("exists").last(), Some(&4));
     }
 
     #[test]
-    fn a_snapshot_of_another_store_is_copied() {
+    fn snapshot_of_another_store_is_copied() {
         let (here, there) = (
-            tempfile::tempdir().expect("a folder"),
-            tempfile::tempdir().expect("a folder"),
+            tempfile::tempdir().expect("a directory"),
+            tempfile::tempdir().expect("a directory"),
         );
         let source = write(&snapshots(there.path()), 9);
         let store = snapshots(here.path());
         store.publish(&SnapshotMeta::default(), &source).expect("published");
         let (_, copy) = store.current().expect("the copy");
         assert_eq!((copy.chunks(), copy.bytes()), (source.chunks(), source.bytes()));
-        assert_eq!(copy.chunk(2).expect("there"), source.chunk(2).expect("there"));
+        assert_eq!(copy.chunk(2).expect("exists"), source.chunk(2).expect("exists"));
     }
 
     #[test]
-    fn a_damaged_chunk_is_not_taken() {
-        let folder = tempfile::tempdir().expect("a folder");
-        let store = snapshots(folder.path());
+    fn corrupt_chunk_is_rejected() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let store = snapshots(dir.path());
         let stored = write(&store, 5);
-        let mut chunk = stored.chunk(1).expect("there").to_vec();
+        let mut chunk = stored.chunk(1).expect("exists").to_vec();
         chunk[100] ^= 1;
         assert!(store.begin().expect("begun").push_chunk(&chunk).is_err());
         store.database.put_chunk(stored.id, 1, &chunk).expect("damaged");

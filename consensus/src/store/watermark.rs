@@ -1,13 +1,14 @@
 //! The durable watermark: what this store has acknowledged, kept outside the database.
 //!
-//! A database that finds damage in its own file may fall back to an earlier state and look whole. Raft breaks when that
-//! happens to an entry or a vote that was acknowledged, so the store writes down beside the database how far it has
-//! promised, and refuses to start with less.
+//! A database that finds corruption may silently roll back to an earlier state. Raft is unsafe if that loses an
+//! acknowledged entry or vote, so the store records them in a separate file, and refuses to start if the database is
+//! behind it.
 //!
-//! The file has two slots that are written in turn, so that a torn write leaves the other. A slot is written after the
-//! database was synced and before the promise is given, which survives any death of the process. It is synced with each
-//! vote, at a clean stop, and at most once a second otherwise: what a power cut can take from the mark is the last second
-//! of it, in which the database's own sync is the only guard. Before the log is cut back the mark is lowered and synced.
+//! The file has two slots that are written alternately, so that one survives a torn write. A slot is written after the
+//! database sync and before the acknowledgement, which covers any process crash. It is synced with each vote, at a
+//! clean stop, and otherwise at most once a second. A power cut can therefore lose the watermark's last second, for
+//! which only the database's own sync protects the data. The watermark is lowered and synced before the log is
+//! truncated.
 
 use std::fs::{File, OpenOptions};
 use std::io;
@@ -17,34 +18,32 @@ use std::time::{Duration, Instant};
 
 use crate::runtime::raft_types::{LeaderId, LogId, Vote};
 
-/// How far the mark's own sync may lag.
+/// How long the watermark may stay unsynced.
 const SYNC_INTERVAL: Duration = Duration::from_secs(1);
 
 const MAGIC: &[u8; 8] = b"gw-mark1";
-/// One sector, so that a slot is torn as a whole or not at all on most disks.
+/// One sector, so that most disks write a slot atomically.
 const SLOT: usize = 512;
 const USED: usize = 8 + 8 + 1 + 24 + 1 + 17 + 4;
 
-/// What has been promised.
+/// The last acknowledged entry and vote.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Promise {
+pub(crate) struct Watermark {
     /// The last entry that is in the log, or was and is purged.
     pub(crate) last: Option<LogId>,
-    /// The vote.
     pub(crate) vote: Option<Vote>,
 }
 
-/// The open file.
 #[derive(Debug)]
 pub(crate) struct WatermarkFile {
     file: File,
     sequence: u64,
-    promise: Promise,
+    watermark: Watermark,
     unsynced_since: Option<Instant>,
 }
 
 impl WatermarkFile {
-    /// Makes the file, with nothing promised. It is whole as soon as it is there: a start that is cut off begins anew.
+    /// Atomically creates the file with an empty watermark, so that an interrupted first start can be repeated.
     pub(crate) fn create(path: &Path) -> io::Result<WatermarkFile> {
         let unfinished = path.with_extension("new");
         let mut options = OpenOptions::new();
@@ -55,22 +54,22 @@ impl WatermarkFile {
             .truncate(true)
             .open(&unfinished)?;
         file.set_len(2 * SLOT as u64)?;
-        let mut mark = WatermarkFile {
+        let mut watermark_file = WatermarkFile {
             file,
             sequence: 0,
-            promise: Promise::default(),
+            watermark: Watermark::default(),
             unsynced_since: None,
         };
-        mark.write(Promise::default())?;
-        mark.sync()?;
+        watermark_file.write(Watermark::default())?;
+        watermark_file.sync()?;
         std::fs::rename(&unfinished, path)?;
-        if let Some(folder) = path.parent() {
-            File::open(folder)?.sync_all()?;
+        if let Some(dir) = path.parent() {
+            File::open(dir)?.sync_all()?;
         }
-        Ok(mark)
+        Ok(watermark_file)
     }
 
-    /// Opens the file and reads the newer of its whole slots.
+    /// Opens the file and reads the newest valid slot.
     pub(crate) fn open(path: &Path) -> io::Result<WatermarkFile> {
         let file = OpenOptions::new().read(true).write(true).open(path)?;
         let newest = [0, 1]
@@ -81,7 +80,7 @@ impl WatermarkFile {
                 decode(&bytes)
             })
             .max_by_key(|(sequence, _)| *sequence);
-        let Some((sequence, promise)) = newest else {
+        let Some((sequence, watermark)) = newest else {
             return Err(io::Error::new(
                 io::ErrorKind::InvalidData,
                 "both slots of the watermark file are corrupt, so the last acknowledged write is unknown",
@@ -90,69 +89,67 @@ impl WatermarkFile {
         Ok(WatermarkFile {
             file,
             sequence,
-            promise,
+            watermark,
             unsynced_since: None,
         })
     }
 
-    /// What has been promised.
-    pub(crate) fn promise(&self) -> Promise {
-        self.promise
+    pub(crate) fn watermark(&self) -> Watermark {
+        self.watermark
     }
 
-    /// Writes a promise; syncs it if the last sync is long ago.
-    pub(crate) fn advance(&mut self, promise: Promise) -> io::Result<()> {
-        if promise == self.promise {
+    /// Writes the watermark, and syncs it if [`SYNC_INTERVAL`] has passed.
+    pub(crate) fn advance(&mut self, watermark: Watermark) -> io::Result<()> {
+        if watermark == self.watermark {
             return Ok(());
         }
-        self.write(promise)?;
+        self.write(watermark)?;
         if self.unsynced_since.is_some_and(|since| since.elapsed() > SYNC_INTERVAL) {
             self.sync()?;
         }
         Ok(())
     }
 
-    /// Writes a promise and syncs it: for a vote, and before the log is cut back.
-    pub(crate) fn set(&mut self, promise: Promise) -> io::Result<()> {
-        self.write(promise)?;
+    /// Writes and syncs the watermark: for a vote, and before a truncation.
+    pub(crate) fn set(&mut self, watermark: Watermark) -> io::Result<()> {
+        self.write(watermark)?;
         self.sync()
     }
 
-    /// Syncs what was written.
     pub(crate) fn sync(&mut self) -> io::Result<()> {
         self.file.sync_data()?;
         self.unsynced_since = None;
         Ok(())
     }
 
-    fn write(&mut self, promise: Promise) -> io::Result<()> {
+    fn write(&mut self, watermark: Watermark) -> io::Result<()> {
         self.sequence += 1;
         let slot = self.sequence % 2;
         self.file
-            .write_all_at(&encode(self.sequence, promise), slot * SLOT as u64)?;
-        self.promise = promise;
+            .write_all_at(&encode(self.sequence, watermark), slot * SLOT as u64)?;
+        self.watermark = watermark;
         self.unsynced_since.get_or_insert_with(Instant::now);
         Ok(())
     }
 }
 
-fn encode(sequence: u64, promise: Promise) -> [u8; SLOT] {
+fn encode(sequence: u64, watermark: Watermark) -> [u8; SLOT] {
     let mut bytes = Vec::with_capacity(SLOT);
     bytes.extend_from_slice(MAGIC);
     bytes.extend_from_slice(&sequence.to_be_bytes());
-    bytes.push(u8::from(promise.last.is_some()));
-    let last = promise
+    bytes.push(u8::from(watermark.last.is_some()));
+    let last = watermark
         .last
         .map_or([0; 3], |last| [last.leader_id.term, last.leader_id.node_id, last.index]);
     for number in last {
         bytes.extend_from_slice(&number.to_be_bytes());
     }
-    bytes.push(match promise.vote {
+    bytes.push(match watermark.vote {
         None => 0,
         Some(Vote { committed: false, .. }) => 1,
         Some(Vote { committed: true, .. }) => 2,
     });
-    let leader = promise
+    let leader = watermark
         .vote
         .map_or([0; 2], |vote| [vote.leader_id.term, vote.leader_id.node_id]);
     for number in leader {
@@ -166,7 +163,7 @@ fn encode(sequence: u64, promise: Promise) -> [u8; SLOT] {
     slot
 }
 
-fn decode(slot: &[u8; SLOT]) -> Option<(u64, Promise)> {
+fn decode(slot: &[u8; SLOT]) -> Option<(u64, Watermark)> {
     let number = |at: usize| slot[at..at + 8].try_into().map(u64::from_be_bytes).ok();
     let checksum = slot[USED - 4..USED].try_into().map(u32::from_be_bytes).ok()?;
     if &slot[..8] != MAGIC || checksum != crc32fast::hash(&slot[..USED - 4]) {
@@ -188,7 +185,7 @@ fn decode(slot: &[u8; SLOT]) -> Option<(u64, Promise)> {
     };
     Some((
         number(8)?,
-        Promise {
+        Watermark {
             last: (slot[16] == 1).then_some(last),
             vote: (slot[41] != 0).then_some(vote),
         },
@@ -199,9 +196,9 @@ fn decode(slot: &[u8; SLOT]) -> Option<(u64, Promise)> {
 mod tests {
     use super::*;
 
-    fn promise(index: u64) -> Promise {
+    fn watermark(index: u64) -> Watermark {
         let leader_id = LeaderId { term: 3, node_id: 2 };
-        Promise {
+        Watermark {
             last: Some(LogId { leader_id, index }),
             vote: Some(Vote {
                 leader_id,
@@ -211,28 +208,32 @@ mod tests {
     }
 
     #[test]
-    fn the_last_promise_is_read_back() {
-        let folder = tempfile::tempdir().expect("a folder");
-        let path = folder.path().join("mark");
-        let mut mark = WatermarkFile::create(&path).expect("created");
-        assert_eq!(mark.promise(), Promise::default());
+    fn latest_watermark_is_read_back() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let path = dir.path().join("mark");
+        let mut watermark_file = WatermarkFile::create(&path).expect("created");
+        assert_eq!(watermark_file.watermark(), Watermark::default());
         for index in 1..=5 {
-            mark.advance(promise(index)).expect("written");
+            watermark_file.advance(watermark(index)).expect("written");
         }
-        assert_eq!(WatermarkFile::open(&path).expect("opened").promise(), promise(5));
+        assert_eq!(WatermarkFile::open(&path).expect("opened").watermark(), watermark(5));
     }
 
     #[test]
-    fn a_torn_slot_leaves_the_promise_before() {
-        let folder = tempfile::tempdir().expect("a folder");
-        let path = folder.path().join("mark");
-        let mut mark = WatermarkFile::create(&path).expect("created");
-        mark.advance(promise(1)).expect("written");
-        mark.advance(promise(2)).expect("written");
-        let newest = (mark.sequence % 2) * SLOT as u64;
-        mark.file.write_all_at(&[0xff; 20], newest + 10).expect("damaged");
-        assert_eq!(WatermarkFile::open(&path).expect("opened").promise(), promise(1));
-        mark.file
+    fn torn_slot_falls_back_to_previous() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let path = dir.path().join("mark");
+        let mut watermark_file = WatermarkFile::create(&path).expect("created");
+        watermark_file.advance(watermark(1)).expect("written");
+        watermark_file.advance(watermark(2)).expect("written");
+        let newest = (watermark_file.sequence % 2) * SLOT as u64;
+        watermark_file
+            .file
+            .write_all_at(&[0xff; 20], newest + 10)
+            .expect("damaged");
+        assert_eq!(WatermarkFile::open(&path).expect("opened").watermark(), watermark(1));
+        watermark_file
+            .file
             .write_all_at(&[0xff; 20], SLOT as u64 - newest + 10)
             .expect("damaged");
         assert!(WatermarkFile::open(&path).is_err());

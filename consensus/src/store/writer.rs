@@ -1,9 +1,9 @@
 //! The thread that writes the log of one store.
 //!
-//! Who lives here: one thread, which owns the mark. It takes what is waiting, writes all of it, syncs once, moves the
-//! mark and acknowledges all of it. It ends when it is told to stop or the last handle is gone; nothing that was
-//! acknowledged depends on how it ends. Purged entries are removed in slices between other work, and no more slowly than new
-//! ones are written.
+//! The thread owns the watermark file and does group commit: it writes all queued commands, syncs once, advances the
+//! watermark and acknowledges them. It ends on a stop command or when the last handle is dropped; acknowledged data is
+//! safe either way. Purged entries are deleted in batches between other work, at least as fast as new ones are
+//! appended.
 
 use std::io;
 use std::sync::Arc;
@@ -17,21 +17,21 @@ use tokio::sync::mpsc::error::TryRecvError;
 use tokio::sync::{mpsc, oneshot};
 
 use super::log::Shared;
-use super::watermark::{Promise, WatermarkFile};
+use super::watermark::{Watermark, WatermarkFile};
 use super::{meta, record};
 use crate::runtime::metrics;
 use crate::runtime::raft_types::{Entry, LogId, Types, Vote};
 
-/// Commands that are acknowledged by one sync at most.
+/// Maximum commands per group commit.
 const GROUP: usize = 64;
 
-/// Purged entries that are removed before the queue is looked at again.
+/// Purged entries deleted between two polls of the queue.
 const PURGE_SLICE: u64 = 128;
 
-/// Where the outcome of a command goes.
+/// Receives the result of a command.
 pub(super) type Done = oneshot::Sender<io::Result<()>>;
 
-/// What the writer is told.
+/// A request to the writer thread.
 pub(super) enum Command {
     Append {
         entries: Vec<Entry>,
@@ -51,7 +51,7 @@ pub(super) enum Command {
     Purge {
         upto: LogId,
     },
-    /// Rewrites the mark unchanged, to measure the disk. A sync without a write would return at once.
+    /// Rewrites the watermark unchanged, to measure the disk. A sync without a write would return at once.
     Probe,
     Stop,
 }
@@ -63,9 +63,9 @@ pub(super) struct Handle {
 }
 
 impl Handle {
-    /// Has the writer finish what is queued, sync and end; waits for it.
+    /// Drains the queue, syncs, and joins the thread.
     pub(super) fn stop(self) {
-        // A writer that has ended, for whatever reason, needs no telling.
+        // The send fails only if the writer has already exited.
         drop(self.commands.blocking_send(Command::Stop));
         if self.thread.join().is_err() {
             tracing::error!("the Raft log writer panicked");
@@ -81,7 +81,7 @@ pub(super) fn stopped() -> io::Error {
 /// Starts the writer.
 pub(super) fn start(
     shared: Arc<Shared>,
-    mark: WatermarkFile,
+    watermark_file: WatermarkFile,
     last: Option<LogId>,
     vote: Option<Vote>,
     purged: Option<LogId>,
@@ -90,7 +90,7 @@ pub(super) fn start(
 ) -> Handle {
     let mut writer = Writer {
         shared,
-        mark,
+        watermark_file,
         last,
         vote,
         purge: None,
@@ -114,12 +114,12 @@ pub(super) fn start(
 
 struct Writer {
     shared: Arc<Shared>,
-    mark: WatermarkFile,
+    watermark_file: WatermarkFile,
     last: Option<LogId>,
     vote: Option<Vote>,
-    /// Purged entries that are still there: the next to remove and the last.
+    /// The inclusive range of purged entries that remain to be deleted.
     purge: Option<(u64, u64)>,
-    /// Entries written since the writer last asked for work.
+    /// Entries appended since the queue was last polled.
     appended: u64,
     failed: Option<(io::ErrorKind, String)>,
 }
@@ -147,7 +147,7 @@ impl Writer {
                 };
             }
             if needs_sync {
-                self.settle(stop);
+                self.sync(stop);
             }
             self.acknowledge(group);
             if stop {
@@ -156,17 +156,17 @@ impl Writer {
         }
     }
 
-    /// The next command; removes purged entries while there is none, and first as many as were just written: the queue of a
-    /// writer that does not keep up is never empty.
+    /// Returns the next command, deleting purged entries while idle. First deletes as many as were just appended,
+    /// because an overloaded writer is never idle.
     fn next(&mut self, queue: &mut mpsc::Receiver<Command>) -> Option<Command> {
         for _ in 0..std::mem::take(&mut self.appended).div_ceil(PURGE_SLICE) {
-            self.purge_on();
+            self.continue_purge();
         }
         while self.purge.is_some() && self.failed.is_none() {
             match queue.try_recv() {
                 Ok(command) => return Some(command),
                 Err(TryRecvError::Disconnected) => return None,
-                Err(TryRecvError::Empty) => self.purge_on(),
+                Err(TryRecvError::Empty) => self.continue_purge(),
             }
         }
         queue.blocking_recv()
@@ -192,12 +192,12 @@ impl Writer {
             }
             Command::Purge { upto } => self.unless_failed(|writer| writer.begin_purge(upto)),
             Command::Probe => self.unless_failed(|writer| {
-                let promise = writer.mark.promise();
-                writer.shared.syncs.time(|| writer.mark.set(promise))
+                let watermark = writer.watermark_file.watermark();
+                writer.shared.syncs.time(|| writer.watermark_file.set(watermark))
             }),
             Command::Stop => Ok(()),
         };
-        self.note(outcome);
+        self.record_failure(outcome);
     }
 
     fn append(&mut self, entries: &[Entry]) -> io::Result<()> {
@@ -217,9 +217,12 @@ impl Writer {
     }
 
     fn truncate(&mut self, after: Option<LogId>) -> io::Result<()> {
-        let promise = self.mark.promise();
-        if promise.last > after {
-            self.mark.set(Promise { last: after, ..promise })?;
+        let watermark = self.watermark_file.watermark();
+        if watermark.last > after {
+            self.watermark_file.set(Watermark {
+                last: after,
+                ..watermark
+            })?;
         }
         let last = self.last;
         self.last = last.min(after);
@@ -232,7 +235,7 @@ impl Writer {
 
     fn begin_purge(&mut self, upto: LogId) -> io::Result<()> {
         meta::put(&self.shared.database, meta::PURGED, &upto)?;
-        // A snapshot from the leader may be far ahead of the log: what is not there need not be removed.
+        // A snapshot from the leader may be far ahead of the log, so delete only entries that exist.
         let present = self.last.map_or(0, |last| last.index);
         self.last = self.last.max(Some(upto));
         self.start_purge(upto.index.min(present));
@@ -242,13 +245,13 @@ impl Writer {
     fn start_purge(&mut self, upto: u64) {
         match self.shared.database.first_index() {
             Ok(first) => self.purge = first.filter(|first| *first <= upto).map(|first| (first, upto)),
-            Err(error) => self.note(Err(error)),
+            Err(error) => self.record_failure(Err(error)),
         }
     }
 
-    fn purge_on(&mut self) {
+    fn continue_purge(&mut self) {
         let outcome = self.unless_failed(Writer::purge_slice);
-        self.note(outcome);
+        self.record_failure(outcome);
     }
 
     fn purge_slice(&mut self) -> io::Result<()> {
@@ -269,23 +272,23 @@ impl Writer {
         Ok(())
     }
 
-    /// Syncs what was written and moves the mark.
-    fn settle(&mut self, stopping: bool) {
+    /// Syncs the database and advances the watermark.
+    fn sync(&mut self, stopping: bool) {
         let outcome = self.unless_failed(|writer| {
             let began = Instant::now();
             writer.shared.syncs.time(|| writer.shared.database.sync())?;
             metrics::fsync(began.elapsed());
-            let promise = Promise {
+            let watermark = Watermark {
                 last: writer.last,
                 vote: writer.vote,
             };
-            if promise.vote == writer.mark.promise().vote && !stopping {
-                writer.mark.advance(promise)
+            if watermark.vote == writer.watermark_file.watermark().vote && !stopping {
+                writer.watermark_file.advance(watermark)
             } else {
-                writer.mark.set(promise)
+                writer.watermark_file.set(watermark)
             }
         });
-        self.note(outcome);
+        self.record_failure(outcome);
     }
 
     fn acknowledge(&self, group: Vec<Acknowledgement>) {
@@ -296,7 +299,7 @@ impl Writer {
             };
             match acknowledgement {
                 Acknowledgement::Append(callback) => callback.io_completed(outcome),
-                // Whoever asked may have gone away; what was written stays.
+                // The caller may have been cancelled; the write stands.
                 Acknowledgement::Done(done) => drop(done.send(outcome)),
             }
         }
@@ -309,7 +312,7 @@ impl Writer {
         }
     }
 
-    fn note(&mut self, outcome: io::Result<()>) {
+    fn record_failure(&mut self, outcome: io::Result<()>) {
         if let Err(error) = outcome {
             tracing::error!(path = ?self.shared.database.path(), %error, "failed to write the Raft log");
             self.failed = Some((error.kind(), error.to_string()));

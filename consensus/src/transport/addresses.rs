@@ -26,7 +26,7 @@ impl Members {
             .map(|record| record.facts.peer_address.clone())
     }
 
-    /// Where to call a member.
+    /// The call target of a member.
     pub(crate) fn target(&self, node: u64) -> Option<Target> {
         let address = self.address(node)?;
         Some(Target {

@@ -1,4 +1,4 @@
-//! Bytes of an append call: entries are the records that are stored.
+//! Wire format of append requests. Entries use their stored encoding.
 //!
 //! ```text
 //! version  vote  previous entry  commit  count  records
@@ -29,7 +29,7 @@ pub(crate) enum AppendError {
     Order { number: u32, found: u64, wanted: u64 },
 }
 
-/// The bytes of a call.
+/// Encodes an append request.
 pub(crate) fn encode(request: &Request) -> Bytes {
     let records: usize = request.entries.iter().map(record::encoded_length).sum();
     let mut bytes = BytesMut::with_capacity(HEADER + records);
@@ -46,7 +46,7 @@ pub(crate) fn encode(request: &Request) -> Bytes {
     bytes.freeze()
 }
 
-/// The call in `bytes`.
+/// Decodes an append request.
 pub(crate) fn decode(mut bytes: Bytes) -> Result<Request, AppendError> {
     if bytes.len() < HEADER {
         return Err(AppendError::Short);
@@ -62,7 +62,7 @@ pub(crate) fn decode(mut bytes: Bytes) -> Result<Request, AppendError> {
     let prev_log_id = get_log_id(&mut bytes);
     let leader_commit = get_log_id(&mut bytes);
     let count = bytes.get_u32();
-    // Raft takes it for granted that entries follow each other. Nothing follows the greatest index.
+    // Raft assumes consecutive indexes. No entry can follow `u64::MAX`.
     let mut next = prev_log_id.map_or(Some(0), |previous| previous.index.checked_add(1));
     let entries = (0..count)
         .map(|number| {
@@ -115,7 +115,7 @@ mod tests {
     use crate::runtime::raft_types::{Entry, EntryPayload, Payload};
 
     #[test]
-    fn a_call_comes_back_and_every_cut_is_noticed() {
+    fn append_round_trips_and_rejects_malformed_input() {
         let leader_id = LeaderId { term: 3, node_id: 2 };
         let log_id = |index| LogId { leader_id, index };
         let request = Request {
@@ -137,7 +137,7 @@ mod tests {
             leader_commit: None,
         };
         let bytes = encode(&request);
-        let decoded = decode(bytes.clone()).expect("whole");
+        let decoded = decode(bytes.clone()).expect("valid");
         assert_eq!(format!("{decoded:?}"), format!("{request:?}"));
         for length in 0..bytes.len() {
             assert!(decode(bytes.slice(..length)).is_err(), "cut at {length}");

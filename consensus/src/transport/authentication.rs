@@ -1,12 +1,12 @@
 //! Authenticates peers: members by certificate and key, joining nodes by token.
 //!
-//! A member's key is what proves it, because every member can sign certificates. So a member is also let in with a certificate from a CA
-//! that this node does not trust: one of the two has missed a rotation, and gets the new keys over this connection.
+//! Members are identified by their keys, because every member can sign certificates. A member is therefore also
+//! accepted with a certificate from a CA that this node does not trust: one of the two has missed a rotation, and
+//! fetches the new keys over this connection.
 //!
-//! A node judges by the state that it has applied. One that was away may meet members that it has not heard of, or that
-//! have taken a new key since. It lets none of them in, but asks the members it does know: what one of them says, with a
-//! later index than its own, counts until the log has come as far. Without that, a node that came back could not be
-//! reached by a leader that it does not know, from which alone it can learn of it.
+//! Peers are checked against the applied state. After downtime, a node may see unknown members or keys. It rejects
+//! them, but fetches the member list from the members that it knows, and uses a newer list until its own log catches
+//! up. Otherwise it could never accept an unknown leader, whose log is its only other source of that information.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -24,7 +24,7 @@ use tokio::sync::{Notify, watch};
 use crate::identity::credentials::keyring::Keyring;
 use crate::runtime::clock;
 
-/// Why someone is not let in.
+/// Why a peer was rejected.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum Rejection {
     #[error("the peer presented no node certificate: {0}")]
@@ -46,7 +46,7 @@ pub(crate) enum Rejection {
 }
 
 impl Rejection {
-    /// Name in metrics.
+    /// The metric label.
     pub(crate) fn name(&self) -> &'static str {
         match self {
             Rejection::NoNode(_) => "no_node_certificate",
@@ -65,37 +65,35 @@ impl Rejection {
     }
 }
 
-/// Who is at the other end of a connection.
+/// The authenticated identity of a peer.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Caller {
-    /// A member.
     Member(PeerIdentity),
-    /// A node that asks for a place, with a token that would open.
+    /// A joining node with a valid token.
     Joiner(Joiner),
 }
 
-/// Members as one of them knows them.
+/// The member list at one log index.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct MemberList {
     /// Log index of the state they are from.
     pub(crate) index: u64,
-    /// The highest number that a member has had.
+    /// The highest node ID ever assigned.
     pub(crate) highest: u64,
-    /// By number.
+    /// By node ID.
     pub(crate) members: BTreeMap<u64, ListedMember>,
 }
 
-/// One of them.
+/// An entry of a [`MemberList`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct ListedMember {
     /// `host:port` of its transport.
     pub(crate) address: String,
-    /// Its keys.
     pub(crate) keys: Vec<Digest>,
 }
 
 impl MemberList {
-    /// That of an applied state.
+    /// Extracts the list from an applied state.
     pub(crate) fn of(applied: &Applied) -> MemberList {
         let member = |(id, record): (NodeId, &guideway_model::node::NodeRecord)| {
             let member = ListedMember {
@@ -112,17 +110,17 @@ impl MemberList {
     }
 }
 
-/// Judges who is let in.
+/// Authenticates peers against the membership.
 #[derive(Debug)]
 pub(crate) struct Trust {
     cluster: String,
     keyring: watch::Receiver<Arc<Keyring>>,
     applied: watch::Receiver<Applied>,
-    heard: watch::Sender<Arc<MemberList>>,
-    /// Nodes of the Raft group. One that was removed is called until it has agreed to leave: its vote may be needed for that.
+    fetched: watch::Sender<Arc<MemberList>>,
+    /// The Raft group. A removed node is still called until it has left the group, which may need its vote.
     group: watch::Sender<BTreeSet<u64>>,
-    /// Someone with a certificate of this cluster was not let in because this node may not have heard of it.
-    pub(crate) doubt: Notify,
+    /// Notified when a peer with this cluster's certificate is rejected, because the member list may be stale.
+    pub(crate) refresh_needed: Notify,
     members_changed: watch::Sender<u64>,
 }
 
@@ -131,20 +129,20 @@ impl Trust {
         cluster: String,
         keyring: watch::Receiver<Arc<Keyring>>,
         applied: watch::Receiver<Applied>,
-        heard: MemberList,
+        fetched: MemberList,
     ) -> Trust {
         Trust {
             cluster,
             keyring,
             applied,
-            heard: watch::Sender::new(Arc::new(heard)),
+            fetched: watch::Sender::new(Arc::new(fetched)),
             group: watch::Sender::default(),
-            doubt: Notify::new(),
+            refresh_needed: Notify::new(),
             members_changed: watch::Sender::new(0),
         }
     }
 
-    /// Who shows this chain, the leaf first, to a server (`client`) or as one.
+    /// Authenticates a chain, leaf first. `client` tells whether the peer is the TLS client.
     pub(crate) fn caller(
         &self,
         chain: &[CertificateDer<'_>],
@@ -158,8 +156,12 @@ impl Trust {
         }
         let peer = parse_peer(leaf).map_err(|error| Rejection::NoNode(error.to_string()))?;
         self.verify(chain, &peer, client, now)?;
-        let judged = self.judge(&peer);
-        if client { judged } else { self.or_leaves(judged) }?;
+        let checked = self.check_peer(&peer);
+        if client {
+            checked
+        } else {
+            self.allow_leaving_member(checked)
+        }?;
         Ok(Caller::Member(peer))
     }
 
@@ -183,12 +185,12 @@ impl Trust {
             verified = verify(standby.certificate());
         }
         match (&verified, chain) {
-            (Err(Rejection::Authority(_)), [_, .., own]) if self.judge(peer).is_ok() => verify(own),
+            (Err(Rejection::Authority(_)), [_, .., own]) if self.check_peer(peer).is_ok() => verify(own),
             _ => verified,
         }
     }
 
-    /// Takes note of who is in the Raft group.
+    /// Records the nodes of the Raft group.
     pub(crate) fn follow_group(&self, group: BTreeSet<u64>) {
         self.group.send_if_modified(|known| {
             let changed = *known != group;
@@ -207,29 +209,29 @@ impl Trust {
         self.members_changed.subscribe()
     }
 
-    /// Who is in the Raft group.
+    /// Watches the nodes of the Raft group.
     pub(crate) fn group(&self) -> watch::Receiver<BTreeSet<u64>> {
         self.group.subscribe()
     }
 
-    /// What is thought of a member that this node calls: one that was removed is called until it has left the group.
-    fn or_leaves(&self, judged: Result<(), Rejection>) -> Result<(), Rejection> {
-        match judged {
+    /// Permits outgoing calls to a removed member that is still in the Raft group.
+    fn allow_leaving_member(&self, checked: Result<(), Rejection>) -> Result<(), Rejection> {
+        match checked {
             Err(Rejection::Removed(number)) if self.group.borrow().contains(&number) => Ok(()),
-            judged => judged,
+            checked => checked,
         }
     }
 
-    /// Whether a node whose certificate the authority signed is still a member, by the key it has.
-    pub(crate) fn judge(&self, peer: &PeerIdentity) -> Result<(), Rejection> {
-        let judged = self.standing(peer);
-        if matches!(judged, Err(Rejection::OtherKey(_) | Rejection::NoMember(_))) {
-            self.doubt.notify_one();
+    /// Checks that a peer is a member and uses its registered key.
+    pub(crate) fn check_peer(&self, peer: &PeerIdentity) -> Result<(), Rejection> {
+        let checked = self.check_membership(peer);
+        if matches!(checked, Err(Rejection::OtherKey(_) | Rejection::NoMember(_))) {
+            self.refresh_needed.notify_one();
         }
-        judged
+        checked
     }
 
-    fn standing(&self, peer: &PeerIdentity) -> Result<(), Rejection> {
+    fn check_membership(&self, peer: &PeerIdentity) -> Result<(), Rejection> {
         if peer.cluster != self.cluster {
             return Err(Rejection::OtherCluster(peer.cluster.clone()));
         }
@@ -244,17 +246,17 @@ impl Trust {
         }
     }
 
-    /// Whether a caller that was let in would be let in still. The token of a joining node is looked at when it is used.
-    pub(crate) fn judge_again(&self, caller: &Caller) -> Result<(), Rejection> {
+    /// Revalidates an established incoming connection. A join token is checked when it is redeemed.
+    pub(crate) fn revalidate(&self, caller: &Caller) -> Result<(), Rejection> {
         match caller {
-            Caller::Member(peer) => self.standing(peer),
+            Caller::Member(peer) => self.check_membership(peer),
             Caller::Joiner(_) => Ok(()),
         }
     }
 
-    /// [`Trust::judge_again`], of one that this node calls.
-    pub(crate) fn judge_called(&self, called: &Caller) -> Result<(), Rejection> {
-        self.or_leaves(self.judge_again(called))
+    /// Revalidates an established outgoing connection.
+    pub(crate) fn revalidate_outgoing(&self, called: &Caller) -> Result<(), Rejection> {
+        self.allow_leaving_member(self.revalidate(called))
     }
 
     /// The name of a member, or its ID if this node has not applied its join yet.
@@ -264,16 +266,16 @@ impl Trust {
         record.map_or_else(|| number.to_string(), |record| record.facts.name.clone())
     }
 
-    /// What the later of both knows: the state, or what another member said.
+    /// A member's keys and the highest node ID, from the state or the fetched list, whichever is newer.
     fn known(&self, number: u64) -> (Option<Vec<Digest>>, u64) {
-        let heard = self.heard.borrow().clone();
+        let fetched = self.fetched.borrow().clone();
         let applied = self.applied.borrow();
-        if applied.index > heard.index {
+        if applied.index > fetched.index {
             let record = applied.state.node(NodeId(number));
             return (record.map(|record| record.keys.clone()), applied.state.highest_node().0);
         }
-        let member = heard.members.get(&number);
-        (member.map(|member| member.keys.clone()), heard.highest)
+        let member = fetched.members.get(&number);
+        (member.map(|member| member.keys.clone()), fetched.highest)
     }
 
     fn check_joiner(&self, joiner: &Joiner) -> Result<(), Rejection> {
@@ -288,22 +290,22 @@ impl Trust {
         })
     }
 
-    /// Takes what another member said, if it is later than what is known.
-    pub(crate) fn hear(&self, roster: MemberList) -> bool {
+    /// Adopts a fetched member list if it is newer, and returns whether it was.
+    pub(crate) fn update_member_list(&self, member_list: MemberList) -> bool {
         let applied = self.applied.borrow().index;
-        self.heard.send_if_modified(|heard| {
-            let later = roster.index > heard.index && roster.index > applied;
+        self.fetched.send_if_modified(|fetched| {
+            let later = member_list.index > fetched.index && member_list.index > applied;
             if later {
-                *heard = Arc::new(roster);
+                *fetched = Arc::new(member_list);
             }
             later
         })
     }
 
-    /// Where members can be asked: those of the state, and those heard of.
+    /// The peer addresses from the state and from the fetched list.
     pub(crate) fn addresses(&self) -> BTreeMap<u64, String> {
-        let heard = self.heard.borrow().clone();
-        let mut addresses: BTreeMap<u64, String> = heard
+        let fetched = self.fetched.borrow().clone();
+        let mut addresses: BTreeMap<u64, String> = fetched
             .members
             .iter()
             .map(|(number, member)| (*number, member.address.clone()))
@@ -314,22 +316,20 @@ impl Trust {
         addresses
     }
 
-    /// Fires when what was heard changes.
-    pub(crate) fn heard(&self) -> watch::Receiver<Arc<MemberList>> {
-        self.heard.subscribe()
+    /// Watches the fetched member list.
+    pub(crate) fn fetched(&self) -> watch::Receiver<Arc<MemberList>> {
+        self.fetched.subscribe()
     }
 }
 
-/// What of a state this module judges by.
+/// The part of the state that authentication depends on.
 pub(crate) fn membership(state: &State) -> Vec<(NodeId, Vec<Digest>)> {
     state.nodes().map(|(id, record)| (id, record.keys.clone())).collect()
 }
 
-/// Whoever is at the other end of a connection, and where that is.
+/// An authenticated peer and its source address.
 #[derive(Clone, Debug)]
 pub(crate) struct RemotePeer {
-    /// Who.
     pub(crate) caller: Caller,
-    /// From where.
     pub(crate) from: IpAddr,
 }

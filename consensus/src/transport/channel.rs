@@ -1,6 +1,6 @@
-//! What a connection between nodes is made of: TCP, TLS with a certificate at both ends, then one byte from the server
-//! that says that it took the client's. In TLS 1.3 a client is done before the server has judged it; without the byte, a
-//! call that was never taken would look like one whose answer was lost.
+//! Peer connection setup: TCP, mutual TLS, then one byte with which the server confirms the client's certificate. A TLS
+//! 1.3 client finishes its handshake before the server has verified it, so without that byte a rejected request would
+//! look like one whose response was lost.
 
 use std::io;
 use std::net::{IpAddr, SocketAddr};
@@ -19,27 +19,26 @@ use crate::transport::authentication::{Caller, Rejection};
 /// How long the other end may take for the handshake.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Says that the client was let in.
+/// Confirms that the client was accepted.
 const WELCOME: u8 = b'+';
 
-/// A connection.
 pub(super) type Channel = TokioIo<TlsStream<TcpStream>>;
 
-/// Why there is no connection.
+/// Why a connection attempt failed.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum DialError {
-    /// TCP, or the connection ended.
+    /// An I/O error, or the peer closed the connection.
     #[error(transparent)]
     Io(#[from] io::Error),
-    /// Who answers is not whom we want.
+    /// This node rejected the server's certificate.
     #[error("peer certificate rejected: {0}")]
     Rejection(Error),
-    /// The other end does not let this node in.
+    /// The server rejected this node.
     #[error("the peer rejected this node: {meaning} (TLS alert {code})", meaning = meaning(*_0), code = u8::from(*_0))]
-    ShutOut(AlertDescription),
+    AuthenticationFailed(AlertDescription),
 }
 
-/// What a member means by its alert.
+/// Explains a member's TLS alert.
 fn meaning(alert: AlertDescription) -> &'static str {
     match alert {
         AlertDescription::CertificateRevoked => "this node was removed from the cluster, or the token has been used",
@@ -49,7 +48,7 @@ fn meaning(alert: AlertDescription) -> &'static str {
     }
 }
 
-/// Connects to `host:port`; returns the chain that it showed, the leaf first.
+/// Connects to `host:port`; returns the connection and the peer's identity.
 pub(super) async fn connect(address: &str, dialer: &Dialer) -> Result<(Channel, Caller), DialError> {
     let stream = TcpStream::connect(address).await?;
     stream.set_nodelay(true)?;
@@ -64,7 +63,7 @@ pub(super) async fn connect(address: &str, dialer: &Dialer) -> Result<(Channel, 
     let peer = leaf.map(|leaf| guideway_identity::parse_peer(leaf));
     match peer {
         Some(Ok(peer)) => Ok((TokioIo::new(stream.into()), Caller::Member(peer))),
-        // The verifier has read it before.
+        // Cannot happen: the verifier has already parsed the certificate.
         Some(Err(_)) | None => Err(DialError::Rejection(Error::NoCertificatesPresented)),
     }
 }
@@ -72,45 +71,45 @@ pub(super) async fn connect(address: &str, dialer: &Dialer) -> Result<(Channel, 
 fn of_tls(error: io::Error) -> DialError {
     let tls = error.get_ref().and_then(|source| source.downcast_ref::<Error>());
     match tls {
-        Some(Error::AlertReceived(alert)) => DialError::ShutOut(*alert),
+        Some(Error::AlertReceived(alert)) => DialError::AuthenticationFailed(*alert),
         Some(own @ (Error::InvalidCertificate(_) | Error::General(_))) => DialError::Rejection(own.clone()),
         _ => DialError::Io(error),
     }
 }
 
-/// Why a caller was not let in.
+/// Why a peer was rejected.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum Refused {
-    /// It is not one of us.
+    /// Authentication failed.
     #[error(transparent)]
     Rejection(Rejection),
-    /// It speaks no TLS, or not as nodes do.
+    /// The TLS handshake failed.
     #[error("TLS handshake failed: {0}")]
     Handshake(io::Error),
-    /// It took too long.
+    /// The handshake timed out.
     #[error("TLS handshake timeout after {HANDSHAKE_TIMEOUT:?}")]
     TimedOut,
 }
 
 impl Refused {
-    /// Name in metrics.
+    /// The metric label.
     pub(super) fn name(&self) -> &'static str {
         match self {
-            Refused::Rejection(stranger) => stranger.name(),
+            Refused::Rejection(rejection) => rejection.name(),
             Refused::Handshake(_) => "no_handshake",
             Refused::TimedOut => "timed_out",
         }
     }
 }
 
-/// Shakes hands with a caller.
-pub(super) async fn accept(stream: TcpStream, doorway: &PeerAcceptor) -> Result<(Channel, Caller), Refused> {
-    let shake = async {
+/// Performs the server side of the handshake.
+pub(super) async fn accept(stream: TcpStream, acceptor: &PeerAcceptor) -> Result<(Channel, Caller), Refused> {
+    let handshake = async {
         stream.set_nodelay(true).map_err(Refused::Handshake)?;
-        let (config, verdict) = doorway.config();
+        let (config, result) = acceptor.config();
         let accepted = TlsAcceptor::from(config).accept(stream).await;
-        let (mut stream, caller) = match (accepted, verdict.get()) {
-            (_, Some(Err(stranger))) => return Err(Refused::Rejection(stranger.clone())),
+        let (mut stream, caller) = match (accepted, result.get()) {
+            (_, Some(Err(rejection))) => return Err(Refused::Rejection(rejection.clone())),
             (Ok(stream), Some(Ok(caller))) => (stream, caller.clone()),
             (Ok(_), None) => return Err(Refused::Handshake(io::ErrorKind::InvalidData.into())),
             (Err(error), _) => return Err(Refused::Handshake(error)),
@@ -119,11 +118,11 @@ pub(super) async fn accept(stream: TcpStream, doorway: &PeerAcceptor) -> Result<
         stream.flush().await.map_err(Refused::Handshake)?;
         Ok((TokioIo::new(stream.into()), caller))
     };
-    let shaken = tokio::time::timeout(HANDSHAKE_TIMEOUT, shake).await;
-    shaken.unwrap_or(Err(Refused::TimedOut))
+    let established = tokio::time::timeout(HANDSHAKE_TIMEOUT, handshake).await;
+    established.unwrap_or(Err(Refused::TimedOut))
 }
 
-/// Where peers connect to.
+/// The peer transport's listening socket.
 pub(crate) struct Listener {
     listener: TcpListener,
     address: SocketAddr,
@@ -163,12 +162,12 @@ impl Listener {
         Ok((Listener::bind(address).await?, None))
     }
 
-    /// Where it listens; the port is the one that was taken.
+    /// The bound address, with the actual port.
     pub(crate) fn address(&self) -> SocketAddr {
         self.address
     }
 
-    /// Takes the next connection.
+    /// Accepts the next connection.
     pub(super) async fn accept(&self) -> io::Result<(TcpStream, IpAddr)> {
         let (stream, from) = self.listener.accept().await?;
         Ok((stream, from.ip().to_canonical()))

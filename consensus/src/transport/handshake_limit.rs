@@ -5,14 +5,13 @@ use std::net::IpAddr;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-/// Handshakes at once; who comes when there are so many is turned away.
-const AT_ONCE: u32 = 64;
-/// Of one address.
-const OF_ONE_ADDRESS: u32 = 16;
-/// Lines of one kind are written at most so often; how many were not is in the next one.
-const LINE_INTERVAL: Duration = Duration::from_secs(1);
+/// Maximum pending handshakes; further connections are closed.
+const MAX_PENDING: u32 = 64;
+/// The same limit for one source address.
+const MAX_PENDING_PER_ADDRESS: u32 = 16;
+/// Minimum interval between log lines of one kind. The next line reports how many were suppressed.
+const LOG_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The lobby.
 #[derive(Debug, Default)]
 pub(super) struct HandshakeLimiter {
     waiting: Mutex<BTreeMap<IpAddr, u32>>,
@@ -22,47 +21,47 @@ pub(super) struct HandshakeLimiter {
 #[derive(Debug)]
 struct Line {
     last: Instant,
-    not_written: u64,
+    suppressed: u64,
 }
 
-/// A place in it, until it is dropped.
+/// One pending handshake, released on drop.
 #[derive(Debug)]
 pub(super) struct HandshakePermit {
-    lobby: Arc<HandshakeLimiter>,
+    limiter: Arc<HandshakeLimiter>,
     address: IpAddr,
 }
 
 impl HandshakeLimiter {
-    /// A place for a caller from this address, if there is one.
-    pub(super) fn enter(self: &Arc<Self>, address: IpAddr) -> Option<HandshakePermit> {
+    /// Returns `None` if the total or the per-address limit is reached.
+    pub(super) fn try_acquire(self: &Arc<Self>, address: IpAddr) -> Option<HandshakePermit> {
         let mut waiting = self.waiting.lock().unwrap_or_else(PoisonError::into_inner);
         let all: u32 = waiting.values().sum();
         let own = waiting.get(&address).copied().unwrap_or_default();
-        if all >= AT_ONCE || own >= OF_ONE_ADDRESS {
+        if all >= MAX_PENDING || own >= MAX_PENDING_PER_ADDRESS {
             return None;
         }
         waiting.insert(address, own + 1);
         Some(HandshakePermit {
-            lobby: self.clone(),
+            limiter: self.clone(),
             address,
         })
     }
 
-    /// Whether to write a line of this kind now, and how many before it were not written.
-    pub(super) fn may_write(&self, kind: &'static str, now: Instant) -> Option<u64> {
+    /// Returns the number of suppressed lines if one of this kind may be logged now.
+    pub(super) fn should_log(&self, kind: &'static str, now: Instant) -> Option<u64> {
         let mut written = self.written.lock().unwrap_or_else(PoisonError::into_inner);
         match written.get_mut(kind) {
-            Some(line) if now.saturating_duration_since(line.last) < LINE_INTERVAL => {
-                line.not_written += 1;
+            Some(line) if now.saturating_duration_since(line.last) < LOG_INTERVAL => {
+                line.suppressed += 1;
                 None
             }
             line => {
-                let before = line.map_or(0, |line| line.not_written);
+                let before = line.map_or(0, |line| line.suppressed);
                 written.insert(
                     kind,
                     Line {
                         last: now,
-                        not_written: 0,
+                        suppressed: 0,
                     },
                 );
                 Some(before)
@@ -73,7 +72,7 @@ impl HandshakeLimiter {
 
 impl Drop for HandshakePermit {
     fn drop(&mut self) {
-        let mut waiting = self.lobby.waiting.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut waiting = self.limiter.waiting.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(own) = waiting.get_mut(&self.address) {
             *own -= 1;
             if *own == 0 {
@@ -88,35 +87,43 @@ mod tests {
     use super::*;
 
     #[test]
-    fn one_address_does_not_take_every_place_and_a_place_is_given_back() {
-        let lobby = Arc::new(HandshakeLimiter::default());
+    fn permits_are_limited_and_released() {
+        let limiter = Arc::new(HandshakeLimiter::default());
         let address = |last: u8| IpAddr::from([10, 0, 0, last]);
-        let mut places: Vec<HandshakePermit> = (0..OF_ONE_ADDRESS).filter_map(|_| lobby.enter(address(1))).collect();
-        assert_eq!(places.len(), 16);
-        assert!(lobby.enter(address(1)).is_none(), "the address has its share");
-        assert!(lobby.enter(address(2)).is_some(), "others have theirs");
-        places.extend(
-            (2..6)
-                .flat_map(|last| (0..OF_ONE_ADDRESS).map(move |_| last))
-                .filter_map(|last| lobby.enter(address(last))),
-        );
-        assert_eq!(places.len(), 64);
-        assert!(lobby.enter(address(9)).is_none(), "it is full");
-        places.clear();
-        assert!(lobby.enter(address(9)).is_some());
+        let mut permits: Vec<HandshakePermit> = (0..MAX_PENDING_PER_ADDRESS)
+            .filter_map(|_| limiter.try_acquire(address(1)))
+            .collect();
+        assert_eq!(permits.len(), 16);
         assert!(
-            lobby.waiting.lock().expect("not poisoned").is_empty(),
-            "nothing is kept of those that left or were turned away"
+            limiter.try_acquire(address(1)).is_none(),
+            "the per-address limit is reached"
+        );
+        assert!(
+            limiter.try_acquire(address(2)).is_some(),
+            "other addresses are unaffected"
+        );
+        permits.extend(
+            (2..6)
+                .flat_map(|last| (0..MAX_PENDING_PER_ADDRESS).map(move |_| last))
+                .filter_map(|last| limiter.try_acquire(address(last))),
+        );
+        assert_eq!(permits.len(), 64);
+        assert!(limiter.try_acquire(address(9)).is_none(), "the total limit is reached");
+        permits.clear();
+        assert!(limiter.try_acquire(address(9)).is_some());
+        assert!(
+            limiter.waiting.lock().expect("not poisoned").is_empty(),
+            "released and rejected handshakes leave no entry"
         );
     }
 
     #[test]
-    fn lines_of_one_kind_are_counted_when_they_are_not_written() {
-        let lobby = HandshakeLimiter::default();
+    fn suppressed_log_lines_are_counted() {
+        let limiter = HandshakeLimiter::default();
         let start = Instant::now();
-        assert_eq!(lobby.may_write("a", start), Some(0));
-        assert_eq!(lobby.may_write("a", start), None);
-        assert_eq!(lobby.may_write("b", start), Some(0));
-        assert_eq!(lobby.may_write("a", start + LINE_INTERVAL), Some(1));
+        assert_eq!(limiter.should_log("a", start), Some(0));
+        assert_eq!(limiter.should_log("a", start), None);
+        assert_eq!(limiter.should_log("b", start), Some(0));
+        assert_eq!(limiter.should_log("a", start + LOG_INTERVAL), Some(1));
     }
 }

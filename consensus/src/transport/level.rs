@@ -1,5 +1,6 @@
-//! The version check between nodes. Every request and response names the highest cluster level that its sender supports, and a
-//! peer below the level in force is refused in both directions: it gets no service, and its responses count for no quorum.
+//! The version check between nodes. Every request and response names the highest cluster level that its sender
+//! supports, and a peer below the level in force is refused in both directions: it gets no service, and its responses
+//! count for no quorum.
 
 use guideway_model::State;
 use guideway_model::state::Applied;

@@ -1,7 +1,7 @@
 //! The calls that openraft makes.
 //!
-//! openraft gives up on heartbeats and votes by itself; appends are given more time here than a heartbeat's, so that a
-//! slow disk of a follower is not taken for a lost call.
+//! openraft times out heartbeats and votes itself. Appends get a longer timeout, so that a follower's slow disk is not
+//! mistaken for a lost request.
 
 use std::future::Future;
 use std::sync::Arc;
@@ -29,16 +29,17 @@ use crate::transport::addresses::Members;
 
 /// How long a follower may take to store entries.
 const APPEND_TIMEOUT: Duration = Duration::from_secs(2);
-/// How long a follower may take to store and install a snapshot, beside the time its bytes take at [`SLOWEST`].
+/// How long a follower may take to store and install a snapshot, beside the time its bytes take at
+/// [`MIN_SNAPSHOT_RATE`].
 const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(30);
-/// Bytes in a second below which sending a snapshot is given up.
-const SLOWEST: u64 = 1 << 20;
+/// Minimum snapshot transfer rate, in bytes per second.
+const MIN_SNAPSHOT_RATE: u64 = 1 << 20;
 /// Pause between attempts to reach a member that cannot be reached.
 const UNREACHABLE_PAUSE: Duration = Duration::from_millis(100);
 
 type Snapshot = openraft::type_config::alias::SnapshotOf<Types, StoredSnapshot>;
 
-/// Makes the clients.
+/// Creates openraft's per-member clients.
 #[derive(Clone)]
 pub(crate) struct Network {
     pub(crate) peers: Arc<Peers>,
@@ -81,15 +82,15 @@ impl Client {
     async fn call<Q: Serialize, A: DeserializeOwned>(
         &self,
         call: Call,
-        question: &Q,
+        request: &Q,
         option: &RPCOption,
     ) -> Result<A, RPCError<Types>> {
-        let answer = self
+        let reply = self
             .network
             .peers
-            .call(&self.target(), call, question, option.hard_ttl() * raft_clock::scale())
+            .call(&self.target(), call, request, option.hard_ttl() * raft_clock::scale())
             .await;
-        answer.map_err(rpc_error)
+        reply.map_err(rpc_error)
     }
 }
 
@@ -103,12 +104,12 @@ impl RaftNetworkV2<Types> for Client {
     ) -> Result<AppendEntriesResponse<Types>, RPCError<Types>> {
         let body = append::encode(&request);
         let timeout = APPEND_TIMEOUT + *self.network.extra_timeout.borrow();
-        let answer = self
+        let reply = self
             .network
             .peers
             .call_bytes(&self.target(), Call::Append, body, timeout)
             .await;
-        answer.map_err(rpc_error)
+        reply.map_err(rpc_error)
     }
 
     async fn vote(
@@ -134,7 +135,7 @@ impl RaftNetworkV2<Types> for Client {
         cancel: impl Future<Output = ReplicationClosed> + OptionalSend + 'static,
         _option: RPCOption,
     ) -> Result<SnapshotResponse<Types>, StreamingError<Types>> {
-        let timeout = SNAPSHOT_TIMEOUT + Duration::from_secs(snapshot.snapshot.bytes() / SLOWEST);
+        let timeout = SNAPSHOT_TIMEOUT + Duration::from_secs(snapshot.snapshot.bytes() / MIN_SNAPSHOT_RATE);
         let preamble = Preamble {
             vote,
             meta: snapshot.meta,
@@ -146,7 +147,7 @@ impl RaftNetworkV2<Types> for Client {
         let send = self.network.peers.call_body(&target, Call::Snapshot, body, timeout);
         tokio::select! {
             closed = cancel => Err(StreamingError::Closed(closed)),
-            answer = send => answer.map_err(|error| StreamingError::from(rpc_error(error))),
+            reply = send => reply.map_err(|error| StreamingError::from(rpc_error(error))),
         }
     }
 
@@ -163,7 +164,7 @@ impl RaftNetworkV2<Types> for Client {
     }
 }
 
-/// All failures are such that trying again at once is of no use.
+/// Reports every failure as unreachable, so that openraft backs off: an immediate retry would not help.
 fn rpc_error(error: CallError) -> RPCError<Types> {
     RPCError::Unreachable(Unreachable::new(&AnyError::new(&error)))
 }

@@ -1,7 +1,6 @@
-//! The calling side: a connection per peer, made when it is needed and again, with back-off, when it is lost.
+//! The peer RPC client: one lazy connection per peer, reconnected with backoff.
 //!
-//! Who lives here: one task per attempt to connect, and one per connection, which drives it and ends with it. Dropping
-//! [`Peers`] ends them all.
+//! Each connection attempt and each connection has a task, which ends with it. Dropping [`Peers`] ends them all.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -25,59 +24,59 @@ use super::{CONNECTION_WINDOW, Call, Dialer, HEADER_CLUSTER, HEADER_TO, KEEP_ALI
 use crate::runtime::metrics;
 use crate::transport::authentication::{Caller, Rejection, Trust};
 
-/// How long connecting may take, handshake included. A call that has less patience leaves the attempt to the next one.
+/// Connect timeout, including the handshake. If a call times out sooner, the next call inherits the attempt.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 /// First and longest pause after a failed attempt to connect; calls in it fail at once.
 const BACKOFF: [Duration; 2] = [Duration::from_millis(50), Duration::from_millis(500)];
-/// Addresses that are remembered; more than members can have. When there are so many, all are forgotten.
+/// Maximum pooled addresses, well above any cluster's size. The pool is cleared at the limit.
 const LINKS: usize = 256;
 
 /// A request's body.
 pub(super) type RequestBody = UnsyncBoxBody<Bytes, io::Error>;
 
-/// The other nodes.
+/// The pool of outgoing peer connections.
 pub(crate) struct Peers {
     cluster: String,
-    /// `None` where no one is called: in a cluster that is being made.
+    /// `None` during cluster creation, which makes no calls.
     dialer: Option<Dialer>,
     levels: Levels,
     links: Mutex<BTreeMap<String, Arc<Link>>>,
 }
 
-/// Why a call has no answer.
+/// Why a call failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum CallError {
     /// The peer never saw the call.
     #[error("{address} is unreachable: {problem}")]
     NotSent { address: String, problem: String },
-    /// The peer, or who answers in its stead, does not let this node in, or is not let in by it.
+    /// Authentication failed, on either side.
     #[error("{address}: {problem}")]
-    ShutOut {
+    AuthenticationFailed {
         address: String,
         problem: String,
-        /// What a peer said that does not let this node in.
+        /// The TLS alert, if the peer rejected this node.
         alert: Option<AlertDescription>,
     },
-    /// The peer said that it did not do it.
+    /// The peer returned an error without executing the request.
     #[error("{address} returned {status}: {problem}")]
     Refused {
         address: String,
         status: u16,
         problem: String,
     },
-    /// The answer did not come in time.
+    /// The request timed out.
     #[error("request to {address} failed: timeout after {waited:?}")]
     TimedOut { address: String, waited: Duration },
-    /// The connection broke, or the answer cannot be read.
+    /// The connection broke, or the response cannot be read.
     #[error("failed to read the response from {address}: {problem}")]
     Lost { address: String, problem: String },
 }
 
 impl CallError {
-    /// Whether the peer has certainly not done what it was asked.
-    pub(crate) fn certainly_not_done(&self) -> bool {
+    /// Whether the peer has certainly not executed the request.
+    pub(crate) fn was_not_executed(&self) -> bool {
         match self {
-            CallError::NotSent { .. } | CallError::ShutOut { .. } | CallError::Refused { .. } => true,
+            CallError::NotSent { .. } | CallError::AuthenticationFailed { .. } | CallError::Refused { .. } => true,
             CallError::TimedOut { .. } | CallError::Lost { .. } => false,
         }
     }
@@ -85,7 +84,7 @@ impl CallError {
     fn kind(&self) -> &'static str {
         match self {
             CallError::NotSent { .. } => "not_sent",
-            CallError::ShutOut { .. } => "shut_out",
+            CallError::AuthenticationFailed { .. } => "shut_out",
             CallError::Refused { .. } => "refused",
             CallError::TimedOut { .. } => "timed_out",
             CallError::Lost { .. } => "lost",
@@ -93,17 +92,17 @@ impl CallError {
     }
 }
 
-/// Where a call goes.
+/// The destination of a call.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Target {
     /// `host:port`.
     pub(crate) address: String,
-    /// Which node must answer; `None` if any may.
+    /// The expected node ID; `None` accepts any member.
     pub(crate) node: Option<u64>,
 }
 
 impl Peers {
-    /// No connections yet. `cluster` is the identity of the cluster; empty for a node that has no place in one.
+    /// `cluster` is the cluster ID, or empty for a node that has not joined.
     pub(crate) fn new(cluster: String, dialer: Option<Dialer>) -> Peers {
         Peers {
             cluster,
@@ -123,10 +122,10 @@ impl Peers {
         &self,
         target: &Target,
         call: Call,
-        question: &Q,
+        request: &Q,
         timeout: Duration,
     ) -> Result<A, CallError> {
-        let body = serde_json::to_vec(question).map_err(|error| CallError::NotSent {
+        let body = serde_json::to_vec(request).map_err(|error| CallError::NotSent {
             address: target.address.clone(),
             problem: error.to_string(),
         })?;
@@ -141,8 +140,8 @@ impl Peers {
         body: Bytes,
         timeout: Duration,
     ) -> Result<A, CallError> {
-        let answer = self.call_raw(target, call, whole(body), timeout).await?;
-        read_json(target, call, &answer)
+        let reply = self.call_raw(target, call, whole(body), timeout).await?;
+        read_json(target, call, &reply)
     }
 
     /// Makes a call with bytes both ways.
@@ -164,8 +163,8 @@ impl Peers {
         body: RequestBody,
         timeout: Duration,
     ) -> Result<A, CallError> {
-        let answer = self.call_raw(target, call, body, timeout).await?;
-        read_json(target, call, &answer)
+        let reply = self.call_raw(target, call, body, timeout).await?;
+        read_json(target, call, &reply)
     }
 
     async fn call_raw(
@@ -177,8 +176,8 @@ impl Peers {
     ) -> Result<Bytes, CallError> {
         let link = self.link(&target.address);
         let mut sent = false;
-        let answer = tokio::time::timeout(timeout, self.exchange(&link, target, call, body, &mut sent)).await;
-        let answer = answer.unwrap_or_else(|_| {
+        let reply = tokio::time::timeout(timeout, self.exchange(&link, target, call, body, &mut sent)).await;
+        let reply = reply.unwrap_or_else(|_| {
             let address = target.address.clone();
             Err(if sent {
                 CallError::TimedOut {
@@ -190,10 +189,10 @@ impl Peers {
                 CallError::NotSent { address, problem }
             })
         });
-        if let Err(error) = &answer {
+        if let Err(error) = &reply {
             metrics::peer_error(call.name(), error.kind());
         }
-        answer
+        reply
     }
 
     async fn exchange(
@@ -222,19 +221,19 @@ impl Peers {
         let mut sender = link
             .sender(target.node)
             .await
-            .map_err(|problem| problem.of_call(address()))?;
+            .map_err(|problem| problem.into_call_error(address()))?;
         sender.ready().await.map_err(|error| not_sent(error.to_string()))?;
         *sent = true;
-        let answer = sender.try_send_request(request).await.map_err(|mut error| {
+        let reply = sender.try_send_request(request).await.map_err(|mut error| {
             let unsent = error.take_message().is_some();
             let problem = error.into_error().to_string();
             if unsent { not_sent(problem) } else { lost(problem) }
         })?;
         self.levels
-            .check(answer.headers())
+            .check(reply.headers())
             .map_err(|old| lost(old.to_string()))?;
-        let status = answer.status();
-        let body = read_answer(answer, call.answer_limit()).await.map_err(lost)?;
+        let status = reply.status();
+        let body = read_response(reply, call.response_limit()).await.map_err(lost)?;
         if status != StatusCode::OK {
             return Err(CallError::Refused {
                 address: address(),
@@ -245,16 +244,15 @@ impl Peers {
         Ok(body)
     }
 
-    /// Makes no more calls over the connections there are: the next call to each peer makes another, and shows the
-    /// certificate that is in use by then. Calls under way come to their end.
-    pub(crate) async fn connect_anew(&self) {
+    /// Retires all connections, so that later calls reconnect with the current certificate. Calls in flight complete.
+    pub(crate) async fn retire_connections(&self) {
         let links: Vec<Arc<Link>> = {
             let links = self.links.lock().unwrap_or_else(PoisonError::into_inner);
             links.values().cloned().collect()
         };
         for link in links {
             let mut state = link.state.lock().await;
-            // One under way may have shown the certificate before.
+            // A pending attempt may have presented the old certificate.
             if state.attempt.is_some() && link.connect(&mut state).await.is_err() {
                 continue;
             }
@@ -262,14 +260,14 @@ impl Peers {
         }
     }
 
-    /// Ends connections to those that are no members any more.
-    pub(crate) async fn leave_strangers(&self, trust: &Trust) {
+    /// Closes connections to peers that are no longer trusted.
+    pub(crate) async fn disconnect_untrusted(&self, trust: &Trust) {
         let links: Vec<Arc<Link>> = {
             let links = self.links.lock().unwrap_or_else(PoisonError::into_inner);
             links.values().cloned().collect()
         };
         for link in links {
-            link.leave_stranger(trust).await;
+            link.disconnect_if_untrusted(trust).await;
         }
     }
 
@@ -295,8 +293,8 @@ fn whole(body: Bytes) -> RequestBody {
     Full::new(body).map_err(|never| match never {}).boxed_unsync()
 }
 
-fn read_json<A: DeserializeOwned>(target: &Target, call: Call, answer: &[u8]) -> Result<A, CallError> {
-    serde_json::from_slice(answer).map_err(|error| {
+fn read_json<A: DeserializeOwned>(target: &Target, call: Call, reply: &[u8]) -> Result<A, CallError> {
+    serde_json::from_slice(reply).map_err(|error| {
         let error = CallError::Lost {
             address: target.address.clone(),
             problem: error.to_string(),
@@ -306,8 +304,8 @@ fn read_json<A: DeserializeOwned>(target: &Target, call: Call, answer: &[u8]) ->
     })
 }
 
-async fn read_answer(answer: Response<Incoming>, limit: usize) -> Result<Bytes, String> {
-    let body = Limited::new(answer.into_body(), limit).collect().await;
+async fn read_response(reply: Response<Incoming>, limit: usize) -> Result<Bytes, String> {
+    let body = Limited::new(reply.into_body(), limit).collect().await;
     body.map(|body| body.to_bytes()).map_err(|error| error.to_string())
 }
 
@@ -321,31 +319,30 @@ struct Link {
 #[derive(Default)]
 struct LinkState {
     connected: Option<Connected>,
-    /// An attempt under way; it goes on when the call that began it is given up.
+    /// A pending attempt, which survives the cancellation of the call that started it.
     attempt: Option<JoinHandle<Result<Connected, Problem>>>,
     pause: Option<Pause>,
 }
 
-/// A connection.
 struct Connected {
     sender: SendRequest<RequestBody>,
-    /// `None` for one that ends when its last call does.
+    /// `None` for a retired connection, which closes after its last call.
     driver: Option<AbortHandle>,
     peer: Caller,
 }
 
-/// After an attempt that failed.
+/// The backoff after a failed attempt.
 struct Pause {
     until: Instant,
     length: Duration,
     problem: Problem,
 }
 
-/// Why there is no connection.
+/// Why a connection attempt failed.
 #[derive(Clone, Debug)]
 struct Problem {
     text: String,
-    shut_out: bool,
+    is_authentication_failure: bool,
     alert: Option<AlertDescription>,
 }
 
@@ -353,15 +350,15 @@ impl Problem {
     fn new(text: String) -> Problem {
         Problem {
             text,
-            shut_out: false,
+            is_authentication_failure: false,
             alert: None,
         }
     }
 
-    fn of_call(self, address: String) -> CallError {
+    fn into_call_error(self, address: String) -> CallError {
         let (problem, alert) = (self.text, self.alert);
-        if self.shut_out {
-            CallError::ShutOut {
+        if self.is_authentication_failure {
+            CallError::AuthenticationFailed {
                 address,
                 problem,
                 alert,
@@ -376,9 +373,9 @@ impl From<DialError> for Problem {
     fn from(error: DialError) -> Problem {
         Problem {
             text: error.to_string(),
-            shut_out: !matches!(error, DialError::Io(_)),
+            is_authentication_failure: !matches!(error, DialError::Io(_)),
             alert: match error {
-                DialError::ShutOut(alert) => Some(alert),
+                DialError::AuthenticationFailed(alert) => Some(alert),
                 DialError::Io(_) | DialError::Rejection(_) => None,
             },
         }
@@ -386,7 +383,7 @@ impl From<DialError> for Problem {
 }
 
 impl LinkState {
-    /// No more calls go over the connection there is; those under way come to their end, and it with them.
+    /// Stops using the connection. It closes when the calls in flight have completed.
     fn retire(&mut self) {
         if let Some(connected) = &mut self.connected {
             connected.driver = None;
@@ -396,7 +393,7 @@ impl LinkState {
 }
 
 impl Link {
-    /// A way to call the node at this address, which must be `wanted` if that is given.
+    /// Connects if needed, and checks that the peer is node `wanted`, if given.
     async fn sender(&self, wanted: Option<u64>) -> Result<SendRequest<RequestBody>, Problem> {
         let mut state = self.state.lock().await;
         if state
@@ -441,12 +438,12 @@ impl Link {
             }
             Err(problem) => {
                 metrics::peer_connection("failed");
-                // Once, not at every attempt.
+                // Log each distinct error once.
                 let known = state
                     .pause
                     .as_ref()
                     .is_some_and(|pause| pause.problem.text == problem.text);
-                if problem.shut_out && !known {
+                if problem.is_authentication_failure && !known {
                     tracing::warn!(
                         address = self.address,
                         problem = problem.text,
@@ -467,14 +464,14 @@ impl Link {
         }
     }
 
-    async fn leave_stranger(&self, trust: &Trust) {
+    async fn disconnect_if_untrusted(&self, trust: &Trust) {
         let mut state = self.state.lock().await;
         let connected = state.connected.as_ref();
-        match connected.map(|connected| trust.judge_called(&connected.peer)) {
+        match connected.map(|connected| trust.revalidate_outgoing(&connected.peer)) {
             None | Some(Ok(())) => {}
             Some(Err(Rejection::OtherKey(_))) => state.retire(),
-            Some(Err(stranger)) => {
-                tracing::info!(address = self.address, reason = %stranger, "closing the connection to a peer that is no longer trusted");
+            Some(Err(rejection)) => {
+                tracing::info!(address = self.address, reason = %rejection, "closing the connection to a peer that is no longer trusted");
                 state.connected = None;
             }
         }
@@ -512,7 +509,7 @@ async fn attempt(address: String, dialer: Dialer) -> Result<Connected, Problem> 
 
 impl Drop for Connected {
     fn drop(&mut self) {
-        // Whoever waits for an answer holds the link; with no one left, nothing is lost.
+        // Calls in flight hold the link, so dropping the link loses no response.
         if let Some(driver) = &self.driver {
             driver.abort();
         }

@@ -1,8 +1,8 @@
-//! The answering side.
+//! The peer RPC server.
 //!
-//! Who lives here: the accept loop and one task per connection, which shakes hands and runs the calls on it. A connection
-//! ends when its caller is no member any more. All of them end when the node stops; a call that is cut off is one whose
-//! answer was lost.
+//! The accept loop spawns a task per connection, which performs the handshake and serves requests. A connection closes
+//! when its peer stops being a member. All tasks end when the node stops; callers see an interrupted request as a lost
+//! response.
 
 use std::convert::Infallible;
 use std::future::Future;
@@ -31,104 +31,104 @@ use super::{CONNECTION_WINDOW, Call, HEADER_CLUSTER, HEADER_TO, KEEP_ALIVE, Leve
 use crate::runtime::metrics;
 use crate::transport::authentication::{Caller, Rejection, RemotePeer};
 
-/// Connections of members at once; one more is closed.
+/// Maximum authenticated connections; further ones are closed.
 const CONNECTIONS: usize = 256;
-/// Calls at once on one connection; more wait at the caller.
+/// Maximum concurrent streams per connection; further calls wait at the client.
 const STREAMS: u32 = 256;
 /// How long a request's body, or the next frame of a snapshot, may take.
 pub(super) const BODY_TIMEOUT: Duration = Duration::from_secs(10);
-/// How long a connection may last whose caller has another key now.
+/// Grace period for a connection whose peer has rotated its key.
 const KEY_GRACE: Duration = Duration::from_secs(30);
 /// Pause after `accept` fails, as it does when descriptors run out.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
-/// What a call is answered with.
-pub(crate) enum Answer {
-    /// It was done; the body is JSON, but for [`Call::Ask`].
+/// The response to a call.
+pub(crate) enum Reply {
+    /// Success. The body is JSON, except for [`Call::Ask`].
     Done(Bytes),
-    /// It was not done, and why.
+    /// The request was not executed.
     NotDone { status: StatusCode, problem: String },
 }
 
-impl Answer {
-    /// An answer in JSON.
-    pub(crate) fn json<T: Serialize>(answer: &T) -> Answer {
-        match serde_json::to_vec(answer) {
-            Ok(body) => Answer::Done(body.into()),
-            // What was asked may have been done: a body that cannot be read is what says so.
+impl Reply {
+    /// A JSON response.
+    pub(crate) fn json<T: Serialize>(reply: &T) -> Reply {
+        match serde_json::to_vec(reply) {
+            Ok(body) => Reply::Done(body.into()),
+            // The request may have been executed. An unreadable body tells the caller that the outcome is unknown.
             Err(error) => {
                 tracing::error!(%error, "failed to encode the response as JSON");
-                Answer::Done(Bytes::new())
+                Reply::Done(Bytes::new())
             }
         }
     }
 
-    /// This node cannot do it now.
-    pub(crate) fn unavailable(problem: impl Into<String>) -> Answer {
-        Answer::NotDone {
+    /// 503: the node cannot serve the request now.
+    pub(crate) fn unavailable(problem: impl Into<String>) -> Reply {
+        Reply::NotDone {
             status: StatusCode::SERVICE_UNAVAILABLE,
             problem: problem.into(),
         }
     }
 
-    /// The caller may not ask for it.
-    pub(crate) fn forbidden(problem: impl Into<String>) -> Answer {
-        Answer::NotDone {
+    /// 403: the caller is not authorized.
+    pub(crate) fn forbidden(problem: impl Into<String>) -> Reply {
+        Reply::NotDone {
             status: StatusCode::FORBIDDEN,
             problem: problem.into(),
         }
     }
 
-    /// The request makes no sense.
-    pub(crate) fn bad_request(problem: impl Into<String>) -> Answer {
-        Answer::NotDone {
+    /// 400: the request is malformed.
+    pub(crate) fn bad_request(problem: impl Into<String>) -> Reply {
+        Reply::NotDone {
             status: StatusCode::BAD_REQUEST,
             problem: problem.into(),
         }
     }
 }
 
-/// Who answers.
+/// The request handler behind the server.
 pub(crate) trait Service: Send + Sync + 'static {
-    /// Identity of the cluster.
+    /// The cluster ID.
     fn cluster(&self) -> &str;
-    /// Number of this node.
+    /// This node's ID.
     fn node(&self) -> u64;
     /// The supported cluster level, and the one in force.
     fn levels(&self) -> &Levels;
     /// Fires when members or their keys have changed.
     fn members_changed(&self) -> watch::Receiver<u64>;
-    /// Answers a call that has a body of bounded length.
-    fn answer(&self, visitor: &RemotePeer, call: Call, body: Bytes) -> impl Future<Output = Answer> + Send;
+    /// Handles a call that has a body of bounded length.
+    fn handle(&self, remote: &RemotePeer, call: Call, body: Bytes) -> impl Future<Output = Reply> + Send;
     /// Receives a snapshot.
-    fn receive_snapshot(&self, frames: Frames) -> impl Future<Output = Answer> + Send;
+    fn receive_snapshot(&self, frames: Frames) -> impl Future<Output = Reply> + Send;
 }
 
 /// Serves until `stopping` turns true.
 pub(crate) async fn serve<S: Service>(
     listener: Listener,
-    doorway: PeerAcceptor,
+    acceptor: PeerAcceptor,
     service: Arc<S>,
     mut stopping: watch::Receiver<bool>,
 ) {
-    let house = Arc::new(House {
-        doorway,
+    let server = Arc::new(Server {
+        acceptor,
         service,
-        lobby: Arc::default(),
+        limiter: Arc::default(),
         slots: Arc::new(Semaphore::new(CONNECTIONS)),
     });
     let mut connections = JoinSet::new();
     loop {
         tokio::select! {
-            () = told_to_stop(&mut stopping) => break,
+            () = stopped(&mut stopping) => break,
             Some(_) = connections.join_next() => {}
             accepted = listener.accept() => match accepted {
-                Ok((stream, from)) => match house.lobby.enter(from) {
-                    Some(place) => {
-                        let house = house.clone();
-                        connections.spawn(async move { house.receive(stream, place, from).await });
+                Ok((stream, from)) => match server.limiter.try_acquire(from) {
+                    Some(permit) => {
+                        let server = server.clone();
+                        connections.spawn(async move { server.receive(stream, permit, from).await });
                     }
-                    None => house.turn_away(from, "crowded", "too many pending handshakes"),
+                    None => server.reject(from, "crowded", "too many pending handshakes"),
                 },
                 Err(error) => {
                     tracing::warn!(%error, "failed to accept a peer connection");
@@ -141,64 +141,64 @@ pub(crate) async fn serve<S: Service>(
 }
 
 /// Returns when the node stops, or is gone.
-async fn told_to_stop(stopping: &mut watch::Receiver<bool>) {
+async fn stopped(stopping: &mut watch::Receiver<bool>) {
     drop(stopping.wait_for(|stopping| *stopping).await);
 }
 
-/// What the connections share.
-struct House<S> {
-    doorway: PeerAcceptor,
+/// State shared by all connections.
+struct Server<S> {
+    acceptor: PeerAcceptor,
     service: Arc<S>,
-    lobby: Arc<HandshakeLimiter>,
+    limiter: Arc<HandshakeLimiter>,
     slots: Arc<Semaphore>,
 }
 
-impl<S: Service> House<S> {
-    /// Shakes hands with a caller and, if it is let in, answers its calls.
-    async fn receive(&self, stream: TcpStream, place: HandshakePermit, from: IpAddr) {
+impl<S: Service> Server<S> {
+    /// Authenticates a connection and serves its requests.
+    async fn receive(&self, stream: TcpStream, permit: HandshakePermit, from: IpAddr) {
         let mut changed = self.service.members_changed();
-        let shaken = channel::accept(stream, &self.doorway).await;
-        drop(place);
-        let (channel, caller) = match shaken {
-            Ok(shaken) => shaken,
-            Err(refused) => return self.turn_away(from, refused.name(), &refused.to_string()),
+        let established = channel::accept(stream, &self.acceptor).await;
+        drop(permit);
+        let (channel, caller) = match established {
+            Ok(established) => established,
+            Err(refused) => return self.reject(from, refused.name(), &refused.to_string()),
         };
         let Ok(_slot) = self.slots.try_acquire() else {
-            return self.turn_away(from, "full", "too many connections");
+            return self.reject(from, "full", "too many connections");
         };
         metrics::handshake("accepted");
-        let visitor = Arc::new(RemotePeer { caller, from });
+        let remote = Arc::new(RemotePeer { caller, from });
         tokio::select! {
-            () = connection(channel, self.service.clone(), visitor.clone(), self.lobby.clone()) => {}
-            stranger = self.until_stranger(&visitor.caller, &mut changed) => {
-                self.turn_away(from, stranger.name(), &stranger.to_string());
+            () = connection(channel, self.service.clone(), remote.clone(), self.limiter.clone()) => {}
+            rejection = self.until_untrusted(&remote.caller, &mut changed) => {
+                self.reject(from, rejection.name(), &rejection.to_string());
             }
         }
     }
 
-    /// Returns when a caller that was let in would not be let in any more. One whose key was changed has time to end what
-    /// it has begun: it calls anew with the other key.
-    async fn until_stranger(&self, caller: &Caller, changed: &mut watch::Receiver<u64>) -> Rejection {
+    /// Returns when an accepted peer is no longer trusted. After a key rotation it gets [`KEY_GRACE`] to finish its
+    /// requests and reconnect.
+    async fn until_untrusted(&self, caller: &Caller, changed: &mut watch::Receiver<u64>) -> Rejection {
         loop {
-            let judged = self.doorway.trust().judge_again(caller);
-            let patience = match judged {
+            let checked = self.acceptor.trust().revalidate(caller);
+            let timeout = match checked {
                 Ok(()) => None,
                 Err(Rejection::OtherKey(_)) => Some(KEY_GRACE),
-                Err(stranger) => return stranger,
+                Err(rejection) => return rejection,
             };
-            let changed = tokio::time::timeout(patience.unwrap_or(Duration::MAX), changed.changed()).await;
-            match (changed, judged) {
+            let changed = tokio::time::timeout(timeout.unwrap_or(Duration::MAX), changed.changed()).await;
+            match (changed, checked) {
                 (Ok(Ok(())), _) => {}
-                (Err(_), Err(stranger)) => return stranger,
+                (Err(_), Err(rejection)) => return rejection,
                 (Ok(Err(_)), _) | (Err(_), Ok(())) => return std::future::pending().await,
             }
         }
     }
 
-    fn turn_away(&self, from: IpAddr, kind: &'static str, problem: &str) {
+    fn reject(&self, from: IpAddr, kind: &'static str, problem: &str) {
         metrics::handshake(kind);
-        if let Some(not_written) = self.lobby.may_write(kind, Instant::now()) {
-            tracing::warn!(%from, kind, problem, suppressed = not_written, "peer connection rejected");
+        if let Some(suppressed) = self.limiter.should_log(kind, Instant::now()) {
+            tracing::warn!(%from, kind, problem, suppressed = suppressed, "peer connection rejected");
         }
     }
 }
@@ -206,13 +206,13 @@ impl<S: Service> House<S> {
 async fn connection<S: Service>(
     channel: Channel,
     service: Arc<S>,
-    visitor: Arc<RemotePeer>,
-    lobby: Arc<HandshakeLimiter>,
+    remote: Arc<RemotePeer>,
+    limiter: Arc<HandshakeLimiter>,
 ) {
     let call = service_fn(move |request| {
-        let (service, visitor, lobby) = (service.clone(), visitor.clone(), lobby.clone());
+        let (service, remote, limiter) = (service.clone(), remote.clone(), limiter.clone());
         async move {
-            let mut response = response(handle(request, service.as_ref(), &visitor, &lobby).await);
+            let mut response = response(handle(request, service.as_ref(), &remote, &limiter).await);
             service.levels().announce(response.headers_mut());
             Ok::<_, Infallible>(response)
         }
@@ -234,24 +234,24 @@ async fn connection<S: Service>(
 async fn handle<S: Service>(
     request: Request<Incoming>,
     service: &S,
-    visitor: &RemotePeer,
-    lobby: &HandshakeLimiter,
-) -> Answer {
+    remote: &RemotePeer,
+    limiter: &HandshakeLimiter,
+) -> Reply {
     let Some(call) = Call::from_path(request.uri().path()) else {
         let problem = format!(
             "{} is not a peer request that this release supports",
             request.uri().path()
         );
-        return Answer::NotDone {
+        return Reply::NotDone {
             status: StatusCode::NOT_FOUND,
             problem,
         };
     };
     let header = |name| request.headers().get(name).and_then(|value| value.to_str().ok());
     let (cluster, to) = (header(HEADER_CLUSTER), header(HEADER_TO));
-    let joins = matches!(visitor.caller, Caller::Joiner(_));
+    let joins = matches!(remote.caller, Caller::Joiner(_));
     if joins != (call == Call::Join) {
-        return Answer::NotDone {
+        return Reply::NotDone {
             status: StatusCode::FORBIDDEN,
             problem: "join tokens are valid only for join requests, and join requests need a join token".to_owned(),
         };
@@ -259,23 +259,23 @@ async fn handle<S: Service>(
     let for_us = cluster == Some(service.cluster()) && to == Some(service.node().to_string().as_str());
     if !for_us && !joins {
         let problem = format!("this is node {} of cluster {}", service.node(), service.cluster());
-        return Answer::NotDone {
+        return Reply::NotDone {
             status: StatusCode::MISDIRECTED_REQUEST,
             problem,
         };
     }
     if let Err(too_old) = service.levels().check(request.headers()) {
-        if let Some(not_written) = lobby.may_write("too_old", Instant::now()) {
-            tracing::warn!(from = %visitor.from, suppressed = not_written, "peer refused: {too_old}");
+        if let Some(suppressed) = limiter.should_log("too_old", Instant::now()) {
+            tracing::warn!(from = %remote.from, suppressed = suppressed, "peer refused: {too_old}");
         }
-        return Answer::forbidden(too_old.to_string());
+        return Reply::forbidden(too_old.to_string());
     }
     if call == Call::Snapshot {
         return service.receive_snapshot(Frames::new(request.into_body())).await;
     }
     match read_request(request, call.request_limit()).await {
-        Ok(body) => service.answer(visitor, call, body).await,
-        Err(error) => Answer::NotDone {
+        Ok(body) => service.handle(remote, call, body).await,
+        Err(error) => Reply::NotDone {
             status: StatusCode::PAYLOAD_TOO_LARGE,
             problem: error.to_string(),
         },
@@ -290,10 +290,10 @@ async fn read_request(request: Request<Incoming>, limit: usize) -> io::Result<By
     Ok(body.map_err(io::Error::other)?.to_bytes())
 }
 
-fn response(answer: Answer) -> Response<Full<Bytes>> {
-    let (status, body) = match answer {
-        Answer::Done(body) => (StatusCode::OK, body),
-        Answer::NotDone { status, problem } => (status, problem.into()),
+fn response(reply: Reply) -> Response<Full<Bytes>> {
+    let (status, body) = match reply {
+        Reply::Done(body) => (StatusCode::OK, body),
+        Reply::NotDone { status, problem } => (status, problem.into()),
     };
     let mut response = Response::new(Full::new(body));
     *response.status_mut() = status;

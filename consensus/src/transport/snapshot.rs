@@ -1,5 +1,5 @@
-//! A snapshot on its way: a frame that says what comes, then a frame for each chunk. A frame is its length (32 bits,
-//! big-endian) and as many bytes.
+//! Wire format of snapshots: a preamble frame, then one frame per chunk. Each frame has a 32-bit big-endian length
+//! prefix.
 
 use std::io;
 use std::sync::Arc;
@@ -20,7 +20,7 @@ use crate::store::StoredSnapshot;
 pub(crate) struct Preamble {
     /// The sender's vote.
     pub(crate) vote: Vote,
-    /// What the snapshot covers.
+    /// The snapshot's last log ID and membership.
     pub(crate) meta: SnapshotMeta,
     /// How many chunks follow.
     pub(crate) chunks: u32,
@@ -53,7 +53,7 @@ fn frame(bytes: &[u8]) -> Bytes {
     frame.freeze()
 }
 
-/// Takes a request's body apart again.
+/// Splits a request body into frames.
 pub(crate) struct Frames {
     body: Incoming,
     buffer: BytesMut,
@@ -86,7 +86,7 @@ impl Frames {
     }
 }
 
-/// Takes the first frame off `buffer`; `None` while it is not whole.
+/// Removes the first frame from `buffer`; `None` while it is incomplete.
 pub(crate) fn split(buffer: &mut BytesMut) -> io::Result<Option<Bytes>> {
     let Some(length) = buffer.first_chunk().copied().map(u32::from_be_bytes) else {
         return Ok(None);

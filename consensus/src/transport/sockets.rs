@@ -1,4 +1,4 @@
-//! The sockets through which nodes speak: the system's, or in `consensus/turmoil` those of a simulated network.
+//! The peer transport's socket types: tokio's, or simulated ones for `consensus/turmoil`.
 
 #[cfg(not(feature = "turmoil"))]
 pub(super) use tokio::net::{TcpListener, TcpStream};

@@ -1,8 +1,7 @@
-//! TLS 1.3 between nodes, with a certificate at both ends.
+//! Mutual TLS 1.3 between nodes.
 //!
-//! The server shows its certificate only to who names the cluster it wants, by the fingerprint of the authority, in the
-//! server name of its hello: others get an alert and learn nothing. There is no resumption, since a resumed connection
-//! would not be judged anew.
+//! The server presents its certificate only if the SNI contains the CA's fingerprint; other clients get an alert and
+//! learn nothing. Resumption is disabled, because it would skip authentication.
 
 use std::sync::{Arc, OnceLock};
 
@@ -21,10 +20,10 @@ use rustls_pki_types::{CertificateDer, DnsName, ServerName, UnixTime};
 use crate::identity::credentials::Credentials;
 use crate::transport::authentication::{Caller, Rejection, Trust};
 
-/// The protocol inside, with its version.
+/// The ALPN protocol ID.
 const PROTOCOL: &[u8] = b"guideway-peer/1";
 
-/// What a caller needs to dial members.
+/// The TLS client configuration.
 #[derive(Clone, Debug)]
 pub(crate) struct Dialer {
     pub(super) name: ServerName<'static>,
@@ -32,26 +31,30 @@ pub(crate) struct Dialer {
 }
 
 impl Dialer {
-    /// A member's: it shows its certificate, and takes members only.
+    /// For a member: presents the node certificate and accepts only members.
     pub(crate) fn of_member(credentials: &Credentials, trust: Arc<Trust>) -> Dialer {
         let authority = credentials.keyring().origin();
-        let resolver = Own(credentials.clone());
-        Dialer::new(authority, Arc::new(Servers::Members(trust)), Arc::new(resolver))
+        let resolver = NodeCertificateResolver(credentials.clone());
+        Dialer::new(authority, Arc::new(ServerVerifier::Members(trust)), Arc::new(resolver))
     }
 
-    /// That of a node which joins, or of a command beside a node: it knows the authority by its fingerprint.
-    pub(crate) fn pinned(authority: Digest, shown: Arc<CertifiedKey>) -> Dialer {
-        Dialer::new(authority, Arc::new(Servers::Pinned(authority)), Arc::new(Shown(shown)))
+    /// For a joining node or a local command: pins the CA by its fingerprint.
+    pub(crate) fn pinned(authority: Digest, presented: Arc<CertifiedKey>) -> Dialer {
+        Dialer::new(
+            authority,
+            Arc::new(ServerVerifier::Pinned(authority)),
+            Arc::new(FixedCertificateResolver(presented)),
+        )
     }
 
-    fn new(authority: Digest, verifier: Arc<dyn ServerCertVerifier>, shown: Arc<dyn ResolvesClientCert>) -> Dialer {
+    fn new(authority: Digest, verifier: Arc<dyn ServerCertVerifier>, presented: Arc<dyn ResolvesClientCert>) -> Dialer {
         let builder = ClientConfig::builder_with_provider(provider())
             .with_protocol_versions(&[&rustls::version::TLS13])
             .expect("the provider has suites of TLS 1.3");
         let mut config = builder
             .dangerous()
             .with_custom_certificate_verifier(verifier)
-            .with_client_cert_resolver(shown);
+            .with_client_cert_resolver(presented);
         config.alpn_protocols = vec![PROTOCOL.to_vec()];
         config.resumption = Resumption::disabled();
         Dialer {
@@ -61,15 +64,15 @@ impl Dialer {
     }
 }
 
-/// What a member needs to be dialled.
+/// Builds the TLS server configuration.
 #[derive(Clone, Debug)]
 pub(crate) struct PeerAcceptor {
     credentials: Credentials,
     trust: Arc<Trust>,
 }
 
-/// What became of one caller.
-pub(super) type Verdict = Arc<OnceLock<Result<Caller, Rejection>>>;
+/// The authentication result of one connection.
+pub(super) type AuthenticationResult = Arc<OnceLock<Result<Caller, Rejection>>>;
 
 impl PeerAcceptor {
     pub(crate) fn new(credentials: Credentials, trust: Arc<Trust>) -> PeerAcceptor {
@@ -80,22 +83,22 @@ impl PeerAcceptor {
         &self.trust
     }
 
-    /// The configuration for one connection, and where its caller will be found.
-    pub(super) fn config(&self) -> (Arc<ServerConfig>, Verdict) {
-        let verdict = Verdict::default();
-        let verifier = AnyCaller {
+    /// The configuration for one connection, and the cell that receives its authentication result.
+    pub(super) fn config(&self) -> (Arc<ServerConfig>, AuthenticationResult) {
+        let result = AuthenticationResult::default();
+        let verifier = ClientVerifier {
             trust: self.trust.clone(),
-            verdict: verdict.clone(),
+            result: result.clone(),
         };
         let builder = ServerConfig::builder_with_provider(provider())
             .with_protocol_versions(&[&rustls::version::TLS13])
             .expect("the provider has suites of TLS 1.3");
         let mut config = builder
             .with_client_cert_verifier(Arc::new(verifier))
-            .with_cert_resolver(Arc::new(Own(self.credentials.clone())));
+            .with_cert_resolver(Arc::new(NodeCertificateResolver(self.credentials.clone())));
         config.alpn_protocols = vec![PROTOCOL.to_vec()];
         config.send_tls13_tickets = 0;
-        (Arc::new(config), verdict)
+        (Arc::new(config), result)
     }
 }
 
@@ -114,11 +117,11 @@ fn cluster_name(authority: Digest) -> DnsName<'static> {
     DnsName::try_from(format!("{label}.guideway.internal")).expect("hexadecimal digits are a label")
 }
 
-/// This node's certificate, whichever is in use.
+/// Resolves to this node's current certificate.
 #[derive(Debug)]
-struct Own(Credentials);
+struct NodeCertificateResolver(Credentials);
 
-impl ResolvesServerCert for Own {
+impl ResolvesServerCert for NodeCertificateResolver {
     fn resolve(&self, hello: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
         let (keyring, asked) = (self.0.keyring(), hello.server_name()?);
         let mut known = keyring.trusted().map(Authority::fingerprint).chain([keyring.origin()]);
@@ -128,7 +131,7 @@ impl ResolvesServerCert for Own {
     }
 }
 
-impl ResolvesClientCert for Own {
+impl ResolvesClientCert for NodeCertificateResolver {
     fn resolve(&self, _hints: &[&[u8]], _schemes: &[SignatureScheme]) -> Option<Arc<CertifiedKey>> {
         Some(self.0.current().certified.clone())
     }
@@ -138,11 +141,11 @@ impl ResolvesClientCert for Own {
     }
 }
 
-/// A certificate that stays the same.
+/// Resolves to a fixed certificate.
 #[derive(Debug)]
-struct Shown(Arc<CertifiedKey>);
+struct FixedCertificateResolver(Arc<CertifiedKey>);
 
-impl ResolvesClientCert for Shown {
+impl ResolvesClientCert for FixedCertificateResolver {
     fn resolve(&self, _hints: &[&[u8]], _schemes: &[SignatureScheme]) -> Option<Arc<CertifiedKey>> {
         Some(self.0.clone())
     }
@@ -152,14 +155,14 @@ impl ResolvesClientCert for Shown {
     }
 }
 
-/// Takes members and joining nodes as clients.
+/// Accepts members and joining nodes as clients.
 #[derive(Debug)]
-struct AnyCaller {
+struct ClientVerifier {
     trust: Arc<Trust>,
-    verdict: Verdict,
+    result: AuthenticationResult,
 }
 
-impl ClientCertVerifier for AnyCaller {
+impl ClientCertVerifier for ClientVerifier {
     fn root_hint_subjects(&self) -> &[DistinguishedName] {
         // Hints would name the cluster.
         &[]
@@ -171,11 +174,11 @@ impl ClientCertVerifier for AnyCaller {
         others: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
-        let judged = self.trust.caller(&chain(leaf, others), true, now);
-        let judged = self.verdict.get_or_init(|| judged);
-        match judged {
+        let checked = self.trust.caller(&chain(leaf, others), true, now);
+        let checked = self.result.get_or_init(|| checked);
+        match checked {
             Ok(_) => Ok(ClientCertVerified::assertion()),
-            Err(stranger) => Err(alert_for(stranger)),
+            Err(rejection) => Err(alert_for(rejection)),
         }
     }
 
@@ -202,10 +205,10 @@ impl ClientCertVerifier for AnyCaller {
     }
 }
 
-/// The error whose alert says as much as the caller may know: why a member or a token is not let in any more.
-fn alert_for(stranger: &Rejection) -> Error {
+/// Chooses the TLS alert. It reveals only whether a certificate or token is revoked or expired.
+fn alert_for(rejection: &Rejection) -> Error {
     use guideway_model::outcome::TokenFault;
-    Error::InvalidCertificate(match stranger {
+    Error::InvalidCertificate(match rejection {
         Rejection::Removed(_) => CertificateError::Revoked,
         Rejection::Token {
             fault: TokenFault::Used,
@@ -228,36 +231,35 @@ fn alert_for(stranger: &Rejection) -> Error {
     })
 }
 
-/// Whom a caller takes as a server.
+/// The servers that a client accepts.
 #[derive(Debug)]
-enum Servers {
-    /// Members.
+enum ServerVerifier {
     Members(Arc<Trust>),
-    /// Any node whose authority has this fingerprint: a token says it, and who joins has no state yet.
+    /// Any node whose CA has this fingerprint. A joining node has no state, and takes the fingerprint from its token.
     Pinned(Digest),
 }
 
-impl Servers {
-    fn judge(&self, chain: &[CertificateDer<'_>], now: UnixTime) -> Result<(), Error> {
-        let stranger = |problem: &dyn std::fmt::Display| Error::General(problem.to_string());
+impl ServerVerifier {
+    fn check_peer(&self, chain: &[CertificateDer<'_>], now: UnixTime) -> Result<(), Error> {
+        let rejection = |problem: &dyn std::fmt::Display| Error::General(problem.to_string());
         match self {
-            Servers::Members(trust) => {
-                let judged = trust.caller(chain, false, now);
-                judged.map(|_| ()).map_err(|error| stranger(&error))
+            ServerVerifier::Members(trust) => {
+                let checked = trust.caller(chain, false, now);
+                checked.map(|_| ()).map_err(|error| rejection(&error))
             }
-            Servers::Pinned(authority) => {
+            ServerVerifier::Pinned(authority) => {
                 let mut others = chain.iter().skip(1);
                 let authority = others.find(|certificate| fingerprint(certificate) == Ok(*authority));
                 let authority = authority.ok_or(Error::InvalidCertificate(CertificateError::UnknownIssuer))?;
-                verify_issued(chain, authority, now, true).map_err(|error| stranger(&error))?;
+                verify_issued(chain, authority, now, true).map_err(|error| rejection(&error))?;
                 let leaf = chain.first().map(AsRef::as_ref).unwrap_or_default();
-                parse_peer(leaf).map(|_| ()).map_err(|error| stranger(&error))
+                parse_peer(leaf).map(|_| ()).map_err(|error| rejection(&error))
             }
         }
     }
 }
 
-impl ServerCertVerifier for Servers {
+impl ServerCertVerifier for ServerVerifier {
     fn verify_server_cert(
         &self,
         leaf: &CertificateDer<'_>,
@@ -266,8 +268,8 @@ impl ServerCertVerifier for Servers {
         _ocsp: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
-        // The name in the hello is the cluster's; the one in the certificate is a number and a cluster, and judged.
-        self.judge(&chain(leaf, others), now)?;
+        // The SNI identifies only the cluster, so verify the certificate's node and cluster IDs instead.
+        self.check_peer(&chain(leaf, others), now)?;
         Ok(ServerCertVerified::assertion())
     }
 

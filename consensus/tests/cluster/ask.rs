@@ -1,4 +1,4 @@
-//! Questions that mean nothing to consensus.
+//! Application-defined peer RPCs.
 
 use std::time::Duration;
 
@@ -6,27 +6,24 @@ use bytes::Bytes;
 use guideway_consensus::{AskError, Tuning};
 use guideway_model::NodeId;
 
-use crate::fixture::{Cluster, PATIENCE, answer};
+use crate::fixture::{Cluster, TIMEOUT, answer};
 
 #[tokio::test(flavor = "multi_thread")]
-async fn any_member_answers_any_other_and_itself() {
+async fn rpc_reaches_every_member_including_self() {
     let mut cluster = Cluster::start(2, Tuning::default()).await;
-    let question = Bytes::from_static(b"\x00how many?\xff");
-    for asking in &cluster.members {
+    let request = Bytes::from_static(b"\x00how many?\xff");
+    for caller in &cluster.members {
         for asked in &cluster.members {
-            let answered = asking.node().ask(asked.id, question.clone(), PATIENCE).await;
-            assert_eq!(answered, Ok(answer(asked.id, &question)));
+            let answered = caller.node().ask(asked.id, request.clone(), TIMEOUT).await;
+            assert_eq!(answered, Ok(answer(asked.id, &request)));
         }
     }
-    let stranger = cluster.members[0]
-        .node()
-        .ask(NodeId(9), question.clone(), PATIENCE)
-        .await;
-    assert_eq!(stranger, Err(AskError::NotAMember { node: NodeId(9) }));
+    let unknown = cluster.members[0].node().ask(NodeId(9), request.clone(), TIMEOUT).await;
+    assert_eq!(unknown, Err(AskError::NotAMember { node: NodeId(9) }));
 
     let lost = cluster.members[1].id;
     cluster.members[1].crash();
-    let unanswered = cluster.members[0].node().ask(lost, question, PATIENCE).await;
+    let unanswered = cluster.members[0].node().ask(lost, request, TIMEOUT).await;
     assert!(
         matches!(unanswered, Err(AskError::NoAnswer { node, .. }) if node == lost),
         "{unanswered:?}"
@@ -34,15 +31,15 @@ async fn any_member_answers_any_other_and_itself() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn lengths_and_patience_are_bounded() {
+async fn rpc_size_limits_and_timeout_apply() {
     let cluster = Cluster::start(2, Tuning::default()).await;
     let second = cluster.members[1].id;
-    for asking in &cluster.members {
-        let ask = |length: usize, patience| asking.node().ask(second, vec![0; length].into(), patience);
-        let whole = ask(32, PATIENCE).await.expect("as long as an answer may be");
+    for caller in &cluster.members {
+        let ask = |length: usize, timeout| caller.node().ask(second, vec![0; length].into(), timeout);
+        let whole = ask(32, TIMEOUT).await.expect("at the response limit");
         assert_eq!(whole.len(), 32 << 20);
-        assert!(ask(33, PATIENCE).await.is_err(), "longer than an answer may be");
-        let endless = ask((1 << 20) + 1, PATIENCE).await;
+        assert!(ask(33, TIMEOUT).await.is_err(), "above the response limit");
+        let endless = ask((1 << 20) + 1, TIMEOUT).await;
         assert!(matches!(endless, Err(AskError::QuestionTooLong { .. })), "{endless:?}");
         let silent = ask(0, Duration::from_millis(50)).await;
         assert!(

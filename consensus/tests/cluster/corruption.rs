@@ -1,4 +1,4 @@
-//! Damaged stores: a node starts with all that it acknowledged, or not at all.
+//! Corrupt stores: a node either has every acknowledged write or refuses to start.
 
 use std::fs::OpenOptions;
 use std::os::unix::fs::FileExt;
@@ -28,10 +28,10 @@ async fn stopped_node(tuning: Tuning) -> Cluster {
 /// Starts a copy of the node whose files `damage` has changed.
 async fn start_damaged(member: &mut Member, damage: impl FnOnce(&Path)) -> Result<(), StartError> {
     let whole = member.data_dir.clone();
-    let folder: TempDir = tempfile::tempdir().expect("a folder");
-    copy(&whole, folder.path());
-    damage(folder.path());
-    member.data_dir = folder.path().to_owned();
+    let directory: TempDir = tempfile::tempdir().expect("a directory");
+    copy(&whole, directory.path());
+    damage(directory.path());
+    member.data_dir = directory.path().to_owned();
     let started = member.try_start().await;
     if started.is_ok() {
         let applied = member.node().linearizable().await.expect("read");
@@ -46,7 +46,7 @@ async fn start_damaged(member: &mut Member, damage: impl FnOnce(&Path)) -> Resul
     }
     member.data_dir = whole;
     if let Err(error) = &started {
-        assert_names_file_and_index(error, folder.path());
+        assert_names_file_and_index(error, directory.path());
     }
     started
 }
@@ -56,7 +56,7 @@ fn database(data_dir: &Path) -> PathBuf {
 }
 
 fn flip(path: &Path, position: u64, length: usize) {
-    let file = OpenOptions::new().read(true).write(true).open(path).expect("there");
+    let file = OpenOptions::new().read(true).write(true).open(path).expect("exists");
     let mut bytes = vec![0; length];
     file.read_exact_at(&mut bytes, position).expect("inside the file");
     for byte in &mut bytes {
@@ -80,14 +80,14 @@ fn assert_names_file_and_index(error: &StartError, data_dir: &Path) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_cut_file_is_refused_with_file_and_index() {
+async fn truncated_database_reports_file_and_index() {
     let mut cluster = stopped_node(Tuning::default()).await;
     let member = &mut cluster.members[0];
-    let length = std::fs::metadata(database(&member.data_dir)).expect("there").len();
+    let length = std::fs::metadata(database(&member.data_dir)).expect("exists").len();
     let mut refused = 0;
     for percent in [1, 2, 5, 10, 30, 60, 90] {
         let outcome = start_damaged(member, |data_dir| {
-            let file = OpenOptions::new().write(true).open(database(data_dir)).expect("there");
+            let file = OpenOptions::new().write(true).open(database(data_dir)).expect("exists");
             file.set_len(length * percent / 100).expect("cut");
         })
         .await;
@@ -105,7 +105,7 @@ async fn a_cut_file_is_refused_with_file_and_index() {
 async fn flipped_bytes_anywhere_lose_nothing_silently() {
     let mut cluster = stopped_node(Tuning::default()).await;
     let member = &mut cluster.members[0];
-    let length = std::fs::metadata(database(&member.data_dir)).expect("there").len();
+    let length = std::fs::metadata(database(&member.data_dir)).expect("exists").len();
     let mut refused = 0;
     for step in 0..40 {
         let position = length.saturating_sub(64) * step / 40;
@@ -116,7 +116,7 @@ async fn flipped_bytes_anywhere_lose_nothing_silently() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_damaged_snapshot_is_refused() {
+async fn damaged_snapshot_is_refused() {
     let tuning = Tuning {
         snapshot_log_bytes: 10_000,
         entries_kept: 2,
@@ -124,7 +124,7 @@ async fn a_damaged_snapshot_is_refused() {
     };
     let mut cluster = stopped_node(tuning).await;
     let member = &mut cluster.members[0];
-    let length = std::fs::metadata(database(&member.data_dir)).expect("there").len();
+    let length = std::fs::metadata(database(&member.data_dir)).expect("exists").len();
     let mut refused = 0;
     for step in 0..20 {
         let position = length.saturating_sub(64) * step / 20;
@@ -135,16 +135,16 @@ async fn a_damaged_snapshot_is_refused() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_store_without_its_mark_or_its_database_is_refused() {
+async fn missing_watermark_or_database_is_rejected() {
     let mut cluster = stopped_node(Tuning::default()).await;
     let member = &mut cluster.members[0];
     let unmarked = start_damaged(member, |data_dir| {
-        std::fs::remove_file(data_dir.join("acknowledged")).expect("there");
+        std::fs::remove_file(data_dir.join("acknowledged")).expect("exists");
     })
     .await;
-    unmarked.expect_err("the mark is missing");
+    unmarked.expect_err("the watermark is missing");
     let empty = start_damaged(member, |data_dir| {
-        std::fs::remove_dir_all(data_dir.join("store")).expect("there");
+        std::fs::remove_dir_all(data_dir.join("store")).expect("exists");
     })
     .await;
     empty.expect_err("the database is missing");
@@ -152,14 +152,14 @@ async fn a_store_without_its_mark_or_its_database_is_refused() {
         flip(&data_dir.join("acknowledged"), 0, 1024);
     })
     .await;
-    torn.expect_err("the mark is damaged");
+    torn.expect_err("the watermark is corrupt");
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_earlier_copy_of_the_database_is_refused() {
+async fn stale_database_copy_is_rejected() {
     let mut cluster = Cluster::start(1, Tuning::default()).await;
     cluster.members[0].shut_down().await;
-    let earlier = tempfile::tempdir().expect("a folder");
+    let earlier = tempfile::tempdir().expect("a directory");
     copy(&cluster.members[0].data_dir.join("store"), earlier.path());
     cluster.members[0].start().await;
     for value in 0..WRITES {
@@ -171,9 +171,9 @@ async fn an_earlier_copy_of_the_database_is_refused() {
     }
     cluster.members[0].shut_down().await;
     let restored = start_damaged(&mut cluster.members[0], |data_dir| {
-        std::fs::remove_dir_all(data_dir.join("store")).expect("there");
+        std::fs::remove_dir_all(data_dir.join("store")).expect("exists");
         copy(earlier.path(), &data_dir.join("store"));
     })
     .await;
-    restored.expect_err("the database is older than its mark");
+    restored.expect_err("the database is behind its watermark");
 }

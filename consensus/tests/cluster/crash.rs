@@ -12,11 +12,11 @@ use std::sync::Arc;
 use guideway_consensus::{Config, Consensus, Names, Tuning};
 use guideway_model::node::{Incarnation, NodeFigures};
 
-use crate::fixture::{PATIENCE, facts, init, write, written};
+use crate::fixture::{TIMEOUT, facts, init, write, written};
 
-/// Tells the process where its data are.
+/// Environment variable with the child's data directory.
 const DATA_DIR: &str = "GUIDEWAY_TEST_DATA_DIR";
-/// Tells the process how many times it was started before.
+/// Environment variable with the child's restart count.
 const ROUND: &str = "GUIDEWAY_TEST_ROUND";
 
 const WRITERS: u32 = 4;
@@ -30,12 +30,12 @@ async fn start(data_dir: &Path, tuning: Tuning) -> Consensus {
         names: Names::default(),
         incarnation: Incarnation(u64::from(std::process::id())),
         figures: Arc::new(NodeFigures::default),
-        answers: Arc::new(|question| Box::pin(async { question })),
+        answers: Arc::new(|request| Box::pin(async { request })),
         ledger: guideway_consensus::no_ledger(),
         entries: guideway_consensus::as_written(),
         tuning,
     };
-    Consensus::start(config).await.expect("the store is whole")
+    Consensus::start(config).await.expect("the store is intact")
 }
 
 /// Small, so that snapshots and purges happen all the time.
@@ -51,12 +51,12 @@ fn tuning() -> Tuning {
 #[tokio::test(flavor = "multi_thread")]
 async fn writing_process() {
     let limit = if std::env::var(DATA_DIR).is_ok() { u32::MAX } else { 20 };
-    let folder = tempfile::tempdir().expect("a folder");
+    let directory = tempfile::tempdir().expect("a directory");
     let data_dir = match std::env::var(DATA_DIR) {
         Ok(data_dir) => PathBuf::from(data_dir),
         Err(_) => {
-            initialise(folder.path()).await;
-            folder.path().to_owned()
+            initialise(directory.path()).await;
+            directory.path().to_owned()
         }
     };
     let round: u32 = std::env::var(ROUND).map_or(0, |round| round.parse().expect("a number"));
@@ -105,7 +105,7 @@ fn spawn(data_dir: &Path, round: usize) -> Child {
         .expect("the process starts")
 }
 
-/// Reads `count` acknowledgements, kills the process, and reads what it had still acknowledged.
+/// Reads `count` acknowledgements, kills the process, and reads the remaining ones.
 fn kill_after(mut child: Child, count: usize) -> BTreeMap<String, u32> {
     let mut acknowledged = BTreeMap::new();
     let out = BufReader::new(child.stdout.take().expect("piped"));
@@ -135,14 +135,14 @@ fn kill_after(mut child: Child, count: usize) -> BTreeMap<String, u32> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn every_acknowledged_write_survives_kill_9() {
-    let folder = tempfile::tempdir().expect("a folder");
-    let data_dir = folder.path().join("data");
+    let directory = tempfile::tempdir().expect("a directory");
+    let data_dir = directory.path().join("data");
     initialise(&data_dir).await;
     let mut acknowledged = BTreeMap::new();
     for (round, count) in [1, 40, 7, 333, 2, 150, 90, 11].into_iter().enumerate() {
         let child = spawn(&data_dir, round);
         let written_now = tokio::task::spawn_blocking(move || kill_after(child, count));
-        let written_now = tokio::time::timeout(PATIENCE, written_now)
+        let written_now = tokio::time::timeout(TIMEOUT, written_now)
             .await
             .expect("in time")
             .expect("no panic");

@@ -1,4 +1,4 @@
-//! Leaders are lost, and hand over.
+//! Leader failure and leadership transfer.
 
 use std::time::{Duration, Instant};
 
@@ -8,7 +8,7 @@ use guideway_model::node::Role;
 use crate::fixture::{Cluster, eventually, write, written};
 
 #[tokio::test(flavor = "multi_thread")]
-async fn when_the_leader_is_lost_another_takes_writes_and_nothing_is_lost() {
+async fn leader_crash_loses_no_write() {
     let mut cluster = Cluster::start(3, Tuning::default()).await;
     for round in 0..3u32 {
         let leader = cluster.leader().await;
@@ -38,7 +38,7 @@ async fn when_the_leader_is_lost_another_takes_writes_and_nothing_is_lost() {
     }
 }
 
-/// Proposes until it is certain that it happened; a proposal in doubt is made again.
+/// Retries a proposal until it is confirmed.
 async fn propose_until_done(cluster: &Cluster, through: usize, key: &str, value: u32) -> Instant {
     loop {
         match cluster.members[through].node().propose(write(key, value)).await {
@@ -52,7 +52,7 @@ async fn propose_until_done(cluster: &Cluster, through: usize, key: &str, value:
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn leadership_is_transferred_and_writes_go_on() {
+async fn writes_continue_after_leadership_transfer() {
     let cluster = Cluster::start(3, Tuning::default()).await;
     let leader = cluster.leader().await;
     let follower = cluster.members[(leader + 1) % 3].node();
@@ -81,7 +81,7 @@ async fn leadership_is_transferred_and_writes_go_on() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_leader_that_shuts_down_hands_over_first() {
+async fn leader_transfers_before_shutdown() {
     let mut cluster = Cluster::start(3, Tuning::default()).await;
     let leader = cluster.leader().await;
     let other = cluster.members[(leader + 1) % 3].node().clone();
@@ -96,9 +96,9 @@ async fn a_leader_that_shuts_down_hands_over_first() {
     cluster.equal_states().await;
 }
 
-/// The state says for a while that both others are live; a leader that hands over to one of them would wait for it.
+/// The state briefly lists both crashed members as live, and a transfer to either would time out.
 #[tokio::test(flavor = "multi_thread")]
-async fn the_last_one_to_stop_hands_over_to_nobody() {
+async fn last_running_node_has_no_successor() {
     let mut cluster = Cluster::start(3, Tuning::default()).await;
     let leader = cluster.leader().await;
     cluster.members[(leader + 1) % 3].crash();
@@ -109,7 +109,7 @@ async fn the_last_one_to_stop_hands_over_to_nobody() {
 
 /// As when the demo ends: every node is told to stop at once.
 #[tokio::test(flavor = "multi_thread")]
-async fn leadership_is_not_handed_to_a_member_that_stops_too() {
+async fn resigned_members_are_not_successors() {
     let cluster = Cluster::start(3, Tuning::default()).await;
     let leader = cluster.leader().await;
     for other in [(leader + 1) % 3, (leader + 2) % 3] {
@@ -121,7 +121,7 @@ async fn leadership_is_not_handed_to_a_member_that_stops_too() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_cluster_that_was_stopped_as_a_whole_comes_back_whole() {
+async fn cluster_survives_crash_of_all_nodes() {
     let mut cluster = Cluster::start(3, Tuning::default()).await;
     for value in 0..20 {
         cluster.members[0]
@@ -151,7 +151,7 @@ async fn a_cluster_that_was_stopped_as_a_whole_comes_back_whole() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_cluster_agrees_who_is_alive() {
+async fn liveness_follows_crash_and_restart() {
     let mut cluster = Cluster::start(3, Tuning::default()).await;
     let leader = cluster.leader().await;
     let lost = (leader + 1) % 3;
@@ -160,7 +160,7 @@ async fn the_cluster_agrees_who_is_alive() {
     cluster.members[lost].crash();
     let mut watch = cluster.members[leader].node().watch();
     let down = watch.wait_for(|applied| applied.state.node(id).is_some_and(|record| !record.live));
-    let down = tokio::time::timeout(crate::fixture::PATIENCE, down)
+    let down = tokio::time::timeout(crate::fixture::TIMEOUT, down)
         .await
         .expect("in time")
         .expect("the node runs");

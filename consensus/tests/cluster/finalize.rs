@@ -49,14 +49,14 @@ fn backup_version(member: &Member) -> String {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn formats_stay_until_every_member_is_ready_and_the_operator_finalizes() {
+async fn formats_change_only_after_finalize() {
     let mut cluster = Cluster::start_at(6, 3, Tuning::default()).await;
     restart_at(&mut cluster, 0, 7).await;
     restart_at(&mut cluster, 1, 7).await;
-    let said = refusal(&cluster).await;
+    let message = refusal(&cluster).await;
     assert!(
-        said.contains("0.2.0 or newer") && said.contains("node-3 runs 0.0.0"),
-        "{said}"
+        message.contains("0.2.0 or newer") && message.contains("node-3 runs 0.0.0"),
+        "{message}"
     );
 
     // An entry that the third node cannot decode must not reach its log, even as a refused one.
@@ -69,8 +69,8 @@ async fn formats_stay_until_every_member_is_ready_and_the_operator_finalizes() {
 
     restart_at(&mut cluster, 2, 7).await;
     cluster.members[2].shut_down().await;
-    let said = refusal(&cluster).await;
-    assert!(said.contains("node-3 is down"), "{said}");
+    let message = refusal(&cluster).await;
+    assert!(message.contains("node-3 is down"), "{message}");
     cluster.members[2].start().await;
     let node = cluster.members[0].node();
     eventually("a dry run passes", || async { node.finalize(true).await.is_ok() }).await;
@@ -93,13 +93,13 @@ async fn formats_stay_until_every_member_is_ready_and_the_operator_finalizes() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_older_binary_cannot_join_and_is_told_the_version_it_needs() {
+async fn old_binary_join_reports_required_version() {
     let cluster = Cluster::start(1, Tuning::default()).await;
     assert_eq!(identity_version(&cluster.members[0]), 2);
-    let folder = tempfile::tempdir().expect("a directory");
+    let directory = tempfile::tempdir().expect("a directory");
     let mut old = facts("old", "127.0.0.1:1".parse().expect("an address"));
     old.level = 6;
-    let joined = guideway_consensus::join(folder.path(), joining(cluster.members[0].token().await, old)).await;
+    let joined = guideway_consensus::join(directory.path(), joining(cluster.members[0].token().await, old)).await;
     let Err(JoinError::Unreachable { problem, .. }) = joined else {
         panic!("{joined:?}");
     };
@@ -111,7 +111,7 @@ async fn an_older_binary_cannot_join_and_is_told_the_version_it_needs() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_older_member_counts_as_down_and_for_no_quorum() {
+async fn old_member_is_excluded_from_quorum() {
     let mut cluster = Cluster::start(3, Tuning::default()).await;
     let old = &mut cluster.members[2];
     old.shut_down().await;

@@ -1,4 +1,4 @@
-//! Clusters of real nodes in one process: real stores in temporary folders, real TCP on loopback.
+//! Clusters of real nodes in one process: real stores in temporary directories, real TCP on loopback.
 
 use std::collections::BTreeMap;
 use std::future::Future;
@@ -23,7 +23,7 @@ use tempfile::TempDir;
 use tracing_subscriber::EnvFilter;
 
 /// Far longer than anything here takes on a busy machine.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(60);
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A node that can be stopped and started again.
 pub(crate) struct Member {
@@ -37,7 +37,7 @@ pub(crate) struct Member {
 /// Nodes on addresses of their own.
 pub(crate) struct Cluster {
     pub(crate) members: Vec<Member>,
-    folder: TempDir,
+    directory: TempDir,
     network: [u8; 2],
     /// The level that the binaries of new members support.
     pub(crate) level: u32,
@@ -45,7 +45,6 @@ pub(crate) struct Cluster {
 }
 
 impl Member {
-    /// The running node.
     pub(crate) fn node(&self) -> &Consensus {
         self.running.as_ref().expect("the member runs")
     }
@@ -75,9 +74,9 @@ impl Member {
         Ok(())
     }
 
-    /// Starts; waits for the address if what ran before has not let go of it yet.
+    /// Starts the node, retrying until the previous instance has released the address.
     pub(crate) async fn start(&mut self) {
-        let deadline = tokio::time::Instant::now() + PATIENCE;
+        let deadline = tokio::time::Instant::now() + TIMEOUT;
         let mut ticks = tokio::time::interval(Duration::from_millis(10));
         loop {
             match self.try_start().await {
@@ -89,7 +88,7 @@ impl Member {
         }
     }
 
-    /// Stops without handing anything over.
+    /// Stops without a leadership transfer.
     pub(crate) fn crash(&mut self) {
         drop(self.running.take());
     }
@@ -101,9 +100,9 @@ impl Member {
         node.shutdown().await;
     }
 
-    /// A token with which a node joins by asking this one.
+    /// A token for joining through this member.
     pub(crate) async fn token(&self) -> JoinToken {
-        let token = self.node().invite(&self.facts.peer_address, PATIENCE).await;
+        let token = self.node().invite(&self.facts.peer_address, TIMEOUT).await;
         token.expect("a token")
     }
 
@@ -133,12 +132,12 @@ impl Cluster {
         let [_, _, high, low] = number.to_be_bytes();
         let mut cluster = Cluster {
             members: Vec::new(),
-            folder: tempfile::tempdir().expect("a folder"),
+            directory: tempfile::tempdir().expect("a directory"),
             network: [high | 0x40, low],
             level,
             tuning,
         };
-        cluster.make().await;
+        cluster.init_first_member().await;
         for _ in 1..count {
             cluster.join().await;
         }
@@ -146,7 +145,7 @@ impl Cluster {
         cluster
     }
 
-    async fn make(&mut self) {
+    async fn init_first_member(&mut self) {
         let (facts, data_dir) = self.next_member();
         let id = init(&data_dir, &facts).await.expect("a cluster");
         self.members.push(self.member(id, facts, data_dir));
@@ -159,7 +158,7 @@ impl Cluster {
         self.join_in(&data_dir).await
     }
 
-    /// Adds a node with its data in a folder of the caller's.
+    /// Adds a node with its data in a directory of the caller's.
     pub(crate) async fn join_in(&mut self, data_dir: &Path) -> NodeId {
         let (facts, _) = self.next_member();
         let data_dir = data_dir.to_owned();
@@ -167,9 +166,9 @@ impl Cluster {
             .members
             .iter()
             .find(|member| member.is_running())
-            .expect("one runs");
+            .expect("a member is running");
         let joining = joining(asked.token().await, facts.clone());
-        let id = guideway_consensus::join(&data_dir, joining).await.expect("a place");
+        let id = guideway_consensus::join(&data_dir, joining).await.expect("joined");
         self.members.push(self.member(id, facts, data_dir));
         self.members.last_mut().expect("just added").start().await;
         id
@@ -191,7 +190,7 @@ impl Cluster {
         let ip = Ipv4Addr::new(127, self.network[0], self.network[1], number);
         let port = free_port(ip.into());
         let name = format!("node-{number}");
-        let data_dir = self.folder.path().join(&name);
+        let data_dir = self.directory.path().join(&name);
         let mut facts = facts(&name, SocketAddr::from((ip, port)));
         facts.level = self.level;
         (facts, data_dir)
@@ -232,14 +231,14 @@ impl Cluster {
         found.expect("there is one")
     }
 
-    /// Waits until all running nodes have applied the same, and have the same bytes.
+    /// Waits until all running nodes have the same applied index, and asserts that their states are identical.
     pub(crate) async fn equal_states(&self) {
         eventually("equal states", || async {
             let mut states = self.running().map(|member| {
                 let applied: Applied = member.node().watch().borrow().clone();
                 (applied.index, bytes(&applied.state))
             });
-            let first = states.next().expect("one runs");
+            let first = states.next().expect("a member is running");
             states.all(|state| {
                 if state.0 == first.0 {
                     assert!(state.1 == first.1, "the states at index {} differ", first.0);
@@ -259,7 +258,7 @@ pub(crate) async fn eventually<F: Future<Output = bool>>(what: &str, mut conditi
             ticks.tick().await;
         }
     };
-    tokio::time::timeout(PATIENCE, look)
+    tokio::time::timeout(TIMEOUT, look)
         .await
         .unwrap_or_else(|_| panic!("not in time: {what}"));
 }
@@ -269,12 +268,12 @@ pub(crate) fn bytes(state: &State) -> Vec<Vec<u8>> {
     state.snapshot_records().collect()
 }
 
-/// A write whose trace in the state is easily found: a namespace of that name. Each key can be written once.
+/// A write that creates a Namespace named `key`. Each key can be written once.
 pub(crate) fn write(key: &str, value: u32) -> Command {
     create(key, value.to_string())
 }
 
-/// What was written under `key`.
+/// The value written under `key`.
 pub(crate) fn written(state: &State, key: &str) -> Option<u32> {
     let key = ObjectKey {
         kind: Kind::Namespace,
@@ -350,22 +349,22 @@ pub(crate) fn init_command(facts: &NodeFacts) -> Command {
     }
 }
 
-/// An empty question is never answered, one of zeros by a MiB for each, any other by [`answer`].
+/// The RPC handler: an empty request hangs, N zero bytes return N MiB, and any other returns [`answer`].
 pub(crate) fn answers(id: NodeId) -> Arc<dyn Fn(Bytes) -> BoxFuture<'static, Bytes> + Send + Sync> {
-    Arc::new(move |question| {
+    Arc::new(move |request| {
         Box::pin(async move {
-            match question.len() {
+            match request.len() {
                 0 => std::future::pending().await,
-                length if question.iter().all(|byte| *byte == 0) => vec![1; length << 20].into(),
-                _ => answer(id, &question),
+                length if request.iter().all(|byte| *byte == 0) => vec![1; length << 20].into(),
+                _ => answer(id, &request),
             }
         })
     })
 }
 
-/// The question with the name of the one who answers before it.
-pub(crate) fn answer(id: NodeId, question: &[u8]) -> Bytes {
-    [format!("node {id}: ").as_bytes(), question].concat().into()
+/// The request, prefixed with the responding node's ID.
+pub(crate) fn answer(id: NodeId, request: &[u8]) -> Bytes {
+    [format!("node {id}: ").as_bytes(), request].concat().into()
 }
 
 /// A port that is free on `ip`.
@@ -374,10 +373,10 @@ pub(crate) fn free_port(ip: IpAddr) -> u16 {
     listener.local_addr().expect("an address").port()
 }
 
-/// Copies a folder.
+/// Copies a directory.
 pub(crate) fn copy(from: &Path, to: &Path) {
-    std::fs::create_dir_all(to).expect("a folder");
-    for entry in std::fs::read_dir(from).expect("a folder") {
+    std::fs::create_dir_all(to).expect("a directory");
+    for entry in std::fs::read_dir(from).expect("a directory") {
         let entry = entry.expect("an entry");
         let target = to.join(entry.file_name());
         if entry.path().is_dir() {

@@ -1,4 +1,4 @@
-//! Members come and go at run time.
+//! Membership changes on a running cluster.
 
 use std::net::SocketAddr;
 
@@ -9,7 +9,7 @@ use guideway_model::{NodeId, Refusal};
 use crate::fixture::{Cluster, eventually, facts, free_port, joining, write, written};
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_node_that_joins_becomes_a_voter_and_one_that_is_removed_leaves() {
+async fn node_joins_votes_and_is_removed() {
     let mut cluster = Cluster::start(3, Tuning::default()).await;
     cluster.members[0]
         .node()
@@ -51,7 +51,7 @@ async fn a_node_that_joins_becomes_a_voter_and_one_that_is_removed_leaves() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_leader_that_is_removed_hands_over_and_leaves() {
+async fn removed_leader_transfers_leadership() {
     let mut cluster = Cluster::start(3, Tuning::default()).await;
     let leader = cluster.leader().await;
     let id = cluster.members[leader].id;
@@ -67,7 +67,7 @@ async fn a_leader_that_is_removed_hands_over_and_leaves() {
     cluster.equal_states().await;
 }
 
-/// Two votes are needed until one has gone.
+/// The removal itself needs both votes.
 #[tokio::test(flavor = "multi_thread")]
 async fn either_of_two_members_is_removed() {
     for leads in [false, true] {
@@ -85,7 +85,7 @@ async fn either_of_two_members_is_removed() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_dead_member_is_removed_while_a_majority_lives() {
+async fn dead_member_can_be_removed() {
     let mut cluster = Cluster::start(3, Tuning::default()).await;
     let leader = cluster.leader().await;
     let dead = (leader + 1) % 3;
@@ -103,9 +103,9 @@ async fn a_dead_member_is_removed_while_a_majority_lives() {
         .expect("committed");
 }
 
-/// A machine was given another address. The leader dials the old one, so the member has to speak first.
+/// The leader dials the old address, so the member must make the first contact.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_member_that_comes_back_at_another_address_is_reached_again() {
+async fn member_restarts_at_new_address() {
     let mut cluster = Cluster::start(3, Tuning::default()).await;
     let leader = cluster.leader().await;
     let moved = (leader + 1) % 3;
@@ -136,7 +136,7 @@ async fn a_member_that_comes_back_at_another_address_is_reached_again() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_last_voter_stays() {
+async fn last_voter_cannot_be_removed() {
     let cluster = Cluster::start(1, Tuning::default()).await;
     let refused = cluster.members[0].node().remove_node(NodeId(1)).await;
     assert_eq!(refused, Err(MembershipError::LastVoter(NodeId(1))));
@@ -146,21 +146,21 @@ async fn the_last_voter_stays() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn joining_twice_before_the_first_start_gives_one_place() {
+async fn repeated_join_returns_same_id() {
     let cluster = Cluster::start(1, Tuning::default()).await;
     let token = cluster.members[0].token().await;
-    let folder = tempfile::tempdir().expect("a folder");
+    let directory = tempfile::tempdir().expect("a directory");
     let ip = "127.0.0.1".parse().expect("an address");
     let late = facts("late", (ip, free_port(ip)).into());
-    let first = guideway_consensus::join(folder.path(), joining(token.clone(), late.clone()))
+    let first = guideway_consensus::join(directory.path(), joining(token.clone(), late.clone()))
         .await
-        .expect("a place");
-    let second = guideway_consensus::join(folder.path(), joining(token, late))
+        .expect("joined");
+    let second = guideway_consensus::join(directory.path(), joining(token, late))
         .await
-        .expect("the same place");
+        .expect("joined again");
     assert_eq!((first, second), (NodeId(2), NodeId(2)));
 
-    let elsewhere = tempfile::tempdir().expect("a folder");
+    let elsewhere = tempfile::tempdir().expect("a directory");
     let taken = facts("node-1", (ip, free_port(ip)).into());
     let taken = joining(cluster.members[0].token().await, taken);
     let refused = guideway_consensus::join(elsewhere.path(), taken)
@@ -175,15 +175,15 @@ async fn joining_twice_before_the_first_start_gives_one_place() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_learner_that_never_starts_holds_nothing_up() {
+async fn unstarted_learner_does_not_block_writes() {
     let cluster = Cluster::start(1, Tuning::default()).await;
-    let folder = tempfile::tempdir().expect("a folder");
+    let directory = tempfile::tempdir().expect("a directory");
     let ip = "127.0.0.1".parse().expect("an address");
     let late = joining(
         cluster.members[0].token().await,
         facts("late", (ip, free_port(ip)).into()),
     );
-    guideway_consensus::join(folder.path(), late).await.expect("a place");
+    guideway_consensus::join(directory.path(), late).await.expect("joined");
     eventually("it is a learner", || async {
         cluster.members[0].node().status().learners == [NodeId(2)]
     })

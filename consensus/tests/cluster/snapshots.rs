@@ -1,4 +1,4 @@
-//! Snapshots: the log is cut, and nodes that are far behind get the snapshot.
+//! Log compaction, and snapshot transfer to lagging nodes.
 
 use guideway_consensus::Tuning;
 
@@ -12,7 +12,7 @@ fn tuning() -> Tuning {
     }
 }
 
-/// Writes until every running node has cut its log at least once after `from` bytes of it.
+/// Writes enough for every running node to compact its log, and waits for that.
 async fn write_past_snapshots(cluster: &Cluster, mark: &str) {
     for number in 0..120 {
         let key = format!("{mark}-{number}");
@@ -27,7 +27,7 @@ async fn write_past_snapshots(cluster: &Cluster, mark: &str) {
         .propose(write(mark, 1))
         .await
         .expect("committed");
-    eventually("the logs are cut", || async {
+    eventually("the logs are compacted", || async {
         cluster
             .running()
             .all(|member| member.node().status().log_bytes < 500_000)
@@ -36,7 +36,7 @@ async fn write_past_snapshots(cluster: &Cluster, mark: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn many_small_changes_cause_a_snapshot() {
+async fn many_small_changes_cause_snapshot() {
     let tuning = Tuning {
         entries_kept: 5,
         ..Tuning::default()
@@ -50,11 +50,14 @@ async fn many_small_changes_cause_a_snapshot() {
             .expect("committed");
         longest = longest.max(node.status().log_bytes);
     }
-    eventually("the log is cut", || async { node.status().log_bytes < longest / 2 }).await;
+    eventually("the log is compacted", || async {
+        node.status().log_bytes < longest / 2
+    })
+    .await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_node_that_is_far_behind_gets_the_snapshot() {
+async fn lagging_node_receives_snapshot() {
     let mut cluster = Cluster::start(3, tuning()).await;
     cluster.members[2].crash();
     write_past_snapshots(&cluster, "first").await;
@@ -65,7 +68,7 @@ async fn a_node_that_is_far_behind_gets_the_snapshot() {
     assert_eq!(written(&cluster.members[2].state(), "first"), Some(1));
     assert!(cluster.members[2].node().status().log_bytes < 500_000);
 
-    // What it was sent survives its next start, with entries on top of it.
+    // The received snapshot and the entries after it survive a restart.
     cluster.members[0]
         .node()
         .propose(write("third", 3))
@@ -80,7 +83,7 @@ async fn a_node_that_is_far_behind_gets_the_snapshot() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_new_node_starts_from_the_snapshot_and_all_start_again_from_theirs() {
+async fn nodes_join_and_restart_from_snapshots() {
     let mut cluster = Cluster::start(1, tuning()).await;
     write_past_snapshots(&cluster, "first").await;
     cluster.join().await;

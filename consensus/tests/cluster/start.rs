@@ -1,4 +1,4 @@
-//! What a start refuses.
+//! Validation at initialization and startup.
 
 use std::net::SocketAddr;
 use std::os::unix::fs::PermissionsExt;
@@ -18,7 +18,7 @@ fn config(data_dir: &std::path::Path, peer_listen: SocketAddr) -> Config {
         names: Names::default(),
         incarnation: Incarnation(1),
         figures: std::sync::Arc::new(NodeFigures::default),
-        answers: std::sync::Arc::new(|question| Box::pin(async { question })),
+        answers: std::sync::Arc::new(|request| Box::pin(async { request })),
         ledger: guideway_consensus::no_ledger(),
         entries: guideway_consensus::as_written(),
         tuning: Tuning::default(),
@@ -37,20 +37,20 @@ async fn refused(config: Config) -> StartError {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_empty_folder_is_not_a_node() {
-    let folder = tempfile::tempdir().expect("a folder");
-    let error = refused(config(folder.path(), loopback())).await;
+async fn empty_directory_fails_to_start() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let error = refused(config(directory.path(), loopback())).await;
     assert!(matches!(error, StartError::NotInitialised { .. }), "{error}");
     let text = error.to_string();
     assert!(text.contains("init") && text.contains("join"), "{text}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn below_the_oldest_level_no_cluster_is_made() {
-    let folder = tempfile::tempdir().expect("a folder");
+async fn init_rejects_unsupported_level() {
+    let directory = tempfile::tempdir().expect("a directory");
     let mut old = facts("node-1", loopback());
     old.level = State::OLDEST_LEVEL - 1;
-    match init(folder.path(), &old).await {
+    match init(directory.path(), &old).await {
         Err(InitError::Refused(refusal)) => {
             assert!(matches!(*refusal, Refusal::NodeTooOld { needed: 6, .. }), "{refusal:?}");
         }
@@ -59,14 +59,16 @@ async fn below_the_oldest_level_no_cluster_is_made() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_node_without_its_keys_does_not_start_and_says_which_file_it_wants() {
-    let folder = tempfile::tempdir().expect("a folder");
-    init(folder.path(), &facts("node-1", loopback())).await.expect("made");
+async fn missing_key_file_is_reported() {
+    let directory = tempfile::tempdir().expect("a directory");
+    init(directory.path(), &facts("node-1", loopback()))
+        .await
+        .expect("created");
     for name in ["node.key", "ca.key", "ca.crt"] {
-        let file = folder.path().join("identity").join(name);
-        let kept = std::fs::read(&file).expect("it is there");
+        let file = directory.path().join("identity").join(name);
+        let kept = std::fs::read(&file).expect("exists");
         std::fs::remove_file(&file).expect("removed");
-        let error = refused(config(folder.path(), loopback())).await;
+        let error = refused(config(directory.path(), loopback())).await;
         assert!(matches!(error, StartError::Credentials(_)), "{error}");
         assert!(error.to_string().contains(name), "{error}");
         std::fs::write(&file, kept).expect("written");
@@ -74,11 +76,11 @@ async fn a_node_without_its_keys_does_not_start_and_says_which_file_it_wants() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn keys_are_their_owners_alone() {
-    let folder = tempfile::tempdir().expect("a folder");
-    let data_dir = folder.path().join("data");
-    init(&data_dir, &facts("node-1", loopback())).await.expect("made");
-    let mode = |path: &std::path::Path| path.metadata().expect("there").permissions().mode() & 0o777;
+async fn private_keys_are_owner_only() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let data_dir = directory.path().join("data");
+    init(&data_dir, &facts("node-1", loopback())).await.expect("created");
+    let mode = |path: &std::path::Path| path.metadata().expect("exists").permissions().mode() & 0o777;
     let identity = data_dir.join("identity");
     assert_eq!((mode(&data_dir), mode(&identity)), (0o700, 0o700));
     for (name, wanted) in [
@@ -92,33 +94,33 @@ async fn keys_are_their_owners_alone() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_cluster_is_made_once_in_a_folder_and_only_by_its_first_command() {
-    let folder = tempfile::tempdir().expect("a folder");
+async fn init_runs_once_and_requires_init_command() {
+    let directory = tempfile::tempdir().expect("a directory");
     let facts = facts("node-1", loopback());
     let wrong = guideway_consensus::init(
-        folder.path(),
+        directory.path(),
         Command::RemoveNode { node: NodeId(1) },
         founding("127.0.0.1:1"),
     )
     .await;
     assert!(matches!(wrong, Err(InitError::NotInitCluster)));
-    let first = init(folder.path(), &facts).await;
-    assert_eq!(first.expect("made"), NodeId(1));
-    let second = init(folder.path(), &facts).await;
+    let first = init(directory.path(), &facts).await;
+    assert_eq!(first.expect("created"), NodeId(1));
+    let second = init(directory.path(), &facts).await;
     assert!(matches!(second, Err(InitError::NotEmpty { node: NodeId(1), .. })));
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_an_init_left_that_was_cut_off_is_cleared_away() {
-    let folder = tempfile::tempdir().expect("a folder");
+async fn interrupted_init_can_be_retried() {
+    let directory = tempfile::tempdir().expect("a directory");
     let facts = facts("node-1", loopback());
-    init(folder.path(), &facts).await.expect("made");
-    std::fs::remove_file(folder.path().join("identity.json")).expect("there");
-    init(folder.path(), &facts).await.expect("made again");
+    init(directory.path(), &facts).await.expect("created");
+    std::fs::remove_file(directory.path().join("identity.json")).expect("exists");
+    init(directory.path(), &facts).await.expect("created again");
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn two_processes_do_not_share_a_folder() {
+async fn data_directory_is_locked() {
     let cluster = Cluster::start(1, Tuning::default()).await;
     let error = refused(config(&cluster.members[0].data_dir, loopback())).await;
     assert!(matches!(error, StartError::Io { .. }), "{error}");
@@ -126,11 +128,11 @@ async fn two_processes_do_not_share_a_folder() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn times_that_make_no_sense_are_refused() {
-    let folder = tempfile::tempdir().expect("a folder");
+async fn invalid_timeouts_are_rejected() {
+    let directory = tempfile::tempdir().expect("a directory");
     let facts = facts("node-1", loopback());
-    init(folder.path(), &facts).await.expect("made");
-    let mut config = config(folder.path(), loopback());
+    init(directory.path(), &facts).await.expect("created");
+    let mut config = config(directory.path(), loopback());
     config.tuning.heartbeat_interval = std::time::Duration::from_secs(1);
     let error = refused(config).await;
     assert!(matches!(error, StartError::Tuning { .. }), "{error}");

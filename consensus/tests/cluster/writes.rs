@@ -9,10 +9,10 @@ use guideway_model::Outcome;
 use guideway_model::node::{Incarnation, NodeFigures};
 use guideway_model::state::Applied;
 
-use crate::fixture::{Cluster, PATIENCE, answers, eventually, facts, init, long_write, write, written};
+use crate::fixture::{Cluster, TIMEOUT, answers, eventually, facts, init, long_write, write, written};
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_write_through_any_node_is_read_through_any_other() {
+async fn writes_are_visible_on_every_node() {
     let cluster = Cluster::start(3, Tuning::default()).await;
     let mut last = 0;
     for round in 0..30 {
@@ -39,7 +39,7 @@ async fn a_write_through_any_node_is_read_through_any_other() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn many_writers_at_once_lose_nothing() {
+async fn concurrent_writes_are_all_applied() {
     let cluster = Cluster::start(3, Tuning::default()).await;
     let writers = (0..60u32).map(|number| {
         let node = cluster.members[usize::try_from(number).expect("small") % 3]
@@ -66,7 +66,7 @@ async fn many_writers_at_once_lose_nothing() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_large_command_passes_and_one_too_large_is_refused() {
+async fn command_size_limit_is_enforced() {
     let cluster = Cluster::start(3, Tuning::default()).await;
     for member in &cluster.members {
         let key = format!("large-{}", member.id);
@@ -88,7 +88,7 @@ async fn a_large_command_passes_and_one_too_large_is_refused() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn without_a_majority_nothing_is_written_and_the_state_can_still_be_read() {
+async fn quorum_loss_leaves_only_local_reads() {
     let tuning = Tuning {
         request_deadline: std::time::Duration::from_secs(2),
         ..Tuning::default()
@@ -133,30 +133,30 @@ fn cluster_id(position: usize) -> guideway_model::NodeId {
     guideway_model::NodeId(u64::try_from(position).expect("small") + 1)
 }
 
-/// A node once stood still for good: it lent the applied state out while it asked for its own figures, which read the state
-/// too, behind a write that waited for the first to be given back.
+/// Holding a borrow of the applied state during the stats callback would deadlock: the callback borrows it again,
+/// behind a writer that waits for the first borrow.
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
-async fn a_write_is_applied_while_somebody_asks_for_figures() {
-    let folder = tempfile::tempdir().expect("a folder");
+async fn stats_callback_does_not_block_apply() {
+    let directory = tempfile::tempdir().expect("a directory");
     let facts = facts("node-1", ([127, 0, 0, 1], 0).into());
-    let id = init(folder.path(), &facts).await.expect("made");
-    // The first question for figures is answered when the write is done, or when it has waited too long for that.
+    let id = init(directory.path(), &facts).await.expect("created");
+    // The first stats callback blocks until the write completes or a timeout expires.
     let (begun, has_begun) = sync_channel(1);
     let (done, is_done) = sync_channel::<()>(1);
     let is_done = Mutex::new(Some(is_done));
-    let waited_in_vain = Arc::new(AtomicBool::new(false));
-    let in_vain = waited_in_vain.clone();
+    let timed_out = Arc::new(AtomicBool::new(false));
+    let timed_out_flag = timed_out.clone();
     let config = Config {
-        data_dir: folder.path().to_owned(),
+        data_dir: directory.path().to_owned(),
         peer_listen: ([127, 0, 0, 1], 0).into(),
         facts,
         names: Names::default(),
         incarnation: Incarnation(1),
         figures: Arc::new(move || {
-            if let Some(is_done) = is_done.lock().expect("whole").take() {
+            if let Some(is_done) = is_done.lock().expect("valid").take() {
                 begun.send(()).expect("the test waits");
-                let late = is_done.recv_timeout(PATIENCE).is_err();
-                in_vain.store(late, Ordering::Relaxed);
+                let late = is_done.recv_timeout(TIMEOUT).is_err();
+                timed_out_flag.store(late, Ordering::Relaxed);
             }
             NodeFigures::default()
         }),
@@ -166,24 +166,24 @@ async fn a_write_is_applied_while_somebody_asks_for_figures() {
         tuning: Tuning::default(),
     };
     let node = Consensus::start(config).await.expect("started");
-    tokio::time::timeout(PATIENCE, node.linearizable())
+    tokio::time::timeout(TIMEOUT, node.linearizable())
         .await
         .expect("it leads in time")
         .expect("it leads");
-    let asking = tokio::spawn({
+    let caller = tokio::spawn({
         let node = node.clone();
         async move { node.nodes().await }
     });
     tokio::task::spawn_blocking(move || has_begun.recv())
         .await
         .expect("no panic")
-        .expect("figures are asked for");
+        .expect("the stats callback runs");
     node.propose(write("key", 7)).await.expect("committed");
-    done.send(()).expect("somebody waits");
-    assert_eq!(asking.await.expect("no panic").len(), 1);
+    done.send(()).expect("the callback is waiting");
+    assert_eq!(caller.await.expect("no panic").len(), 1);
     assert!(
-        !waited_in_vain.load(Ordering::Relaxed),
-        "the write was applied only when figures had been told"
+        !timed_out.load(Ordering::Relaxed),
+        "the stats callback blocked the write"
     );
     node.shutdown().await;
 }

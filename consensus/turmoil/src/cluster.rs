@@ -1,4 +1,4 @@
-//! The nodes, each a host of the simulated network with a data folder of its own.
+//! The nodes, each a host of the simulated network with a data directory of its own.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
@@ -27,7 +27,7 @@ pub(crate) const NODES: [&str; 3] = ["a", "b", "c"];
 
 const PORT: u16 = 7000;
 
-/// How long a token opens the door.
+/// Lifetime of join tokens.
 const TOKEN_LIFE: Duration = Duration::from_mins(10);
 
 /// Between two writes of a node.
@@ -36,18 +36,18 @@ const PAUSE: Duration = Duration::from_millis(20);
 /// How nodes read.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Reads {
-    /// As the product does.
+    /// With ReadIndex, as the product does.
     Linearizable,
-    /// What the node has, for a run that must find it out.
+    /// From the local state: a negative control that the checker must catch.
     Stale,
 }
 
-/// What the nodes share with whoever looks at them.
+/// State shared between the nodes and the checker.
 #[derive(Debug, Default)]
 struct Table {
-    /// For those who are to join.
+    /// Unused join tokens.
     tokens: Mutex<Vec<JoinToken>>,
-    /// What each node has applied since its last start.
+    /// Each node's applied state since its last start.
     applied: Mutex<BTreeMap<&'static str, watch::Receiver<Applied>>>,
 }
 
@@ -57,7 +57,7 @@ pub(crate) struct Cluster {
     folder: TempDir,
 }
 
-/// One node, whenever it is started.
+/// A node's configuration, reused across restarts.
 #[derive(Clone)]
 struct Member {
     name: &'static str,
@@ -69,7 +69,7 @@ struct Member {
 }
 
 impl Cluster {
-    /// Makes the first node's folder and registers all hosts.
+    /// Makes the first node's directory and registers all hosts.
     pub(crate) fn found(sim: &mut Sim<'_>, reads: Reads) -> anyhow::Result<Cluster> {
         let folder = tempfile::tempdir()?;
         let cluster = Cluster {
@@ -105,14 +105,14 @@ impl Cluster {
         states.len() == NODES.len() && states.iter().all(|(_, applied)| live(&applied.state) == NODES.len())
     }
 
-    /// Whether every node has applied as much, and has all that was acknowledged.
+    /// Whether all nodes are live and have the same applied index.
     pub(crate) fn is_settled(&self) -> bool {
         let states = self.states();
         let index = states.first().map(|(_, applied)| applied.index);
         self.is_whole() && states.iter().all(|(_, applied)| Some(applied.index) == index)
     }
 
-    /// Whether nothing was missed, and the states are the same to the byte.
+    /// Checks that no acknowledged write was lost or missed by a read, and that the states are identical.
     pub(crate) fn judge(&self) -> anyhow::Result<()> {
         let states = self.states();
         let bytes = |state: &State| -> Vec<Vec<u8>> { state.snapshot_records().collect() };
@@ -128,7 +128,7 @@ impl Cluster {
         Ok(())
     }
 
-    /// For people.
+    /// A summary for failure messages.
     pub(crate) fn describe(&self) -> String {
         let states = self.states().into_iter();
         let nodes = states.map(|(node, applied)| {
@@ -165,7 +165,7 @@ impl Member {
         Ok(())
     }
 
-    /// The life of one process.
+    /// One run of the node's process.
     async fn run(&self) -> anyhow::Result<()> {
         while !has_place(&self.data_dir) {
             self.join().await;
@@ -178,7 +178,7 @@ impl Member {
         self.work(&node).await
     }
 
-    /// Lets others look at what this start of the node applies.
+    /// Publishes this run's applied state to the checker.
     fn show(&self, node: &Consensus) {
         let mut applied = self.table.applied.lock().unwrap_or_else(PoisonError::into_inner);
         applied.insert(self.name, node.watch());
@@ -197,7 +197,8 @@ impl Member {
             answers: Arc::new(|question| Box::pin(async move { question })),
             ledger: guideway_consensus::no_ledger(),
             entries: guideway_consensus::as_written(),
-            // Each simulated host has a clock of its own, and the Raft clock that would be slowed belongs to the process.
+            // Each simulated host has a clock of its own, and the Raft clock that would be slowed belongs to the
+            // process.
             tuning: Tuning {
                 max_timeout_scale: 1,
                 ..Tuning::default()
@@ -216,7 +217,7 @@ impl Member {
         }
     }
 
-    /// Asks for a place, if there is a token.
+    /// Tries to join, if a token is available.
     async fn join(&self) {
         let Some(token) = self.tokens().pop() else {
             return tokio::time::sleep(PAUSE).await;
@@ -228,13 +229,13 @@ impl Member {
             names: self.names(),
         };
         if guideway_consensus::join(&self.data_dir, joining).await.is_err() {
-            // The same token opens again for the same name.
+            // The token stays valid for the same name.
             self.tokens().push(token);
             tokio::time::sleep(PAUSE).await;
         }
     }
 
-    /// Writes, and reads what everybody has written, until nobody is to write any more.
+    /// Alternates writes and checked reads until the workload is stopped.
     async fn work(&self, node: &Consensus) -> anyhow::Result<()> {
         static WRITES: AtomicU64 = AtomicU64::new(1);
         loop {
@@ -282,7 +283,7 @@ impl Member {
     }
 }
 
-/// Whether a folder holds a node: `init` and `join` write who it is last.
+/// Whether `init` or `join` has completed; both write the identity file last.
 fn has_place(data_dir: &Path) -> bool {
     guideway_consensus::shown_identity(data_dir).is_ok_and(|identity| identity.is_some())
 }

@@ -1,4 +1,4 @@
-//! What happens to the network and to the nodes.
+//! Network and node fault injection.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -9,22 +9,22 @@ use turmoil::Sim;
 
 use crate::cluster::NODES;
 
-/// How long a fault lasts, and the rest after it.
+/// Duration of a fault, and of the pause after it, in milliseconds.
 const LENGTH: std::ops::Range<u64> = 200..4000;
 
 #[derive(Clone, Copy, Debug)]
 enum Fault {
-    /// Nothing passes between it and the others.
+    /// A two-way partition.
     CutOff,
-    /// It hears nobody.
+    /// Inbound traffic is dropped.
     Deaf,
-    /// Nobody hears it.
+    /// Outbound traffic is dropped.
     Mute,
-    /// What it and the others say to each other comes later, all at once.
+    /// Traffic is held, then released in a burst.
     HeldBack,
-    /// It is as far away as another continent.
+    /// Intercontinental latency.
     Far,
-    /// Its process ends.
+    /// The process crashes.
     Crash,
 }
 
@@ -37,12 +37,12 @@ const FAULTS: [Fault; 6] = [
     Fault::Crash,
 ];
 
-/// Draws one fault after the other.
+/// Injects random faults, one at a time.
 pub(crate) struct Faults {
     random: SmallRng,
     present: Option<(Fault, &'static str)>,
     next: Duration,
-    /// By name, how often each was tried.
+    /// Injection counts by fault name.
     pub(crate) counts: BTreeMap<String, u64>,
 }
 
@@ -56,7 +56,7 @@ impl Faults {
         }
     }
 
-    /// Ends what has lasted for long enough, or begins the next.
+    /// Heals the current fault or injects the next, when due.
     pub(crate) fn go_on(&mut self, sim: &mut Sim<'_>) {
         if sim.elapsed() < self.next {
             return;
@@ -84,7 +84,7 @@ impl Faults {
         }
     }
 
-    /// Everything is well again.
+    /// Heals the current fault.
     pub(crate) fn heal(&mut self, sim: &mut Sim<'_>) {
         let Some((fault, victim)) = self.present.take() else {
             return;

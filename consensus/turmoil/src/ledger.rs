@@ -1,4 +1,4 @@
-//! What was acknowledged, and what is missing from later reads.
+//! Tracks acknowledged writes, and reads that miss them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -24,17 +24,17 @@ impl Ledger {
         self.book().acknowledged.insert(name);
     }
 
-    /// Nobody knows whether it was written.
+    /// Counts a write with an unknown outcome.
     pub(crate) fn lost_sight(&self) {
         self.book().unknown += 1;
     }
 
-    /// What a read that begins now must have.
+    /// The writes that a read starting now must see.
     pub(crate) fn acknowledged(&self) -> BTreeSet<String> {
         self.book().acknowledged.clone()
     }
 
-    /// A read that must have `least` gave this state.
+    /// Checks that a read's state contains the writes in `least`.
     pub(crate) fn read(&self, node: &str, least: &BTreeSet<String>, state: &State) {
         let missing: Vec<&String> = least.iter().filter(|name| !has(state, name)).collect();
         let mut book = self.book();
@@ -47,7 +47,7 @@ impl Ledger {
         }
     }
 
-    /// Nobody writes any more.
+    /// Stops the workload.
     pub(crate) fn close(&self) {
         self.book().is_closed = true;
     }
@@ -56,7 +56,7 @@ impl Ledger {
         self.book().is_closed
     }
 
-    /// What reads have missed.
+    /// Descriptions of the stale reads.
     pub(crate) fn missed(&self) -> Vec<String> {
         self.book().missed.clone()
     }

@@ -1,12 +1,12 @@
-//! Three nodes of the consensus on a simulated network: a seed draws who is cut off, from one side or both, whose messages are held
-//! back, how late they are, and who crashes. Every node writes and reads meanwhile.
+//! Three consensus nodes on a simulated network. A seed selects one-way and two-way partitions, delays and crashes,
+//! while every node writes and reads.
 //!
-//! `guideway-turmoil SEED SECONDS [stale-reads]`. The last line is one JSON object, and the exit code is 0 only if no acknowledged write
-//! was missed and all nodes end in the same state. With `stale-reads` nodes read what they have, without asking the others, which must
-//! be found out.
+//! `guideway-turmoil SEED SECONDS [stale-reads]`. The last line is one JSON object, and the exit code is 0 only if no
+//! acknowledged write was missed and all nodes end in the same state. `stale-reads` is a negative control: nodes read
+//! their local state, and the run must fail.
 //!
-//! The store is a real one, whose threads and syncs take real time, so simulated time goes no faster than real time. That is why a
-//! seed draws the same faults each time, and not the same run.
+//! The store is a real one, whose threads and syncs take real time, so simulated time goes no faster than real time.
+//! That is why a seed draws the same faults each time, and not the same run.
 
 mod cluster;
 mod faults;
@@ -22,7 +22,7 @@ use tracing_subscriber::EnvFilter;
 use crate::cluster::{Cluster, Reads};
 use crate::faults::Faults;
 
-/// Simulated time that passes at a time.
+/// The simulation's time step.
 const TICK: Duration = Duration::from_millis(1);
 
 /// How long the nodes may take to agree when everything is healed.
@@ -51,7 +51,7 @@ fn main() -> anyhow::Result<()> {
         .rng_seed(seed)
         .tick_duration(TICK)
         .max_message_latency(Duration::from_millis(5))
-        // What is held back waits in it.
+        // Held messages queue in this buffer.
         .tcp_capacity(1 << 16)
         .build();
     let cluster = Cluster::found(&mut sim, reads)?;

@@ -1,6 +1,4 @@
 //! The directory `identity` in the data directory, readable only by its owner.
-//!
-//! The folder `identity` in a node's data folder. Only its owner may look into it.
 
 use std::fs::{DirBuilder, File, OpenOptions, Permissions};
 use std::io::{self, Write};
@@ -14,56 +12,54 @@ use serde::de::DeserializeOwned;
 use super::CredentialsError;
 use super::keyring::StoredAuthorities;
 
-/// Name of the folder.
-pub(crate) const FOLDER: &str = "identity";
-/// Certificate of the cluster's authority.
+/// Name of the directory.
+pub(crate) const DIRECTORY: &str = "identity";
+/// Certificate of the cluster CA.
 pub(crate) const AUTHORITY_CERTIFICATE: &str = "ca.crt";
-/// Key of the cluster's authority.
+/// Key of the cluster CA.
 pub(crate) const AUTHORITY_KEY: &str = "ca.key";
 /// The CAs with their keys, from the first rotation on.
 pub(crate) const KEYRING: &str = "keyring.json";
-/// Certificate of the node, followed by the authority's.
+/// Certificate of the node, followed by the CA's.
 pub(crate) const NODE_CERTIFICATE: &str = "node.crt";
 /// Key of the node.
 pub(crate) const NODE_KEY: &str = "node.key";
-/// Keys with which Secrets are sealed.
+/// The Secret encryption keys.
 pub(crate) const SEALING_KEY: &str = "sealing.key";
 /// Members that were known when the node joined.
 pub(crate) const MEMBERS: &str = "members.json";
 
-/// The folder.
 #[derive(Clone, Debug)]
 pub(crate) struct IdentityDirectory {
     path: PathBuf,
 }
 
 impl IdentityDirectory {
-    /// That of the node in `data_dir`.
     pub(crate) fn of(data_dir: &Path) -> IdentityDirectory {
         IdentityDirectory {
-            path: data_dir.join(FOLDER),
+            path: data_dir.join(DIRECTORY),
         }
     }
 
-    /// A copy of one, wherever it is kept.
+    /// A saved copy at an arbitrary path.
     pub(crate) fn at(path: &Path) -> IdentityDirectory {
         IdentityDirectory { path: path.to_owned() }
     }
 
-    /// Makes it if it is not there, and closes it and the data folder to others.
+    /// Creates the directory if needed, and restricts it and the data directory to their owner.
     pub(crate) fn make(&self) -> Result<(), CredentialsError> {
         let make = || {
             DirBuilder::new().recursive(true).mode(0o700).create(&self.path)?;
             let data_dir = self.path.parent().unwrap_or(&self.path);
-            for folder in [data_dir, &self.path] {
-                std::fs::set_permissions(folder, Permissions::from_mode(0o700))?;
+            for dir in [data_dir, &self.path] {
+                std::fs::set_permissions(dir, Permissions::from_mode(0o700))?;
             }
             Ok(())
         };
-        make().map_err(|source| self.failed(FOLDER, source))
+        make().map_err(|source| self.failed(DIRECTORY, source))
     }
 
-    /// The cluster's authority.
+    /// The cluster CA.
     pub(crate) fn authority(&self) -> Result<Authority, CredentialsError> {
         if let Some(stored) = self.stored_authorities()? {
             return stored.active().map_err(|source| self.damaged(KEYRING, source));
@@ -85,7 +81,7 @@ impl IdentityDirectory {
         self.write_secret(KEYRING, &text)
     }
 
-    /// The keys with which Secrets are sealed.
+    /// The Secret encryption keys.
     pub(crate) fn sealing_keys(&self) -> Result<SealingKeys, CredentialsError> {
         let path = || self.path.join(SEALING_KEY).display().to_string();
         let text = match self.read(SEALING_KEY) {
@@ -102,7 +98,7 @@ impl IdentityDirectory {
         Key::from_pem(&self.read(NODE_KEY)?).map_err(|error| self.damaged(NODE_KEY, error.into()))
     }
 
-    /// The node's key; made if there is none, so that who asks for a place twice asks with the same.
+    /// Loads or generates the node's key, so that a retried join uses the same one.
     pub(crate) fn key_or_new(&self) -> Result<Key, CredentialsError> {
         match self.key() {
             Err(CredentialsError::Io { source, .. }) if source.kind() == io::ErrorKind::NotFound => {
@@ -114,19 +110,17 @@ impl IdentityDirectory {
         }
     }
 
-    /// A file of it as JSON.
     pub(crate) fn read_json<T: DeserializeOwned>(&self, name: &str) -> Result<T, CredentialsError> {
         let text = self.read(name)?;
         serde_json::from_str(&text).map_err(|error| self.failed(name, error.into()))
     }
 
-    /// Writes a file of it as JSON.
     pub(crate) fn write_json<T: Serialize>(&self, name: &str, value: &T) -> Result<(), CredentialsError> {
         let text = serde_json::to_string_pretty(value).map_err(|error| self.failed(name, error.into()))?;
         self.write(name, &text)
     }
 
-    /// Writes a file that is no secret.
+    /// Writes a world-readable file.
     pub(crate) fn write(&self, name: &str, text: &str) -> Result<(), CredentialsError> {
         self.put(name, text, 0o644).map_err(|source| self.failed(name, source))
     }
@@ -136,18 +130,17 @@ impl IdentityDirectory {
         self.put(name, text, 0o600).map_err(|source| self.failed(name, source))
     }
 
-    /// A file of it.
     pub(crate) fn read(&self, name: &str) -> Result<String, CredentialsError> {
         std::fs::read_to_string(self.path.join(name)).map_err(|source| self.failed(name, source))
     }
 
-    /// As a whole or not at all.
+    /// Replaces a file atomically.
     fn put(&self, name: &str, text: &str, mode: u32) -> io::Result<()> {
         let path = self.path.join(name);
         let new = self.path.join(format!("{name}.new"));
         let mut options = OpenOptions::new();
         let mut file = options.write(true).create(true).truncate(true).mode(mode).open(&new)?;
-        // One that an attempt left may have another mode.
+        // A file left by an earlier attempt may have a different mode.
         file.set_permissions(Permissions::from_mode(mode))?;
         file.write_all(text.as_bytes())?;
         file.sync_all()?;

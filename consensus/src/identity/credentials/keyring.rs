@@ -1,7 +1,8 @@
 //! The keys that every member shares: the CA with its private key, and the Secret encryption keys.
 //!
-//! Until the first rotation they are the files `ca.crt`, `ca.key` and `sealing.key`. From then on `keyring.json` holds the CAs, because
-//! a rotation must replace a certificate and its key atomically, and the first two files are copies for operators.
+//! Until the first rotation they are the files `ca.crt`, `ca.key` and `sealing.key`. From then on `keyring.json` holds
+//! the CAs, because a rotation must replace a certificate and its key atomically, and the first two files are copies
+//! for operators.
 
 use std::sync::Arc;
 
@@ -14,12 +15,13 @@ use serde::{Deserialize, Serialize};
 use super::CredentialsError;
 use super::directory::{self, IdentityDirectory};
 
-/// The shared keys, as one node has them.
+/// One node's copy of the shared keys.
 #[derive(Clone, Debug)]
 pub struct Keyring {
     /// The step of [`ClusterKeys`] that it follows; 0 before the first rotation.
     step: u64,
-    /// Fingerprint of the cluster's first CA. Members keep it as the TLS server name, so that they reach one that missed a rotation.
+    /// Fingerprint of the cluster's first CA. Members keep it as the TLS server name, so that they reach one that
+    /// missed a rotation.
     origin: Digest,
     active: Arc<Authority>,
     standby: Option<Arc<Authority>>,
@@ -44,7 +46,7 @@ struct StoredAuthority {
     key: String,
 }
 
-/// A keyring on its way to another member. Secret.
+/// The wire form of a keyring. Secret.
 #[derive(Serialize, Deserialize)]
 pub(crate) struct SentKeyring {
     authorities: StoredAuthorities,
@@ -55,7 +57,7 @@ impl Keyring {
     /// Reads the keyring of the node in `data_dir`. Blocks on the disk.
     ///
     /// # Errors
-    /// A file is missing or damaged.
+    /// A file is missing or corrupt.
     pub fn read(data_dir: &std::path::Path) -> Result<Keyring, CredentialsError> {
         Keyring::load(&IdentityDirectory::of(data_dir))
     }
@@ -113,7 +115,7 @@ impl Keyring {
             .is_ok_and(|id: SealingKeyId| self.sealing.ids().contains(&id))
     }
 
-    /// Whether it is exactly what the record asks for.
+    /// Whether the keyring matches the record exactly.
     pub(crate) fn follows(&self, record: &ClusterKeys) -> bool {
         let standby = self
             .standby()
@@ -146,8 +148,8 @@ impl Keyring {
         }
     }
 
-    /// The keyring for a record, from the keys of this one and of `others`. Standby keys that none has are left out; `None` if none has
-    /// the active ones.
+    /// The keyring for a record, from the keys of this one and of `others`. Standby keys that none has are left out;
+    /// `None` if none has the active ones.
     pub(crate) fn arranged(&self, record: &ClusterKeys, others: &[Keyring]) -> Option<Keyring> {
         let sources = || std::iter::once(self).chain(others);
         let authority = |ids: &KeyIds| {
@@ -182,34 +184,34 @@ impl Keyring {
         }
     }
 
-    pub(crate) fn load(folder: &IdentityDirectory) -> Result<Keyring, CredentialsError> {
-        match folder.stored_authorities()? {
-            None => Ok(Keyring::new(folder.authority()?, folder.sealing_keys()?)),
+    pub(crate) fn load(dir: &IdentityDirectory) -> Result<Keyring, CredentialsError> {
+        match dir.stored_authorities()? {
+            None => Ok(Keyring::new(dir.authority()?, dir.sealing_keys()?)),
             Some(stored) => stored
-                .with(folder.sealing_keys()?)
-                .map_err(|source| folder.damaged(directory::KEYRING, source)),
+                .with(dir.sealing_keys()?)
+                .map_err(|source| dir.damaged(directory::KEYRING, source)),
         }
     }
 
     /// Each file is replaced atomically, and `keyring.json` last: after a crash the node repeats the step.
-    pub(crate) fn store(&self, folder: &IdentityDirectory) -> Result<(), CredentialsError> {
-        folder.write_secret(directory::SEALING_KEY, &self.sealing.text())?;
-        if self.is_rotated() && folder.stored_authorities()?.is_none() {
+    pub(crate) fn store(&self, dir: &IdentityDirectory) -> Result<(), CredentialsError> {
+        dir.write_secret(directory::SEALING_KEY, &self.sealing.text())?;
+        if self.is_rotated() && dir.stored_authorities()?.is_none() {
             // From here on the two files below are copies, and a crash between them does no harm.
-            let before = folder.authority().ok().map(|authority| StoredAuthority::of(&authority));
+            let before = dir.authority().ok().map(|authority| StoredAuthority::of(&authority));
             let before = before.map(|active| StoredAuthorities {
                 step: 0,
                 active,
                 standby: None,
                 ..self.stored()
             });
-            before.map_or(Ok(()), |before| folder.write_authorities(&before))?;
+            before.map_or(Ok(()), |before| dir.write_authorities(&before))?;
         }
-        folder.write_secret(directory::AUTHORITY_KEY, &self.active.key_pem())?;
+        dir.write_secret(directory::AUTHORITY_KEY, &self.active.key_pem())?;
         let bundle: String = self.trusted().map(Authority::certificate_pem).collect();
-        folder.write(directory::AUTHORITY_CERTIFICATE, &bundle)?;
+        dir.write(directory::AUTHORITY_CERTIFICATE, &bundle)?;
         if self.is_rotated() {
-            folder.write_authorities(&self.stored())?;
+            dir.write_authorities(&self.stored())?;
         }
         Ok(())
     }

@@ -92,7 +92,8 @@ async fn follow(rotator: &ClusterKeyRotator, record: &ClusterKeys) -> Result<(),
     is_complete.then_some(()).ok_or(FollowError::Missing)
 }
 
-/// The keyring for a record. Peers are asked only for what this node lacks, and only keys with the record's ids are put to use.
+/// The keyring for a record. Peers are asked only for what this node lacks, and only keys with the record's ids are put
+/// to use.
 async fn gather(rotator: &ClusterKeyRotator, own: &Keyring, record: &ClusterKeys) -> Option<Keyring> {
     let mut sources: Vec<Keyring> = rotator
         .new_keys

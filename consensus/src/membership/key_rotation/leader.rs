@@ -1,6 +1,7 @@
 //! The leader's part of a key rotation: it re-encrypts Secrets and advances the phases.
 //!
-//! One task, [`lead_rotation`], runs on every node and acts only while it leads. It owns nothing and ends when the node stops.
+//! One task, [`lead_rotation`], runs on every node and acts only while it leads. It owns nothing and ends when the node
+//! stops.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -47,7 +48,7 @@ pub(crate) async fn lead_rotation(rotator: Arc<ClusterKeyRotator>) {
             is_idle = pass.is_done && !is_running;
         }
         if is_idle {
-            // Whoever begins to lead applies an entry of its term.
+            // A new leader applies an entry of its term, which ends this wait.
             tokio::select! {
                 _ = stopping.wait_for(|stopping| *stopping) => return,
                 changed = applied.changed() => if changed.is_err() { return },
@@ -59,7 +60,8 @@ pub(crate) async fn lead_rotation(rotator: Arc<ClusterKeyRotator>) {
     }
 }
 
-/// Whether every live member has completed the step, and a majority of the voters, so that the keys are as durable as the log.
+/// Whether every live member has completed the step, and a majority of the voters, so that the keys are as durable as
+/// the log.
 fn is_followed(rotator: &ClusterKeyRotator, state: &State, record: &ClusterKeys) -> bool {
     let voters = status::status(&rotator.context).voters;
     let followed = voters
@@ -85,7 +87,8 @@ struct Pass {
     has_skipped: bool,
 }
 
-/// Re-encrypts the Secrets that are not encrypted with the active key. One that changes meanwhile is left for the next pass.
+/// Re-encrypts the Secrets that are not encrypted with the active key. One that changes meanwhile is left for the next
+/// pass.
 async fn reencrypt(rotator: &ClusterKeyRotator, state: &State, record: &ClusterKeys, is_quiet: bool) -> Pass {
     let mut pass = Pass {
         is_done: rotator.context.credentials.keyring().ids() == record.active,

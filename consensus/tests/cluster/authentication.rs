@@ -1,4 +1,4 @@
-//! Who is no member gets in nowhere and learns nothing; who was one gets in no longer.
+//! Peer authentication: non-members and removed members are rejected and learn nothing.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -19,13 +19,13 @@ use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 
-use crate::fixture::{Cluster, PATIENCE, eventually, facts, free_port, joining};
+use crate::fixture::{Cluster, TIMEOUT, eventually, facts, free_port, joining};
 
-/// Takes any server: what is tried here is the server.
+/// Accepts any server certificate, because only the server is under test.
 #[derive(Debug)]
-struct Anyone;
+struct AcceptAnyServer;
 
-impl ServerCertVerifier for Anyone {
+impl ServerCertVerifier for AcceptAnyServer {
     fn verify_server_cert(
         &self,
         _leaf: &CertificateDer<'_>,
@@ -60,46 +60,48 @@ impl ServerCertVerifier for Anyone {
     }
 }
 
-type Shown = Option<(Vec<CertificateDer<'static>>, Key)>;
+type ClientIdentity = Option<(Vec<CertificateDer<'static>>, Key)>;
 
-/// What a caller gets: how many bytes inside TLS, and how it ended.
-async fn knock(address: &str, name: &str, shown: Shown) -> (usize, io::Error) {
-    match enter(address, name, shown).await {
+/// Connects, and returns the number of plaintext bytes received and the final error.
+async fn probe(address: &str, name: &str, identity: ClientIdentity) -> (usize, io::Error) {
+    match handshake(address, name, identity).await {
         Ok(stream) => {
-            let (bytes, error) = stay(stream).await;
+            let (bytes, error) = ping_until_closed(stream).await;
             (bytes.len() + 1, error)
         }
         Err(error) => (0, error),
     }
 }
 
-/// Shakes hands and waits for the first byte.
-async fn enter(address: &str, name: &str, shown: Shown) -> io::Result<TlsStream<TcpStream>> {
+/// Completes the handshake and reads the confirmation byte.
+async fn handshake(address: &str, name: &str, identity: ClientIdentity) -> io::Result<TlsStream<TcpStream>> {
     let builder = ClientConfig::builder_with_provider(Arc::new(default_provider()))
         .with_safe_default_protocol_versions()
         .expect("versions")
         .dangerous()
-        .with_custom_certificate_verifier(Arc::new(Anyone));
-    let mut config = match shown {
+        .with_custom_certificate_verifier(Arc::new(AcceptAnyServer));
+    let mut config = match identity {
         Some((chain, key)) => builder.with_client_auth_cert(chain, key.der()).expect("a key"),
         None => builder.with_no_client_auth(),
     };
     config.alpn_protocols = vec![b"guideway-peer/1".to_vec()];
     let name = ServerName::try_from(name.to_owned()).expect("a name");
     let stream = TcpStream::connect(address).await.expect("it listens");
-    let talk = async {
+    let exchange = async {
         let mut stream = TlsConnector::from(Arc::new(config)).connect(name, stream).await?;
         stream.read_u8().await?;
         Ok(stream)
     };
-    tokio::time::timeout(PATIENCE, talk).await.expect("it ends by itself")
+    tokio::time::timeout(TIMEOUT, exchange)
+        .await
+        .expect("finishes before the timeout")
 }
 
-/// In the answer to a ping of HTTP/2, if there is one.
+/// The payload that an HTTP/2 PING acknowledgement echoes.
 const PING: &[u8; 8] = b"are you?";
 
-/// Speaks HTTP/2 a little and then reads to the end, which comes when nothing more is said.
-async fn stay(mut stream: TlsStream<TcpStream>) -> (Vec<u8>, io::Error) {
+/// Sends the HTTP/2 preface and a PING, then reads until the server closes the idle connection.
+async fn ping_until_closed(mut stream: TlsStream<TcpStream>) -> (Vec<u8>, io::Error) {
     let hello: [&[u8]; 4] = [
         b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n",
         // Empty SETTINGS, then a PING: RFC 9113, 6.5 and 6.7.
@@ -107,14 +109,16 @@ async fn stay(mut stream: TlsStream<TcpStream>) -> (Vec<u8>, io::Error) {
         b"\0\0\x08\x06\0\0\0\0\0",
         PING,
     ];
-    let talk = async {
+    let exchange = async {
         let mut bytes = Vec::new();
         // The server may have gone before it reads this.
         drop(stream.write_all(&hello.concat()).await);
         let error = stream.read_to_end(&mut bytes).await;
         (bytes, error.err().unwrap_or(io::ErrorKind::UnexpectedEof.into()))
     };
-    tokio::time::timeout(PATIENCE, talk).await.expect("it ends by itself")
+    tokio::time::timeout(TIMEOUT, exchange)
+        .await
+        .expect("finishes before the timeout")
 }
 
 fn alert(error: &io::Error) -> Option<AlertDescription> {
@@ -125,15 +129,15 @@ fn alert(error: &io::Error) -> Option<AlertDescription> {
 }
 
 fn authority(data_dir: &Path) -> Authority {
-    guideway_consensus::authority(data_dir).expect("it is there")
+    guideway_consensus::authority(data_dir).expect("exists")
 }
 
-/// The name by which members ask for a cluster.
+/// The SNI that selects a cluster.
 fn cluster_name(authority: Digest) -> String {
     format!("{}.guideway.internal", &authority.to_string()[..32])
 }
 
-fn issue(authority: &Authority, cluster: &str, number: u64, validity: Validity) -> Shown {
+fn issue(authority: &Authority, cluster: &str, number: u64, validity: Validity) -> ClientIdentity {
     let key = Key::generate().expect("a key");
     let subject = NodeSubject {
         cluster: cluster.to_owned(),
@@ -146,8 +150,8 @@ fn issue(authority: &Authority, cluster: &str, number: u64, validity: Validity) 
     Some((certificates(&chain).expect("PEM"), key))
 }
 
-fn own(data_dir: &Path) -> Shown {
-    let read = |name: &str| std::fs::read_to_string(data_dir.join("identity").join(name)).expect("it is there");
+fn node_identity(data_dir: &Path) -> ClientIdentity {
+    let read = |name: &str| std::fs::read_to_string(data_dir.join("identity").join(name)).expect("exists");
     let key = Key::from_pem(&read("node.key")).expect("a key");
     Some((certificates(&read("node.crt")).expect("PEM"), key))
 }
@@ -155,7 +159,7 @@ fn own(data_dir: &Path) -> Shown {
 const DAY: Duration = Duration::from_secs(24 * 3600);
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_stranger_gets_an_alert_and_no_byte() {
+async fn unauthenticated_peer_gets_only_an_alert() {
     let cluster = Cluster::start(2, Tuning::default()).await;
     let member = &cluster.members[0];
     let address = member.facts.peer_address.as_str();
@@ -173,59 +177,51 @@ async fn a_stranger_gets_an_alert_and_no_byte() {
     let key = Key::generate().expect("a key");
     let made_up = Joiner::certificate(&token, &key, now).expect("a certificate");
     let refused = AlertDescription::AccessDenied;
-    let cases: Vec<(&str, &str, Shown, AlertDescription)> = vec![
+    let cases: Vec<(&str, &str, ClientIdentity, AlertDescription)> = vec![
         ("no certificate", &name, None, AlertDescription::CertificateRequired),
         (
-            "one of another authority",
+            "a certificate from another CA",
             &name,
             issue(&other, &id, 1, good()),
             refused,
         ),
         (
-            "one of another cluster",
+            "a certificate for another cluster",
             &name,
             issue(&authority, "other", 1, good()),
             refused,
         ),
         (
-            "one that has ended",
+            "an expired certificate",
             &name,
             issue(&authority, &id, 1, ended),
             AlertDescription::CertificateExpired,
         ),
+        ("an unknown node ID", &name, issue(&authority, &id, 9, good()), refused),
         (
-            "a number that never was",
-            &name,
-            issue(&authority, &id, 9, good()),
-            refused,
-        ),
-        (
-            "a member's number with another key",
+            "a member's ID with another key",
             &name,
             issue(&authority, &id, 1, good()),
             refused,
         ),
-        ("a token that is made up", &name, Some((vec![made_up], key)), refused),
+        ("an unregistered token", &name, Some((vec![made_up], key)), refused),
         (
-            "a member that asks for no cluster",
+            "a member with the wrong SNI",
             "example.org",
-            own(&member.data_dir),
+            node_identity(&member.data_dir),
             refused,
         ),
     ];
-    for (what, name, shown, wanted) in cases {
-        let (bytes, error) = knock(address, name, shown).await;
+    for (what, name, identity, wanted) in cases {
+        let (bytes, error) = probe(address, name, identity).await;
         assert_eq!((bytes, alert(&error)), (0, Some(wanted)), "{what}: {error}");
     }
-    let (bytes, _) = knock(address, &name, own(&member.data_dir)).await;
-    assert!(
-        bytes > 0,
-        "a member's own certificate opens: the cases above are refused for what they are"
-    );
+    let (bytes, _) = probe(address, &name, node_identity(&member.data_dir)).await;
+    assert!(bytes > 0, "control: a member's own certificate is accepted");
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_is_no_tls_is_answered_by_no_http() {
+async fn plaintext_request_gets_no_http_response() {
     let cluster = Cluster::start(1, Tuning::default()).await;
     for hello in [
         &b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"[..],
@@ -238,9 +234,9 @@ async fn what_is_no_tls_is_answered_by_no_http() {
         let mut bytes = Vec::new();
         // A connection that is closed with bytes unread may be reset.
         drop(
-            tokio::time::timeout(PATIENCE, stream.read_to_end(&mut bytes))
+            tokio::time::timeout(TIMEOUT, stream.read_to_end(&mut bytes))
                 .await
-                .expect("it ends by itself"),
+                .expect("finishes before the timeout"),
         );
         // Nothing, or a TLS alert.
         assert!(bytes.is_empty() || bytes[0] == 21 && bytes.len() == 7, "{bytes:?}");
@@ -248,18 +244,20 @@ async fn what_is_no_tls_is_answered_by_no_http() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_token_opens_once() {
+async fn join_token_is_single_use() {
     let mut cluster = Cluster::start(1, Tuning::default()).await;
     let token = cluster.members[0].token().await;
     let ip = "127.0.0.1".parse().expect("an address");
-    let folders = [(); 3].map(|()| tempfile::tempdir().expect("a folder"));
-    let ask = |folder: &Path, name: &str, token: &JoinToken| {
+    let directories = [(); 3].map(|()| tempfile::tempdir().expect("a directory"));
+    let ask = |directory: &Path, name: &str, token: &JoinToken| {
         let wanted = joining(token.clone(), facts(name, (ip, free_port(ip)).into()));
-        let folder = folder.to_owned();
-        async move { guideway_consensus::join(&folder, wanted).await }
+        let directory = directory.to_owned();
+        async move { guideway_consensus::join(&directory, wanted).await }
     };
-    ask(folders[0].path(), "first", &token).await.expect("a place");
-    let replayed = ask(folders[1].path(), "second", &token).await.expect_err("it was used");
+    ask(directories[0].path(), "first", &token).await.expect("joined");
+    let replayed = ask(directories[1].path(), "second", &token)
+        .await
+        .expect_err("it was used");
     assert!(
         matches!(
             replayed,
@@ -270,7 +268,7 @@ async fn a_token_opens_once() {
         ),
         "{replayed}"
     );
-    assert!(!folders[1].path().join("identity.json").exists());
+    assert!(!directories[1].path().join("identity.json").exists());
 
     let short = cluster.members[0].node();
     let short = short
@@ -278,10 +276,10 @@ async fn a_token_opens_once() {
         .await
         .expect("a token");
     eventually("the token has expired", || {
-        let (short, folder) = (short.clone(), folders[1].path().to_owned());
-        let asked = ask(&folder, "second", &short);
+        let (short, directory) = (short.clone(), directories[1].path().to_owned());
+        let asked = ask(&directory, "second", &short);
         async move {
-            // Until then it opens: for the same node, again and again.
+            // Until it expires, the same node can reuse the token.
             match asked.await {
                 Err(JoinError::Token {
                     fault: TokenFault::Expired,
@@ -297,7 +295,7 @@ async fn a_token_opens_once() {
     let other = Authority::create("other", UnixTime::now()).expect("an authority");
     let asked = cluster.members[0].facts.peer_address.clone();
     let foreign = JoinToken::create(other.fingerprint(), vec![asked], token.expires()).expect("a token");
-    let refused = ask(folders[2].path(), "third", &foreign)
+    let refused = ask(directories[2].path(), "third", &foreign)
         .await
         .expect_err("of another cluster");
     assert!(
@@ -308,25 +306,25 @@ async fn a_token_opens_once() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_removed_member_is_out_at_once() {
+async fn removed_member_is_rejected_immediately() {
     let mut cluster = Cluster::start(3, Tuning::default()).await;
     let leader = cluster.leader().await;
     let (gone, stays) = ((leader + 1) % 3, (leader + 2) % 3);
     let name = cluster_name(authority(&cluster.members[stays].data_dir).fingerprint());
     let id = cluster.members[gone].id;
     let address = cluster.members[stays].facts.peer_address.clone();
-    let certificate = own(&cluster.members[gone].data_dir);
-    let open = enter(&address, &name, own(&cluster.members[gone].data_dir)).await;
+    let certificate = node_identity(&cluster.members[gone].data_dir);
+    let open = handshake(&address, &name, node_identity(&cluster.members[gone].data_dir)).await;
     let open = open.expect("it is a member still");
     cluster.members[leader].node().remove_node(id).await.expect("removed");
-    stay(open).await;
-    eventually("every member has heard", || async {
+    ping_until_closed(open).await;
+    eventually("every member has applied the removal", || async {
         [leader, stays]
             .iter()
             .all(|member| cluster.members[*member].state().node(id).is_none())
     })
     .await;
-    let (bytes, error) = knock(&address, &name, certificate).await;
+    let (bytes, error) = probe(&address, &name, certificate).await;
     assert_eq!(
         (bytes, alert(&error)),
         (0, Some(AlertDescription::CertificateRevoked)),
@@ -337,37 +335,37 @@ async fn a_removed_member_is_out_at_once() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn another_key_ends_no_connection_and_the_old_one_opens_none() {
+async fn rotation_keeps_connections_and_revokes_old_key() {
     let cluster = Cluster::start(2, Tuning::default()).await;
     let name = cluster_name(authority(&cluster.members[0].data_dir).fingerprint());
     let address = cluster.members[0].facts.peer_address.clone();
-    let old = own(&cluster.members[1].data_dir);
-    let open = enter(&address, &name, own(&cluster.members[1].data_dir)).await;
+    let old = node_identity(&cluster.members[1].data_dir);
+    let open = handshake(&address, &name, node_identity(&cluster.members[1].data_dir)).await;
     let open = open.expect("it is a member");
     let key = cluster.members[1].node().rotate().await.expect("another key");
-    eventually("the other has forgotten the old key", || async {
+    eventually("the peer has revoked the old key", || async {
         let record = cluster.members[0].state().node(cluster.members[1].id).cloned();
         record.is_some_and(|record| record.keys.iter().map(|key| Digest(key.0)).eq([key]))
     })
     .await;
-    let (bytes, error) = stay(open).await;
+    let (bytes, error) = ping_until_closed(open).await;
     assert!(
         bytes.windows(8).any(|window| window == PING),
-        "the connection is answered still: {error}"
+        "the open connection still responds: {error}"
     );
-    let (bytes, error) = knock(&address, &name, old).await;
+    let (bytes, error) = probe(&address, &name, old).await;
     assert_eq!(
         (bytes, alert(&error)),
         (0, Some(AlertDescription::AccessDenied)),
         "{error}"
     );
-    let (bytes, error) = knock(&address, &name, own(&cluster.members[1].data_dir)).await;
-    assert!(bytes > 0, "the new key opens: {error}");
+    let (bytes, error) = probe(&address, &name, node_identity(&cluster.members[1].data_dir)).await;
+    assert!(bytes > 0, "the new key is accepted: {error}");
 }
 
-/// It has heard of neither the member that joined nor the keys that are in use now; one member it knows is there.
+/// The returning node knows neither the new member nor the rotated keys; only one member is unchanged.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_member_that_was_away_hears_of_the_others() {
+async fn returning_member_refreshes_member_list() {
     let mut cluster = Cluster::start(3, Tuning::default()).await;
     let away = 2;
     cluster.members[away].crash();
@@ -380,7 +378,7 @@ async fn a_member_that_was_away_hears_of_the_others() {
         keys.insert(member, after);
     }
     let leads = |status: guideway_consensus::Status, id| status.leader == Some(id);
-    // It is led by one whose key it has not heard of.
+    // Ensure that the leader has a key that the returning node does not know.
     eventually("another leads", || async {
         let leader = cluster.members[0].node().status().leader;
         if leader == Some(cluster.members[1].id) {
@@ -403,9 +401,9 @@ async fn a_member_that_was_away_hears_of_the_others() {
     cluster.equal_states().await;
 }
 
-/// The long form of certificates that end is in `chaos-tests`; this one sees each certificate with its own eyes.
+/// Checks each renewed certificate directly. `chaos-tests` has the long version.
 #[tokio::test(flavor = "multi_thread")]
-async fn certificates_are_renewed_and_nobody_is_turned_away() {
+async fn certificate_renewal_causes_no_rejection() {
     let tuning = Tuning {
         certificate_life: Duration::from_secs(3),
         ..Tuning::default()
@@ -417,7 +415,7 @@ async fn certificates_are_renewed_and_nobody_is_turned_away() {
     let key = seen.borrow_and_update().key;
     for number in 0..4 {
         let ended = seen.borrow_and_update().not_after;
-        tokio::time::timeout(PATIENCE, seen.changed())
+        tokio::time::timeout(TIMEOUT, seen.changed())
             .await
             .expect("renewed")
             .expect("it runs");
@@ -429,7 +427,12 @@ async fn certificates_are_renewed_and_nobody_is_turned_away() {
         // New connections, with whatever certificate is in use.
         let address: SocketAddr = member.facts.peer_address.parse().expect("an address");
         let name = cluster_name(authority(&member.data_dir).fingerprint());
-        let (bytes, error) = knock(&address.to_string(), &name, own(&cluster.members[leader].data_dir)).await;
+        let (bytes, error) = probe(
+            &address.to_string(),
+            &name,
+            node_identity(&cluster.members[leader].data_dir),
+        )
+        .await;
         assert!(bytes > 0, "{error}");
     }
     assert_eq!(cluster.members[leader].node().status().term, term, "no leader was lost");
