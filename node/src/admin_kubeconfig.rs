@@ -10,10 +10,10 @@ use guideway_consensus::{self as consensus, Keyring};
 use guideway_identity::{AuthorityError, KubeconfigServer, MASTERS, UserSubject, Validity, kubeconfig};
 use rustls_pki_types::UnixTime;
 
-/// Why there is no kubeconfig for the administrator.
+/// Why the admin kubeconfig could not be created.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum AdminError {
-    /// The authority cannot be read.
+    /// The cluster CA cannot be loaded.
     #[error(transparent)]
     Credentials(#[from] consensus::CredentialsError),
     /// The certificate cannot be signed.
@@ -21,22 +21,16 @@ pub(crate) enum AdminError {
     Sign(#[from] AuthorityError),
     /// The file cannot be written.
     #[error("{path:?}: {source}")]
-    Write {
-        /// Which.
-        path: PathBuf,
-        /// Why.
-        source: io::Error,
-    },
+    Write { path: PathBuf, source: io::Error },
 }
 
-/// Name of the administrator's kubeconfig in the data folder.
+/// Name of the administrator's kubeconfig in the data directory.
 pub(crate) const ADMIN_KUBECONFIG: &str = "admin.kubeconfig";
 
-/// How long the administrator's certificate is good for. It is not renewed by itself: any member's machine can make
-/// another.
+/// Lifetime of the admin certificate. It is not renewed automatically; any member can issue a new one.
 pub(crate) const ADMIN_LIFE: Duration = Duration::from_secs(365 * 24 * 3600);
 
-/// A kubeconfig with a context for each server, for a new administrator of the cluster whose member has this data folder.
+/// Issues an admin certificate with the CA in `data_dir`, and returns a kubeconfig with a context per server.
 pub(crate) fn administrator(data_dir: &Path, servers: &[KubeconfigServer]) -> Result<String, AdminError> {
     let keyring = Keyring::read(data_dir)?;
     let (certificate, key) = admin_certificate(&keyring)?;
@@ -62,8 +56,8 @@ pub(crate) fn write_private(path: &Path, text: &str) -> Result<(), AdminError> {
     })
 }
 
-/// Writes a file that only its owner may read. What was there is replaced when the new one is whole, and never followed: whoever may
-/// write into the folder may have put a link there.
+/// Atomically replaces a file with one that only its owner may read. Never follows a symlink, which anyone with write
+/// access to the directory could have planted.
 pub(crate) fn write_private_bytes(path: &Path, bytes: &[u8]) -> io::Result<()> {
     let mut unfinished = path.as_os_str().to_owned();
     unfinished.push(".unfinished");
@@ -77,7 +71,7 @@ pub(crate) fn write_private_bytes(path: &Path, bytes: &[u8]) -> io::Result<()> {
     let written = file.write_all(bytes).and_then(|()| file.sync_all());
     let replaced = written.and_then(|()| fs::rename(unfinished, path));
     if replaced.is_err() {
-        // The room that it takes is needed.
+        // Free the space, because the disk may be full.
         fs::remove_file(unfinished).ok();
     }
     replaced
@@ -90,9 +84,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_private_file_takes_the_place_of_a_link_and_follows_none() {
-        let folder = tempfile::tempdir().expect("a folder");
-        let [path, elsewhere] = ["admin.kubeconfig", "elsewhere"].map(|name| folder.path().join(name));
+    fn private_file_replaces_symlink_without_following() {
+        let directory = tempfile::tempdir().expect("a directory");
+        let [path, elsewhere] = ["admin.kubeconfig", "elsewhere"].map(|name| directory.path().join(name));
         fs::write(&elsewhere, "theirs").expect("a file");
         symlink(&elsewhere, &path).expect("a link");
         for text in ["first", "second"] {

@@ -1,4 +1,4 @@
-//! The command line: what can be asked for, and which exit code each failure has.
+//! The command-line interface: argument parsing and dispatch.
 
 mod address;
 mod apply;
@@ -55,7 +55,7 @@ use crate::parts::{Parts, Product};
 use crate::system::file_owner;
 use crate::telemetry::reference;
 
-/// Where `--config` looks by default.
+/// The default of `--config`.
 const DEFAULT_CONFIG: &str = "/etc/guideway/guideway.toml";
 
 /// The end of `guideway --help`.
@@ -91,7 +91,7 @@ enum Command {
     /// Remove a member permanently; run it on the host of another running member
     Remove(RemoveArgs),
     #[command(flatten)]
-    Upkeep(maintenance::Task),
+    Maintenance(maintenance::Task),
     /// Finalize upgrades and rotate the cluster's keys
     Cluster {
         #[command(subcommand)]
@@ -209,7 +209,7 @@ struct RemoveArgs {
     node: String,
 }
 
-/// Whom to ask.
+/// Selects the API server and the credentials.
 #[derive(Debug, Args)]
 struct ServerArgs {
     /// API URL of any node. Default: GUIDEWAY_SERVER, then the kubeconfig's server
@@ -315,12 +315,12 @@ struct CheckHostCommand {
     host: CheckHostArgs,
 }
 
-/// Parses the command line, does what it says, and gives the process's exit code.
+/// Runs the command line and returns the exit code.
 pub fn main() -> ExitCode {
     main_with(Arc::new(Product))
 }
 
-/// [`main`] with a node that is put together of these parts.
+/// [`main`] with fault-injection hooks.
 pub fn main_with(parts: Arc<dyn Parts>) -> ExitCode {
     guideway_dataplane::memory::give_back();
     let command = CommandLine::parse().command;
@@ -329,9 +329,9 @@ pub fn main_with(parts: Arc<dyn Parts>) -> ExitCode {
         Err(error) => return exit::report(&Failure::Runtime(error)),
     };
     let result = runtime.block_on(execute(command, parts));
-    // What is cut off next would complain of it, below the line that says why the process ends.
+    // Stop logging first, or cancelled tasks would log errors after the final message.
     crate::system::logging::end();
-    // Lookups and drains that are still under way after a second signal must not hold the process.
+    // Lookups and drains that are still in progress after a second signal must not hold the process.
     runtime.shutdown_background();
     match result {
         Ok(()) => ExitCode::SUCCESS,
@@ -355,7 +355,7 @@ async fn execute(command: Command, parts: Arc<dyn Parts>) -> Result<(), Failure>
         }
         Command::Remove(args) => remove(args).await,
         Command::Objects(task) => objects::execute(task).await,
-        Command::Upkeep(task) => maintenance::execute(task).await,
+        Command::Maintenance(task) => maintenance::execute(task).await,
         Command::History(task) => history::execute(task).await,
         Command::Import { task } => import::execute(task),
         Command::Cluster { task } => cluster::execute(task).await,
@@ -409,7 +409,7 @@ async fn execute(command: Command, parts: Arc<dyn Parts>) -> Result<(), Failure>
 
 async fn init(args: SetupArgs) -> Result<(), Failure> {
     let mut setup = args.prepare()?;
-    let node = handed_over(&setup.config, membership::init(&setup.config).await)?;
+    let node = with_owner_restored(&setup.config, membership::init(&setup.config).await)?;
     print(&setup.commit()?)?;
     print(&output::initialised(&setup.config, &setup.path, node))
 }
@@ -418,7 +418,7 @@ async fn join(args: JoinArgs) -> Result<(), Failure> {
     let mut setup = args.setup.prepare()?;
     let token = JoinToken::parse(&args.token).map_err(Failure::Token)?;
     let joined = membership::join(&setup.config, &token, args.member.as_deref()).await;
-    let node = handed_over(&setup.config, joined)?;
+    let node = with_owner_restored(&setup.config, joined)?;
     print(&setup.commit()?)?;
     print(&output::joined(&setup.config, &setup.path, node))
 }
@@ -431,7 +431,7 @@ fn man_pages(directory: PathBuf) -> Result<(), Failure> {
 /// Removes a member. An ID needs only the peer transport; a name is looked up through the local node's API.
 async fn remove(args: RemoveArgs) -> Result<(), Failure> {
     let config = load(&args.config.config)?;
-    let local = membership::beside(&config)?;
+    let local = membership::local_client(&config)?;
     let node = match args.node.parse::<u64>() {
         Ok(id) => NodeId(id),
         Err(_) => {
@@ -447,37 +447,37 @@ fn load(path: &Path) -> Result<Config, Failure> {
     Ok(Config::load(path)?.0)
 }
 
-/// What came of a command that writes into the data folder. What it wrote is given to the folder's owner first, also if it failed.
-fn handed_over<T, E>(config: &Config, done: Result<T, E>) -> Result<T, Failure>
+/// Gives the files that a command wrote to the data directory's owner, even if it failed, then returns its result.
+fn with_owner_restored<T, E>(config: &Config, done: Result<T, E>) -> Result<T, Failure>
 where
     Failure: From<E>,
 {
-    let given = file_owner::hand_over(&config.data_dir);
+    let given = file_owner::restore(&config.data_dir);
     let done = done?;
     given?;
     Ok(done)
 }
 
-/// The configuration in a file; without one, that of the default file, or of a file that says nothing.
+/// Loads `path`, or else the default file if it exists, or else the built-in defaults.
 fn config_or_default(path: Option<&Path>) -> Result<Config, Failure> {
     let default = Path::new(DEFAULT_CONFIG);
     match path {
         Some(path) => load(path),
         None if default.exists() => load(default),
-        // A file that says nothing but a name has every default.
+        // `name` is the only required key.
         None => Ok(Config::parse(default, "name = \"any\"").map_err(LoadError::from)?.0),
     }
 }
 
-/// Whom to ask, and as whom.
+/// Resolves the API server and the credentials.
 fn access(args: &ServerArgs) -> Result<Access, Failure> {
     let config = || config_or_default(args.config.as_deref());
-    // What is asked for on the command line counts before what is there for all commands.
+    // `--config` takes precedence over the environment.
     let ambient = |name| {
         let value = std::env::var(name).ok().filter(|value| !value.is_empty());
         value.filter(|_| args.config.is_none())
     };
-    // Of several files, as KUBECONFIG may name them, the first is ours.
+    // Use only the first of the files in KUBECONFIG.
     let first = |paths: String| paths.split(':').find(|path| !path.is_empty()).map(PathBuf::from);
     let named = args
         .kubeconfig
@@ -508,12 +508,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_command_line_is_consistent() {
+    fn command_line_is_consistent() {
         CommandLine::command().debug_assert();
     }
 
     #[test]
-    fn a_member_is_a_host_and_a_port() {
+    fn member_must_be_host_and_port() {
         for valid in ["127.0.0.1:7444", "[::1]:7444", "node-1:1"] {
             assert_eq!(host_and_port(valid).as_deref(), Ok(valid));
         }

@@ -22,13 +22,13 @@ pub(crate) mod tokens;
 pub use self::access::{Access, AccessError};
 use crate::text::duration;
 
-/// Longest answer that is read; a longer one is an error.
-const MAX_ANSWER_BYTES: usize = 64 << 20;
+/// Maximum response size; a larger response is an error.
+const MAX_RESPONSE_BYTES: usize = 64 << 20;
 
-/// Longest backup that is read.
+/// Maximum size of a downloaded backup.
 const MAX_BACKUP_BYTES: usize = 2 << 30;
 
-/// Talks to one server, with a connection for each request: there are few, and none is left open.
+/// A client for one API server. Requests are infrequent, so each uses its own connection.
 #[derive(Clone, Debug)]
 pub struct Client {
     access: Access,
@@ -37,60 +37,60 @@ pub struct Client {
     accept: &'static str,
 }
 
-/// What a server answered.
-struct Answer {
+/// A buffered HTTP response.
+struct Response {
     status: StatusCode,
     warnings: Vec<String>,
     body: Bytes,
 }
 
-/// Why a request has no useful answer.
+/// Why a request failed.
 #[derive(Debug, thiserror::Error)]
 pub enum RequestError {
-    /// The URL is not one.
+    /// The URL is invalid.
     #[error("{url} is not a URL: {problem}; expected one such as https://127.0.0.1:7443")]
     Url {
-        /// What was given.
+        /// The request URL.
         url: String,
-        /// What is wrong with it.
+        /// The parse or validation error.
         problem: String,
     },
-    /// No connection, or it broke.
+    /// The connection failed or was lost.
     #[error("request to {url} failed: {problem}")]
     Unreachable {
-        /// What was asked.
+        /// The request URL.
         url: String,
         /// The chain of causes.
         problem: String,
     },
-    /// The answer did not come in time.
+    /// The request timed out.
     #[error("request to {url} timed out after {}", duration::format(*waited))]
     Timeout {
-        /// What was asked.
+        /// The request URL.
         url: String,
-        /// How long.
+        /// The timeout.
         waited: Duration,
     },
     /// The server refused.
     #[error("{url} returned {status}: {message}")]
     Refused {
-        /// What was asked.
+        /// The request URL.
         url: String,
         /// HTTP status.
         status: StatusCode,
         /// `message` of the `Status` object, or the body's beginning.
         message: String,
     },
-    /// The answer is not JSON.
+    /// The response is not JSON.
     #[error("the response from {url} is not JSON; check that this is a Guideway API")]
     NotJson {
-        /// What was asked.
+        /// The request URL.
         url: String,
     },
 }
 
 impl RequestError {
-    /// Whether the server refused since there is such an object already.
+    /// Whether the server returned 409 Conflict.
     pub fn is_conflict(&self) -> bool {
         matches!(self, RequestError::Refused { status, .. } if *status == StatusCode::CONFLICT)
     }
@@ -153,12 +153,12 @@ impl Client {
         }
     }
 
-    /// The JSON at `path`, and what the server warns of.
+    /// Like [`Client::get`], but also returns the server's warnings.
     pub async fn get_warned(&self, path: &str) -> Result<(Value, Vec<String>), RequestError> {
         self.send_warned(Method::GET, path, Bytes::new()).await
     }
 
-    /// Deletes what is at `path`; gives the answer, and what the server warns of.
+    /// Deletes the resource at `path`; returns the response and the server's warnings.
     pub async fn delete(&self, path: &str) -> Result<(Value, Vec<String>), RequestError> {
         self.send_warned(Method::DELETE, path, Bytes::new()).await
     }
@@ -168,7 +168,7 @@ impl Client {
         self.send(Method::POST, path, Bytes::from(body.to_string())).await
     }
 
-    /// The same, with what the server warns of.
+    /// Like [`Client::post`], but also returns the server's warnings.
     pub async fn post_warned(&self, path: &str, body: &Value) -> Result<(Value, Vec<String>), RequestError> {
         self.send_warned(Method::POST, path, Bytes::from(body.to_string()))
             .await
@@ -179,28 +179,28 @@ impl Client {
         self.send(Method::PUT, path, Bytes::from(body.to_string())).await
     }
 
-    /// Applies a JSON merge patch to the object at `path`; gives the answer, and what the server warns of.
+    /// Applies a JSON merge patch to the object at `path`; returns the response and the server's warnings.
     pub async fn merge_patch(&self, path: &str, patch: &Value) -> Result<(Value, Vec<String>), RequestError> {
         self.send_warned(Method::PATCH, path, Bytes::from(patch.to_string()))
             .await
     }
 
-    /// The bytes at `path`, which may be many.
+    /// Downloads the body at `path`, up to 2 GiB.
     pub async fn download(&self, path: &str) -> Result<Bytes, RequestError> {
         let url = format!("{}{path}", self.access.server);
-        let answer = self
-            .exchange_at_most(Method::GET, &url, Bytes::new(), MAX_BACKUP_BYTES)
+        let result = self
+            .exchange_limited(Method::GET, &url, Bytes::new(), MAX_BACKUP_BYTES)
             .await?;
-        if answer.status.is_success() {
-            return Ok(answer.body);
+        if result.status.is_success() {
+            return Ok(result.body);
         }
-        Err(refused(url, answer.status, &answer.body))
+        Err(refused(url, result.status, &result.body))
     }
 
     /// The text at `path`, whatever the status; for the health endpoints.
     pub async fn probe(&self, path: &str) -> Result<(StatusCode, String), RequestError> {
         let url = format!("{}{path}", self.access.server);
-        let Answer { status, body, .. } = self.exchange(Method::GET, &url, Bytes::new()).await?;
+        let Response { status, body, .. } = self.exchange(Method::GET, &url, Bytes::new()).await?;
         Ok((status, String::from_utf8_lossy(&body).into_owned()))
     }
 
@@ -210,7 +210,7 @@ impl Client {
 
     async fn send_warned(&self, method: Method, path: &str, body: Bytes) -> Result<(Value, Vec<String>), RequestError> {
         let url = format!("{}{path}", self.access.server);
-        let Answer { status, warnings, body } = self.exchange(method, &url, body).await?;
+        let Response { status, warnings, body } = self.exchange(method, &url, body).await?;
         let json: Option<Value> = serde_json::from_slice(&body).ok();
         if status.is_success() {
             return json.map(|json| (json, warnings)).ok_or(RequestError::NotJson { url });
@@ -218,17 +218,17 @@ impl Client {
         Err(refused(url, status, &body))
     }
 
-    async fn exchange(&self, method: Method, url: &str, body: Bytes) -> Result<Answer, RequestError> {
-        self.exchange_at_most(method, url, body, MAX_ANSWER_BYTES).await
+    async fn exchange(&self, method: Method, url: &str, body: Bytes) -> Result<Response, RequestError> {
+        self.exchange_limited(method, url, body, MAX_RESPONSE_BYTES).await
     }
 
-    async fn exchange_at_most(
+    async fn exchange_limited(
         &self,
         method: Method,
         url: &str,
         body: Bytes,
-        most: usize,
-    ) -> Result<Answer, RequestError> {
+        max_bytes: usize,
+    ) -> Result<Response, RequestError> {
         let unusable = |problem: String| RequestError::Url {
             url: url.to_owned(),
             problem,
@@ -258,26 +258,26 @@ impl Client {
             url: url.to_owned(),
             problem,
         };
-        let answer = async {
+        let result = async {
             let stream = connection::connect(&target, self.access.tls.as_ref());
-            let stream = stream.await.map_err(|error| unreachable(causes(&error)))?;
-            let shaken = hyper::client::conn::http1::handshake(TokioIo::new(stream)).await;
-            let (mut sender, connection) = shaken.map_err(|error| unreachable(causes(&error)))?;
-            // Ends when the answer is read or given up, and with it the sender.
+            let stream = stream.await.map_err(|error| unreachable(root_cause(&error)))?;
+            let handshake = hyper::client::conn::http1::handshake(TokioIo::new(stream)).await;
+            let (mut sender, connection) = handshake.map_err(|error| unreachable(root_cause(&error)))?;
+            // Poll the connection alongside the request, so that both are dropped together.
             let exchange = async {
                 let response = sender.send_request(request).await;
-                let response = response.map_err(|error| unreachable(causes(&error)))?;
-                read(response, most).await.map_err(unreachable)
+                let response = response.map_err(|error| unreachable(root_cause(&error)))?;
+                read(response, max_bytes).await.map_err(unreachable)
             };
             let mut connection = std::pin::pin!(connection);
             let mut exchange = std::pin::pin!(exchange);
             tokio::select! {
-                answer = &mut exchange => answer,
+                result = &mut exchange => result,
                 _ended = &mut connection => exchange.await,
             }
         };
-        match tokio::time::timeout(self.timeout, answer).await {
-            Ok(answer) => answer,
+        match tokio::time::timeout(self.timeout, result).await {
+            Ok(result) => result,
             Err(_) => Err(RequestError::Timeout {
                 url: url.to_owned(),
                 waited: self.timeout,
@@ -286,7 +286,7 @@ impl Client {
     }
 }
 
-/// What a server says when it refuses.
+/// Builds the error for a non-success response.
 fn refused(url: String, status: StatusCode, body: &[u8]) -> RequestError {
     let json: Option<Value> = serde_json::from_slice(body).ok();
     let message = json.as_ref().and_then(|json| json["message"].as_str()).map_or_else(
@@ -296,19 +296,19 @@ fn refused(url: String, status: StatusCode, body: &[u8]) -> RequestError {
     RequestError::Refused { url, status, message }
 }
 
-async fn read(response: hyper::Response<hyper::body::Incoming>, most: usize) -> Result<Answer, String> {
+async fn read(response: hyper::Response<hyper::body::Incoming>, max_bytes: usize) -> Result<Response, String> {
     let status = response.status();
     let warnings = response.headers().get_all(WARNING).iter();
     let warnings = warnings.filter_map(|value| warning(value.to_str().ok()?)).collect();
-    let body = Limited::new(response.into_body(), most).collect().await;
-    let body = body.map_err(|error| causes(error.as_ref()))?.to_bytes();
-    Ok(Answer { status, warnings, body })
+    let body = Limited::new(response.into_body(), max_bytes).collect().await;
+    let body = body.map_err(|error| root_cause(error.as_ref()))?.to_bytes();
+    Ok(Response { status, warnings, body })
 }
 
-/// Writes what the server warns of to standard error, so that it is in no one's data.
+/// Prints warnings to standard error, so that they stay out of piped output.
 pub(crate) fn warn(warnings: &[String]) {
     for warning in warnings {
-        // Without a standard error there is nobody to warn.
+        // Ignore a closed standard error.
         drop(writeln!(
             std::io::stderr().lock(),
             "warning: {}",
@@ -331,8 +331,8 @@ fn warning(value: &str) -> Option<String> {
     Some(plain)
 }
 
-/// The innermost cause says what happened; the outer ones only say in which layer.
-fn causes(error: &dyn std::error::Error) -> String {
+/// The root cause. The outer errors only name layers.
+fn root_cause(error: &dyn std::error::Error) -> String {
     let mut innermost = error;
     while let Some(source) = innermost.source() {
         innermost = source;
@@ -345,7 +345,7 @@ mod tests {
     use super::warning;
 
     #[test]
-    fn warnings_lose_their_quotes() {
+    fn warning_headers_are_unquoted() {
         let cases = [
             (r#"299 - "no answer from node-2""#, Some("no answer from node-2")),
             (r#"299 - "a \"b\" \\ c""#, Some(r#"a "b" \ c"#)),

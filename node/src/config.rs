@@ -1,7 +1,7 @@
-//! The configuration file: TOML, read once into types that cannot be wrong.
+//! The TOML configuration file, parsed once into validated types.
 //!
-//! Every fault of a file is reported, each with file, line, column, key and rule. Nothing binds or
-//! is written before a whole file is valid.
+//! Every error is reported, with file, line, column, key and rule. Nothing is bound or written until the whole file is
+//! valid.
 
 mod effective;
 mod environment;
@@ -27,25 +27,25 @@ use self::reader::Reader;
 /// A valid configuration of one node.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Config {
-    /// Unique name of the node, for people.
+    /// The node's unique name.
     pub name: String,
-    /// Folder of the replicated store.
+    /// Directory of the replicated store.
     pub data_dir: PathBuf,
     /// Where the transport between nodes listens, and where other nodes reach it.
     pub peer_listen: SocketAddr,
-    /// How long certificates that this node signs are good for.
+    /// Lifetime of the certificates that this node signs.
     pub certificate_life: Duration,
     /// Timeouts of the replicated log.
     pub raft: Raft,
     /// Where the REST API listens.
     pub api_listen: SocketAddr,
-    /// Whether it is served without TLS, too; only on a loopback address.
+    /// Whether the API also accepts plain HTTP; allowed only on a loopback address.
     pub api_plain_http: bool,
-    /// Where what is done through the API is written down.
+    /// Audit log settings.
     pub audit: Audit,
     /// Where `/metrics` is served; a loopback address.
     pub metrics_listen: SocketAddr,
-    /// What the data plane is told.
+    /// Data plane settings.
     pub data: Data,
     /// Heartbeats of floating addresses.
     pub failover: Failover,
@@ -53,13 +53,13 @@ pub struct Config {
     pub forwarding_max_flows: u32,
     /// How DNS names of endpoints are looked up.
     pub dns: Dns,
-    /// Where session records go.
+    /// Access log settings.
     pub access_log: AccessLog,
-    /// What the process says of itself.
+    /// Process log settings.
     pub log: Log,
     /// How long a start waits for a leader before it serves the last plan known committed.
     pub start_wait: Duration,
-    /// How long sessions may go on once the process was told to stop.
+    /// How long sessions may drain during shutdown.
     pub shutdown_deadline: Duration,
     /// How long TLS-terminated sessions may go on in this process after an in-place upgrade.
     pub upgrade_deadline: Duration,
@@ -80,28 +80,28 @@ pub struct Data {
     pub connect_timeout: Duration,
     /// Endpoints that one session tries at most, the first included.
     pub max_tries: u8,
-    /// How long a TCP session may be silent.
+    /// Idle timeout of TCP sessions.
     pub idle_timeout: Duration,
     /// How long a TLS handshake may take.
     pub handshake_timeout: Duration,
-    /// How long a UDP flow may be silent.
+    /// Idle timeout of UDP flows.
     pub udp_idle_timeout: Duration,
-    /// UDP flows at most on one listener.
+    /// Maximum UDP flows per listener.
     pub udp_max_flows: u32,
-    /// UDP flows at most of one client on one listener.
+    /// Maximum UDP flows per client and listener.
     pub udp_max_flows_per_client: u32,
-    /// Clients at most that are remembered for client-IP affinity.
+    /// Maximum client-IP affinity entries.
     pub max_affinity_entries: u32,
-    /// What carries datagrams and messages.
+    /// The I/O driver.
     pub driver: Driver,
 }
 
 /// Heartbeats of Layer 2 floating addresses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Failover {
-    /// Their UDP port.
+    /// The UDP port of heartbeats.
     pub port: u16,
-    /// The time between them.
+    /// The interval between heartbeats.
     pub heartbeat_interval: Duration,
 }
 
@@ -110,14 +110,14 @@ pub struct Failover {
 pub struct Dns {
     /// Name servers; empty for those of the system.
     pub servers: Vec<SocketAddr>,
-    /// How long an address must be missing at least before this node agrees to let it go.
+    /// How long an address must be absent from DNS before this node votes to remove it.
     pub keep: Duration,
 }
 
 /// Settings of the access log.
 #[derive(Clone, Debug, PartialEq)]
 pub struct AccessLog {
-    /// Where lines go.
+    /// The log's destination.
     pub target: AccessLogTarget,
     /// Whether a session's start is written too, not only its end.
     pub open_lines: bool,
@@ -126,7 +126,7 @@ pub struct AccessLog {
 /// Where access log lines go.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum AccessLogTarget {
-    /// Nowhere.
+    /// Disabled.
     Off,
     /// Standard output.
     Stdout,
@@ -137,24 +137,24 @@ pub enum AccessLogTarget {
 /// Settings of the audit log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Audit {
-    /// Where lines go.
+    /// The log's destination.
     pub target: AuditTarget,
-    /// Size at which the file is put aside.
+    /// Size at which the file is rotated.
     pub max_bytes: u64,
-    /// Files put aside that are kept.
+    /// Number of rotated files to keep.
     pub kept_files: u32,
-    /// Lines that wait at most.
+    /// Maximum queued records.
     pub queue: u32,
-    /// How long a write waits for a place among them.
+    /// How long an API write waits for room in the queue.
     pub patience: Duration,
 }
 
 /// Where audit lines go.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum AuditTarget {
-    /// Nowhere.
+    /// Disabled.
     Off,
-    /// `audit.log` in the data folder.
+    /// `audit.log` in the data directory.
     DataDir,
     /// Appended to this file.
     File(PathBuf),
@@ -163,25 +163,25 @@ pub enum AuditTarget {
 /// Settings of the process log, which goes to standard error.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Log {
-    /// Which lines are written.
+    /// The level filter.
     pub level: Targets,
-    /// How they look.
+    /// The format of log lines.
     pub format: LogFormat,
 }
 
-/// How process log lines look.
+/// The format of log lines.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LogFormat {
-    /// For people.
+    /// Human-readable text.
     Text,
-    /// One object a line.
+    /// One JSON object per line.
     Json,
 }
 
 /// Settings of the replicated store.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Store {
-    /// Bytes of log after which a snapshot is written and the log is cut.
+    /// Log size in bytes that triggers a snapshot and compaction.
     pub snapshot_log_bytes: u64,
     /// Free bytes of the file system below which writes are refused.
     pub free_space_mark: u64,
@@ -196,10 +196,10 @@ pub enum LoadError {
     Read {
         /// The file.
         path: PathBuf,
-        /// Why not.
+        /// The underlying error.
         source: std::io::Error,
     },
-    /// The file breaks rules.
+    /// The file failed validation.
     #[error(transparent)]
     Faults(#[from] Faults),
 }
@@ -214,7 +214,7 @@ impl Config {
         Ok(Config::parse(path, &text)?)
     }
 
-    /// Validates `text`; `file` only names it in faults.
+    /// Validates `text`; `file` is used only in error messages.
     pub fn parse(file: &Path, text: &str) -> Result<(Config, Effective), Faults> {
         let mut reader = Reader::new(file, text)?;
         let config = read(&mut reader);
@@ -231,10 +231,10 @@ impl Config {
 }
 
 impl Config {
-    /// URL at which this node's API is reached. It is one of TLS also where plain HTTP is served: only by TLS is a certificate shown.
+    /// The API's advertised URL. Always HTTPS, even if plain HTTP is enabled, because client certificates need TLS.
     pub fn api_url(&self) -> String {
         let mut address = self.api_listen;
-        // Where it listens on every address, it is reached where other nodes reach this one; 0.0.0.0 are those of IPv4 alone.
+        // For a wildcard, advertise the peer or data address. 0.0.0.0 covers only IPv4.
         if address.ip().is_unspecified() {
             let known = [Some(self.peer_listen.ip()), self.data.address];
             let mut known = known.into_iter().flatten();
@@ -352,7 +352,7 @@ fn read_audit(reader: &mut Reader<'_>) -> Option<Audit> {
     })
 }
 
-/// Without TLS whoever can listen on the way has every token.
+/// Plain HTTP would expose tokens to anyone on the network path.
 fn refuse_plain_http_off_loopback(reader: &mut Reader<'_>, config: Option<&Config>) {
     let Some(config) = config else { return };
     if config.api_plain_http && !config.api_listen.ip().is_loopback() {

@@ -1,8 +1,7 @@
-//! `guideway demo`: a cluster of real node processes on this machine, with something to connect to.
+//! `guideway demo`: a local cluster of real node processes, with sample endpoints.
 //!
-//! The demo process supervises the nodes and serves the demo endpoints. A node that dies stays dead. The
-//! nodes end with the demo in every case: told to by SIGTERM when it ends in order, by the kernel or by
-//! their own watch of it (`guardian`) when it is killed.
+//! The demo process supervises the nodes, without restarting them, and serves the endpoints. Nodes always exit with it:
+//! by SIGTERM on a clean stop, and by the parent-death signal or `--stop-with` if it is killed.
 
 mod banner;
 mod child;
@@ -28,7 +27,7 @@ use guideway_consensus::InviteError;
 use guideway_identity::TokenError;
 
 use self::child::Children;
-use self::directory::Folder;
+use self::directory::Directory;
 use self::endpoints::Endpoints;
 use self::layout::{Busy, Layout};
 use self::ready_file::ReadyFile;
@@ -45,7 +44,7 @@ use crate::text::duration;
 /// eight seconds.
 const STOP_DEADLINE: Duration = Duration::from_secs(5);
 
-/// What a demo is to be like.
+/// Arguments of `guideway demo`.
 #[derive(Clone, Debug, Args)]
 pub(crate) struct DemoOptions {
     /// Number of nodes
@@ -74,7 +73,7 @@ pub(crate) struct DemoOptions {
 /// Why a demo did not start.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum DemoError {
-    /// Signals cannot be taken over.
+    /// Signal handlers cannot be installed.
     #[error("failed to install signal handlers: {0}")]
     Signals(io::Error),
     /// Not enough loopback addresses after the base address.
@@ -88,55 +87,42 @@ pub(crate) enum DemoError {
     /// Something else uses the addresses.
     #[error(transparent)]
     Busy(#[from] Busy),
-    /// A file or folder.
+    /// A file operation failed.
     #[error("{}: {source}", path.display())]
-    Io {
-        /// Which.
-        path: PathBuf,
-        /// Why.
-        source: io::Error,
-    },
-    /// The folder is from a different demo.
+    Io { path: PathBuf, source: io::Error },
+    /// The directory is from a different demo.
     #[error("{} is from a demo with {found}, and this one has {wanted}; use the same options, or another --data-dir", path.display())]
     OtherDemo {
-        /// The folder.
         path: PathBuf,
-        /// What it was.
+        /// The earlier demo's node count and base address.
         found: String,
-        /// What it should be.
+        /// This demo's node count and base address.
         wanted: String,
     },
     /// A configuration that the demo wrote is not valid.
     #[error(transparent)]
     Config(#[from] LoadError),
-    /// The first node's store.
+    /// Creating the cluster failed.
     #[error(transparent)]
     Init(#[from] InitError),
-    /// The administrator's certificate.
+    /// Issuing the admin certificate failed.
     #[error(transparent)]
     Admin(#[from] AdminError),
-    /// The kubeconfig that the demo wrote.
+    /// The generated kubeconfig is unusable.
     #[error(transparent)]
     Access(#[from] AccessError),
-    /// A token for a further node.
+    /// Creating a join token failed.
     #[error(transparent)]
     Invite(#[from] InviteError),
-    /// A further node's place.
+    /// A node failed to join.
     #[error("{node}: {source}")]
-    Join {
-        /// Which.
-        node: String,
-        /// Why.
-        source: JoinError,
-    },
+    Join { node: String, source: JoinError },
     /// A node ended while the cluster started.
     #[error("{node} exited during startup: {status}\nIts log, {}, ends with:\n{tail}", log.display())]
     NodeEnded {
-        /// Which.
         node: String,
-        /// How.
         status: std::process::ExitStatus,
-        /// Where its log is; gone with a temporary folder.
+        /// The log's path; a temporary directory is deleted on exit.
         log: PathBuf,
         /// The log's last lines.
         tail: String,
@@ -147,9 +133,8 @@ pub(crate) enum DemoError {
         duration::format(*waited)
     )]
     NotReady {
-        /// How long.
         waited: Duration,
-        /// What is missing.
+        /// The condition that was not met.
         what: String,
         /// The node that is waited for.
         node: String,
@@ -159,10 +144,10 @@ pub(crate) enum DemoError {
     /// The API refused one of the demo's objects.
     #[error("failed to apply the demo's objects: {0}")]
     Objects(#[from] RequestError),
-    /// The certificate of the traffic's TLS endpoints.
+    /// The certificate for the demo traffic could not be created.
     #[error("failed to create a certificate for the demo traffic: {0}")]
     Secure(#[from] SecureError),
-    /// A token to sign in with could not be drawn.
+    /// Token generation failed.
     #[error("failed to create a dashboard token: {0}")]
     Token(#[from] TokenError),
 }
@@ -171,10 +156,10 @@ pub(crate) enum DemoError {
 pub(crate) async fn run(options: DemoOptions) -> Result<(), DemoError> {
     let began = Instant::now();
     let mut stop = Stop::listen().map_err(DemoError::Signals)?;
-    let folder = Folder::open(&options)?;
-    let layout = Layout::new(&options, folder.path())?;
+    let directory = Directory::open(&options)?;
+    let layout = Layout::new(&options, directory.path())?;
     layout.check_free()?;
-    // The file of a demo that runs is left alone.
+    // After the port check, so that a running demo's file is not removed.
     let ready_file = options.ready_file.as_ref().map(ReadyFile::at).transpose()?;
     let endpoints = if options.no_endpoints {
         None
@@ -188,7 +173,7 @@ pub(crate) async fn run(options: DemoOptions) -> Result<(), DemoError> {
     let objects = objects::all(endpoints.as_ref(), traffic.as_ref());
     let mut children = Children::new();
     let started = tokio::select! {
-        started = startup::start(&layout, &folder, &objects, &mut children) => Some(started),
+        started = startup::start(&layout, &directory, &objects, &mut children) => Some(started),
         _ = stop.next() => None,
     };
     let result = match started {
@@ -202,41 +187,41 @@ pub(crate) async fn run(options: DemoOptions) -> Result<(), DemoError> {
                 file.write(&layout, &kubeconfig, sign_in.url.as_deref(), &children)?;
             }
             let took = began.elapsed();
-            say(&banner::ready(&layout, &nodes, &kubeconfig, &children, &sign_in, took));
-            say(&banner::what_to_try(&layout, &kubeconfig, &children));
+            print(&banner::ready(&layout, &nodes, &kubeconfig, &children, &sign_in, took));
+            print(&banner::what_to_try(&layout, &kubeconfig, &children));
             supervise(&mut children, &layout, &mut stop).await;
             Ok(())
         }
         Some(Err(error)) => Err(error),
         None => Ok(()),
     };
-    end(children, &folder).await;
+    end(children, &directory).await;
     if let Some(file) = ready_file {
         file.remove();
     }
     result
 }
 
-/// Prints the end of each node until a signal comes.
+/// Reports node exits until a signal arrives.
 async fn supervise(children: &mut Children, layout: &Layout, stop: &mut Stop) {
     loop {
         tokio::select! {
             _ = stop.next() => return,
             (index, status) = children.next_exit() => {
-                say(&banner::node_ended(layout, index, status, children.running()));
+                print(&banner::node_ended(layout, index, status, children.running()));
             }
         }
     }
 }
 
-async fn end(children: Children, folder: &Folder) {
-    say("\nStopping the nodes.\n");
+async fn end(children: Children, directory: &Directory) {
+    print("\nStopping the nodes.\n");
     let ((), ()) = tokio::join!(children.stop(STOP_DEADLINE), stragglers::stop(STOP_DEADLINE));
-    say(&banner::gone(folder));
+    print(&banner::gone(directory));
 }
 
-/// Writes to standard output. A demo whose reader went away goes on.
-fn say(text: &str) {
+/// Writes to standard output, ignoring errors such as a broken pipe.
+fn print(text: &str) {
     let mut out = io::stdout().lock();
     out.write_all(text.as_bytes()).and_then(|()| out.flush()).ok();
 }

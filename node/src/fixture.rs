@@ -1,4 +1,4 @@
-//! A replicated state for unit tests, made by the commands that make one.
+//! Builds replicated states for unit tests by applying commands.
 
 use guideway_model::meta::{Uid, UnixMillis};
 use guideway_model::node::{Incarnation, NodeFacts, NodeId};
@@ -6,7 +6,7 @@ use guideway_model::object::{FieldValidation, Object};
 use guideway_model::{Command, Kind, Outcome, Proposal, State};
 use serde_json::{Value, json};
 
-/// When everything happens, unless a test says when.
+/// The default timestamp of commands.
 pub(crate) const NOW: UnixMillis = UnixMillis(1_000_000);
 
 pub(crate) fn facts(name: &str) -> NodeFacts {
@@ -21,7 +21,7 @@ pub(crate) fn facts(name: &str) -> NodeFacts {
     }
 }
 
-/// The state of a cluster that this node has founded.
+/// The state of a new cluster with this node as its only member.
 pub(crate) fn founded_by(node: NodeFacts) -> State {
     let mut state = State::default();
     let init = Command::InitCluster {
@@ -71,7 +71,7 @@ pub(crate) fn create(state: &mut State, kind: Kind, name: &str, spec: &Value) {
     apply(state, NOW, command);
 }
 
-/// What [`create`] gives an object.
+/// The UID that [`create`] assigns.
 pub(crate) fn uid(kind: Kind, name: &str) -> Uid {
     Uid(format!("uid-{}-{name}", kind.info().name))
 }

@@ -1,7 +1,7 @@
 //! The `guideway` binary: command line, configuration, and the wiring of one node.
 //!
-//! This crate is the only one that knows all the others. It decides when things start and stop and
-//! carries values between them; what the values mean is decided elsewhere.
+//! This is the composition root: the only crate that depends on all the others. It starts, connects and stops the
+//! components, and leaves their logic to them.
 #![forbid(unsafe_code)]
 
 mod admin_kubeconfig;

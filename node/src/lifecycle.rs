@@ -1,14 +1,11 @@
-//! One running node: what is started, in which order, and how it ends.
+//! The startup and shutdown of a node.
 //!
-//! Start: metrics, consensus, then a wait until the node has applied what was committed before it
-//! started, then the API's port, the data plane, and the API. Nothing listens for clients before the wait is over.
+//! Startup order: metrics, consensus, catching up with the committed log, the API's port, the data path, floating
+//! addresses and the first plan, the controllers, and the API. No client listener opens before the catch-up ends.
 //!
-//! Tasks, all of which run until the stop signal fires: the metrics server and its upkeep
-//! (`exporter`), the plan task (`planner`), the bind reporter (`binds`), the diagnosis (`diagnosis`), the pin task (`pins`), the
-//! leader's task (`leader`), the drain task (`drains`), the health task (`health`), the resolver (`resolver`), those of floating addresses (`floating`),
-//! the one that looks on
-//! for a leader after a stale start, and the API server. The servers end last, so that `/readyz` can say
-//! no while sessions drain.
+//! Tasks run in two groups, each with a stop signal. The workers are the controllers and, after a stale start, the task
+//! that waits for a leader. The servers are the API, the metrics server and the kernel forwarding tasks. They stop
+//! last, so that `/readyz` can report failure while sessions drain.
 
 mod api;
 mod api_backend;
@@ -54,7 +51,8 @@ pub struct Node {
     servers: Tasks,
     shutdown_deadline: Duration,
     upgrade_deadline: Duration,
-    /// Duplicates of the API's and the metrics server's listening sockets, by the names under which an upgrade hands them over.
+    /// Duplicates of the API's and the metrics server's listening sockets, by the names under which an upgrade hands
+    /// them over.
     sockets: Vec<(&'static str, OwnedFd)>,
 }
 
@@ -67,19 +65,19 @@ struct Tasks {
 /// Why a node did not start.
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
-    /// Metrics.
+    /// The metrics server failed to start.
     #[error(transparent)]
     Metrics(#[from] ExporterError),
-    /// Consensus.
+    /// Consensus failed to start.
     #[error(transparent)]
     Consensus(#[from] guideway_consensus::StartError),
-    /// Data plane.
+    /// The data plane failed to start.
     #[error(transparent)]
     DataPlane(#[from] guideway_dataplane::StartError),
-    /// The certificates that the API is served with.
+    /// The API's TLS configuration is invalid.
     #[error("failed to set up TLS for the API: {0}")]
     Tls(#[from] guideway_api::ServerTlsError),
-    /// Where what is done is written down.
+    /// The audit log cannot be opened.
     #[error(transparent)]
     Audit(#[from] guideway_api::AuditError),
     /// The API's address cannot be bound.
@@ -87,7 +85,7 @@ pub enum StartError {
     ApiBind {
         /// The address.
         address: SocketAddr,
-        /// Why.
+        /// The underlying error.
         source: io::Error,
     },
     /// The first plan could not be compiled.
@@ -107,16 +105,16 @@ pub enum StartError {
     TakeOver(#[from] TakeOverError),
 }
 
-/// A task ended although nobody asked it to.
+/// A task exited unexpectedly.
 #[derive(Debug, thiserror::Error)]
 pub enum TaskEnded {
-    /// One of the node's own.
+    /// A controller or server task.
     #[error("a task of the node exited unexpectedly{}", .panic.as_ref().map(|panic| format!(": {panic}")).unwrap_or_default())]
     Own {
         /// Its panic, if it had one.
         panic: Option<JoinError>,
     },
-    /// One of consensus.
+    /// A consensus task.
     #[error("consensus task {task} panicked")]
     Consensus {
         /// Its name.
@@ -125,17 +123,17 @@ pub enum TaskEnded {
 }
 
 impl Node {
-    /// This node's number.
+    /// This node's ID.
     pub fn id(&self) -> NodeId {
         self.id
     }
 
-    /// Whether `/readyz` says yes.
+    /// Whether `/readyz` succeeds.
     pub fn is_ready(&self) -> bool {
         self.readiness.checks().iter().all(|check| check.result.is_ok())
     }
 
-    /// Waits until a task ends that should not: the node is then less than it claims to be.
+    /// Waits until a task exits unexpectedly, which leaves the node degraded.
     pub async fn task_ended(&mut self) -> TaskEnded {
         let ended = tokio::select! {
             Some(ended) = self.workers.running.join_next() => ended,

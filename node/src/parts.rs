@@ -1,7 +1,6 @@
 //! Fault-injection hooks for the negative controls of tests.
 //!
-//! The places where the parts of a node meet. What stands there is the product; a negative control of the tests is another binary,
-//! which puts something faulty there (`chaos-tests/mutant`).
+//! The product uses the default methods, which change nothing. `chaos-tests/mutant` overrides them to inject bugs.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -11,19 +10,19 @@ use guideway_model::pin::PinKey;
 use guideway_model::state::Applied;
 use guideway_model::{Plan, Proposal};
 
-/// What passes between the log, the API, the data plane and the cluster. By itself it changes nothing.
+/// Hooks between the log, the API, the data plane and the cluster. The defaults change nothing.
 pub trait Parts: Send + Sync {
-    /// What sessions need pins for, and need no more, on its way to the cluster.
+    /// Filters changes to the desired pins before they are proposed.
     fn needs(&self, changes: Vec<(PinKey, Option<SocketAddr>)>) -> Vec<(PinKey, Option<SocketAddr>)> {
         changes
     }
 
-    /// A compiled plan, on its way to the data plane.
+    /// Filters a compiled plan before the data plane gets it.
     fn serve(&self, plan: Arc<Plan>) -> Arc<Plan> {
         plan
     }
 
-    /// The floating addresses, on their way to the announcer.
+    /// Filters the floating addresses before the announcer gets them.
     fn assignments(&self, assignments: Vec<Assignment>) -> Vec<Assignment> {
         assignments
     }
@@ -36,18 +35,18 @@ pub trait Parts: Send + Sync {
         true
     }
 
-    /// An entry of the log, on its way to the state.
+    /// Filters a log entry before it is applied.
     fn entry(&self, proposal: Proposal) -> Proposal {
         proposal
     }
 
-    /// What a read gives before the cluster has said how much there is to know, made of what this node has: nothing.
+    /// Returning a state serves a linearizable read from it, without confirmation by the leader.
     fn unconfirmed(&self, _own: Applied) -> Option<Applied> {
         None
     }
 }
 
-/// The product.
+/// The production hooks, which change nothing.
 #[derive(Clone, Copy, Debug)]
 pub struct Product;
 

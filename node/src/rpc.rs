@@ -1,8 +1,8 @@
-//! Requests between nodes for what is not replicated: sessions, traffic statistics, probes and user Events.
+//! Peer RPCs for unreplicated data: sessions, traffic statistics, probes and user Events.
 //!
-//! Questions and answers are JSON over [`Consensus::ask`](guideway_consensus::Consensus::ask). They are answered on
-//! blocking threads, a few at a time; more wait, and those who ask lose patience by themselves. Who asks several
-//! nodes takes the answers there are in time, and says which nodes are missing.
+//! Requests and responses are JSON over [`Consensus::ask`](guideway_consensus::Consensus::ask). A few are handled at a
+//! time on blocking threads; the rest queue until their callers time out. A fan-out returns the responses that arrive
+//! in time, and lists the missing nodes.
 
 mod client;
 mod phase;
@@ -27,55 +27,52 @@ pub(crate) use self::client::RpcClient;
 pub(crate) use self::phase::{Phase, Replica};
 pub(crate) use self::server::RpcServer;
 
-/// What a node is asked.
+/// A request to one node. Variant and field names are part of the wire format.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) enum RpcRequest {
     /// A page of its sessions.
     Sessions(SessionQuery),
-    /// Which of them have opened and closed.
+    /// Session open and close events.
     SessionEvents(SessionEventQuery),
-    /// One of them.
+    /// The details of one session.
     Session {
-        /// The start that has it.
+        /// The incarnation that issued the session IDs.
         incarnation: Incarnation,
-        /// Which.
         id: LocalSessionId,
-        /// Once, or with what passes.
+        /// Whether to measure throughput too.
         look: Look,
     },
-    /// To close some of them, with the reason `killed`.
+    /// Closes sessions with the reason `killed`.
     Close {
-        /// The start that has them.
+        /// The incarnation that issued the session IDs.
         incarnation: Incarnation,
-        /// Which.
         ids: Vec<LocalSessionId>,
     },
-    /// How many it has.
+    /// Session counts.
     Count {
-        /// Endpoints that are counted on their own.
+        /// Endpoints to count individually.
         endpoints: Vec<SocketAddr>,
     },
-    /// What users did through it.
+    /// The user actions that the node's API has recorded.
     Deeds,
     /// Lines of its audit log.
     AuditLines(AuditQuery),
-    /// What it has met at an endpoint.
+    /// The last probe result and the ejections of an endpoint.
     Met(Watched),
     /// Its traffic statistics.
     TrafficStats(StatsQuery),
     /// A page of its recently closed sessions.
     ClosedSessions(ClosedQuery),
-    /// What would become of them, were these commands applied.
+    /// Predicts the effect of commands on the node's sessions.
     Impact {
-        /// In their order.
+        /// Applied in order.
         commands: Vec<Command>,
     },
 }
 
-/// What a node answers.
+/// The response to an [`RpcRequest`].
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) enum RpcResponse {
-    /// A page.
     Sessions(SessionPage),
     /// Sessions that have opened and closed.
     SessionEvents(SessionEvents),
@@ -83,30 +80,30 @@ pub(crate) enum RpcResponse {
     Session(Option<Box<SessionDetail>>),
     /// How many were closed; the others had ended.
     Closed(usize),
-    /// How many there are.
+    /// Session counts.
     Count {
-        /// All of them.
+        /// The total.
         all: u64,
-        /// To each of the endpoints.
+        /// Per requested endpoint.
         at: Vec<(SocketAddr, u64)>,
     },
-    /// What users did through it.
+    /// The user actions that the node's API has recorded.
     Deeds(Vec<Deed>),
     /// Lines of its audit log; `None` if it keeps none.
     AuditLines(Option<AuditPage>),
-    /// What it has met there.
+    /// The last probe result and the ejections of an endpoint.
     Met(Met),
     /// One element for each key of the query.
     TrafficStats(Vec<Option<Stats>>),
     /// Newest first.
     ClosedSessions(Vec<ClosedSession>),
-    /// What would become of them.
+    /// Session counts by predicted effect.
     Impact(EffectCounts),
-    /// It cannot say: its data plane does not run, or it is of another version, or some of its threads did not answer.
+    /// No result: the data plane is not running, the request is from another version, or a worker timed out.
     Nothing,
 }
 
-/// A question or an answer as it travels; one that has no JSON form becomes one that nobody understands.
+/// Encodes a message. On failure the result is empty, which the peer cannot decode.
 fn encode<T: Serialize>(value: &T) -> Bytes {
     serde_json::to_vec(value).unwrap_or_default().into()
 }

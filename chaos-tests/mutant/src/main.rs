@@ -1,5 +1,4 @@
-//! `guideway` with a part that does not do its work: the one that `GUIDEWAY_FAULTY_PART` names. The tests of real clusters must
-//! find each of them out.
+//! `guideway` with the injected bug that `GUIDEWAY_FAULTY_PART` selects. The cluster tests must detect each bug.
 #![forbid(unsafe_code)]
 
 use std::fs::File;
@@ -20,7 +19,7 @@ use guideway_model::{Plan, Proposal};
 use guideway_node::cli;
 use guideway_node::parts::Parts;
 
-/// Descriptors of a plan that stay open.
+/// File descriptors leaked per plan.
 const KEPT_OF_A_PLAN: usize = 128;
 
 fn main() -> ExitCode {
@@ -64,7 +63,7 @@ impl Parts for UpgradeFault {
     }
 }
 
-/// No session ever needs a pin.
+/// Never requests pins.
 struct PinsOff;
 
 impl Parts for PinsOff {
@@ -73,7 +72,7 @@ impl Parts for PinsOff {
     }
 }
 
-/// Sessions of a lost node are chosen as any others.
+/// Disables the failover grace period.
 struct GraceOff;
 
 impl Parts for GraceOff {
@@ -93,7 +92,7 @@ impl Parts for SeedsDiffer {
     }
 }
 
-/// Entries of the log have the time of the node that applies them.
+/// Applies log entries with the local time instead of the leader's.
 struct OwnClock;
 
 impl Parts for OwnClock {
@@ -106,7 +105,7 @@ impl Parts for OwnClock {
     }
 }
 
-/// A read gives what its node has, whatever the others have acknowledged.
+/// Serves reads from the local state, without ReadIndex.
 struct StaleReads;
 
 impl Parts for StaleReads {
@@ -115,7 +114,7 @@ impl Parts for StaleReads {
     }
 }
 
-/// New TCP sessions find no route while the next tables are prepared, as behind a proxy that is started anew for each change.
+/// Rejects new TCP sessions while the next tables are prepared, like a proxy that restarts for each change.
 struct ClosedForChanges;
 
 impl Parts for ClosedForChanges {
@@ -134,7 +133,7 @@ impl Parts for ClosedForChanges {
     }
 }
 
-/// What a plan opens stays open when the next one comes.
+/// Leaks file descriptors with every plan.
 #[derive(Default)]
 struct DescriptorsKept(Mutex<Vec<File>>);
 
@@ -168,7 +167,7 @@ impl Parts for NoNodeOwns {
     }
 }
 
-/// Each node keeps its forwarded flows to itself.
+/// Disables flow replication.
 struct ReplicationOff;
 
 impl Parts for ReplicationOff {

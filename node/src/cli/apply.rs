@@ -1,4 +1,4 @@
-//! `guideway apply`: the objects of files, all of them at one moment or none.
+//! `guideway apply`: applies manifests atomically.
 
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
@@ -10,16 +10,16 @@ use serde_json::{Value, json};
 
 use crate::client::{Access, Client, RequestError};
 
-/// As long as the API works on a request.
+/// Matches the API's request timeout.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Who owns the fields that are applied.
+/// The field manager for server-side apply.
 const MANAGER: &str = "guideway";
 
-/// Ends of the names of files that are read in a folder.
+/// File extensions that are read from a directory.
 const EXTENSIONS: [&str; 3] = ["yaml", "yml", "json"];
 
-/// What is to be applied, and how.
+/// Arguments of `guideway apply`.
 #[derive(Debug, Args)]
 pub(crate) struct ApplyArgs {
     /// YAML or JSON manifest, directory of manifests, or - for standard input; repeatable
@@ -42,40 +42,30 @@ pub(crate) struct ApplyArgs {
 /// Why nothing was applied.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum ApplyError {
-    /// A file or folder.
+    /// A file or directory cannot be read.
     #[error("cannot read {}: {source}; nothing was applied", path.display())]
-    Read {
-        /// Which.
-        path: PathBuf,
-        /// Why not.
-        source: io::Error,
-    },
-    /// A file holds something else.
+    Read { path: PathBuf, source: io::Error },
+    /// A file is not a valid manifest.
     #[error("{}: {problem}; nothing was applied", path.display())]
-    Content {
-        /// Which.
-        path: PathBuf,
-        /// What is wrong with it.
-        problem: String,
-    },
+    Content { path: PathBuf, problem: String },
     /// The files hold no object.
     #[error("no objects found in the input given with -f")]
     Nothing,
     /// The cluster refused one of the objects.
     #[error("{message}\nNothing was applied: the objects are applied atomically.")]
     Refused {
-        /// What the server says, with the file of the object.
+        /// The server's message, with the object's file name.
         message: String,
     },
-    /// The API.
+    /// The API request failed.
     #[error("{0}")]
     Request(RequestError),
 }
 
-/// A manifest, and what to call it in messages.
+/// A manifest, and its location for messages.
 #[derive(Debug, PartialEq)]
 struct Manifest {
-    place: String,
+    location: String,
     object: Value,
 }
 
@@ -91,7 +81,7 @@ impl Manifest {
     }
 }
 
-/// What was done, line by line, and what the server warns of.
+/// The per-object results and the server's warnings.
 pub(crate) struct Report {
     /// For standard output.
     pub(crate) text: String,
@@ -99,7 +89,7 @@ pub(crate) struct Report {
     pub(crate) warnings: Vec<String>,
 }
 
-/// Applies what the files hold.
+/// Applies the manifests.
 pub(crate) async fn execute(access: Access, arguments: &ApplyArgs) -> Result<Report, ApplyError> {
     let mut manifests = Vec::new();
     for path in &arguments.filenames {
@@ -110,7 +100,7 @@ pub(crate) async fn execute(access: Access, arguments: &ApplyArgs) -> Result<Rep
     }
     let skipped = manifests.extract_if(.., |manifest| arguments.skip_unknown && manifest.is_of_unknown_kind());
     let skipped: String = skipped
-        .map(|manifest| format!("{} skipped (unknown kind)\n", manifest.place.escape_debug()))
+        .map(|manifest| format!("{} skipped (unknown kind)\n", manifest.location.escape_debug()))
         .collect();
     if manifests.is_empty() {
         return Ok(Report {
@@ -160,13 +150,13 @@ async fn send(
         "/apis/guideway.dev/v1alpha1/namespaces/{namespace}/changesets?fieldValidation=Strict&fieldManager={MANAGER}&force={force}{}",
         if dry_run { "&dryRun=All" } else { "" },
     );
-    let answer = client.post_warned(&path, &set).await;
-    let (answer, warnings) = answer.map_err(|error| refused(error, manifests))?;
+    let response = client.post_warned(&path, &set).await;
+    let (response, warnings) = response.map_err(|error| refused(error, manifests))?;
     let warnings = warnings.iter().map(|warning| located(warning, manifests)).collect();
-    Ok((answer["status"]["objects"].clone(), warnings))
+    Ok((response["status"]["objects"].clone(), warnings))
 }
 
-/// `gateway.gateway.networking.k8s.io/edge created`, as kubectl says it.
+/// Formats a result like kubectl: `gateway.gateway.networking.k8s.io/edge created`.
 fn line(done: &Value, dry_run: bool) -> String {
     let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
     let object = &done["object"];
@@ -184,10 +174,10 @@ fn line(done: &Value, dry_run: bool) -> String {
 pub(super) fn objects_of(filenames: &[PathBuf]) -> Result<Vec<(String, Value)>, ApplyError> {
     let mut found = Vec::new();
     filenames.iter().try_for_each(|file| read(file, &mut found))?;
-    Ok(found.into_iter().map(|one| (one.place, one.object)).collect())
+    Ok(found.into_iter().map(|one| (one.location, one.object)).collect())
 }
 
-/// Reads a file, the files of a folder in the order of their names, or standard input.
+/// Reads a file, the files of a directory in the order of their names, or standard input.
 fn read(path: &Path, manifests: &mut Vec<Manifest>) -> Result<(), ApplyError> {
     let failed = |source| ApplyError::Read {
         path: path.to_owned(),
@@ -216,7 +206,7 @@ fn read(path: &Path, manifests: &mut Vec<Manifest>) -> Result<(), ApplyError> {
         .try_for_each(|file| read(file, manifests))
 }
 
-/// Reads the documents of a text. A `List` stands for its items, and an empty document for nothing.
+/// Parses YAML documents. Expands a `List` and skips empty documents.
 fn parse(path: &Path, text: &str, manifests: &mut Vec<Manifest>) -> Result<(), ApplyError> {
     let wrong = |problem: String| ApplyError::Content {
         path: path.to_owned(),
@@ -242,14 +232,14 @@ fn parse(path: &Path, text: &str, manifests: &mut Vec<Manifest>) -> Result<(), A
         manifests.extend(objects.into_iter().map(|object| {
             let text = |value: &Value| value.as_str().unwrap_or("?").to_owned();
             let (kind, name) = (text(&object["kind"]), text(&object["metadata"]["name"]));
-            let place = format!("{}, {kind} {name}", path.display());
-            Manifest { place, object }
+            let location = format!("{}, {kind} {name}", path.display());
+            Manifest { location, object }
         }));
     }
     Ok(())
 }
 
-/// What the server refused, with files in place of the paths of what was sent to it.
+/// Converts a rejection, replacing ChangeSet paths with file names.
 fn refused(error: RequestError, manifests: &[Manifest]) -> ApplyError {
     match error {
         RequestError::Refused { message, status, .. } if status.is_client_error() => ApplyError::Refused {
@@ -259,17 +249,17 @@ fn refused(error: RequestError, manifests: &[Manifest]) -> ApplyError {
     }
 }
 
-/// A text in which each `spec.objects[2]` is replaced by the place of that manifest.
+/// Replaces each `spec.objects[N]` with that manifest's location.
 fn located(text: &str, manifests: &[Manifest]) -> String {
     let mut parts = text.split("spec.objects[");
     let mut located = parts.next().unwrap_or_default().to_owned();
     for part in parts {
         let found = part.split_once(']').and_then(|(number, rest)| {
             let manifest = manifests.get(number.parse::<usize>().ok()?)?;
-            Some((&manifest.place, rest))
+            Some((&manifest.location, rest))
         });
         match found {
-            Some((place, rest)) => located.extend([place.as_str(), rest]),
+            Some((location, rest)) => located.extend([location.as_str(), rest]),
             None => located.extend(["spec.objects[", part]),
         }
     }
@@ -286,17 +276,17 @@ mod tests {
                     - {kind: C, metadata: {name: c}}\n---\n{\"kind\": \"D\", \"metadata\": {\"name\": \"d\"}}\n";
         let mut manifests = Vec::new();
         parse(Path::new("f.yaml"), text, &mut manifests).expect("four objects");
-        let places: Vec<&str> = manifests.iter().map(|manifest| manifest.place.as_str()).collect();
-        assert_eq!(places, ["f.yaml, A a", "f.yaml, B b", "f.yaml, C c", "f.yaml, D d"]);
+        let locations: Vec<&str> = manifests.iter().map(|manifest| manifest.location.as_str()).collect();
+        assert_eq!(locations, ["f.yaml, A a", "f.yaml, B b", "f.yaml, C c", "f.yaml, D d"]);
         for wrong in ["- 1\n", "a: [\n", "--- 7\n"] {
             parse(Path::new("f.yaml"), wrong, &mut manifests).expect_err(wrong);
         }
     }
 
     #[test]
-    fn messages_name_the_file() {
-        let manifest = |place: &str| Manifest {
-            place: place.to_owned(),
+    fn messages_name_file() {
+        let manifest = |location: &str| Manifest {
+            location: location.to_owned(),
             object: Value::Null,
         };
         let manifests = [manifest("a.yaml, Gateway g"), manifest("b.yaml, Backend b")];
@@ -312,7 +302,7 @@ mod tests {
     }
 
     #[test]
-    fn lines_are_those_of_kubectl() {
+    fn result_lines_match_kubectl() {
         let done = |version: &str, kind: &str| json!({"result": "Created", "object": {"apiVersion": version, "kind": kind, "metadata": {"name": "db"}}});
         let line = |version, kind, dry_run| line(&done(version, kind), dry_run);
         assert_eq!(line("v1", "Service", false), "service/db created\n");

@@ -1,4 +1,4 @@
-//! `guideway backup` and `guideway restore`: the replicated state in a file, and a cluster made of one.
+//! `guideway backup` and `guideway restore`.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -16,13 +16,13 @@ use crate::client::{Access, Client, RequestError};
 use crate::config::Config;
 use crate::lifecycle::membership;
 
-/// How long the whole backup may take on its way.
+/// Timeout of the whole download.
 const BACKUP_TIMEOUT: Duration = Duration::from_secs(600);
 
-/// Path of the API that answers with a backup.
+/// API path of the backup download.
 const BACKUP: &str = "/backup";
 
-/// What a cluster is restored from.
+/// Inputs of `guideway restore`.
 #[derive(Debug, Args)]
 pub(crate) struct RestoreSource {
     /// Backup file written by `guideway backup`
@@ -34,38 +34,33 @@ pub(crate) struct RestoreSource {
     pub(crate) identity: Option<PathBuf>,
 }
 
-/// Why there is no backup, or no cluster of one.
+/// Why a backup or restore failed.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum BackupCommandError {
-    /// The API did not give it.
+    /// The API request failed.
     #[error(
         "{0}\n\
          Specify a running node with --server URL or --config FILE, or add --stopped to back up a stopped node."
     )]
     Request(#[from] RequestError),
-    /// The data folder of a node that does not run.
+    /// The stopped node's data directory cannot be opened.
     #[error("cannot read this node's data directory: {0}\nIf the node is running, omit --stopped.")]
-    Folder(#[from] StartError),
-    /// The file.
+    Directory(#[from] StartError),
+    /// The backup file cannot be written.
     #[error("cannot write {path:?}: {source}")]
-    Write {
-        /// Which.
-        path: PathBuf,
-        /// Why.
-        source: io::Error,
-    },
-    /// What was written or is to be restored is no whole backup.
+    Write { path: PathBuf, source: io::Error },
+    /// The backup file is invalid.
     #[error(transparent)]
     Backup(#[from] BackupError),
     /// The cluster cannot be made.
     #[error(transparent)]
     Restore(#[from] RestoreError),
-    /// The node has its place, and its administrator has no kubeconfig.
+    /// The cluster was restored, but the admin kubeconfig could not be written.
     #[error(transparent)]
     Admin(#[from] AdminError),
 }
 
-/// Writes a backup that a running node gives, and reads it back.
+/// Downloads a backup from a running node, and verifies it.
 pub(crate) async fn of_running(access: Access, to: &Path) -> Result<BackupHeader, BackupCommandError> {
     let bytes = Client::new(access, BACKUP_TIMEOUT).download(BACKUP).await?;
     put(to, &bytes)
@@ -79,7 +74,7 @@ pub(crate) async fn of_stopped(config: &Config, to: &Path) -> Result<BackupHeade
     put(to, &bytes)
 }
 
-/// As a whole or not at all: what cannot be read back does not get the name.
+/// Writes a temporary file, verifies it, and renames it into place.
 fn put(path: &Path, bytes: &[u8]) -> Result<BackupHeader, BackupCommandError> {
     let mut new = path.as_os_str().to_owned();
     new.push(".new");
@@ -97,7 +92,7 @@ fn put(path: &Path, bytes: &[u8]) -> Result<BackupHeader, BackupCommandError> {
     Ok(header)
 }
 
-/// Makes a cluster of a backup in the data folder, with this node as its first.
+/// Restores a cluster into the data directory, with this node as its first member.
 pub(crate) async fn restore(
     config: &Config,
     args: &RestoreSource,
@@ -114,7 +109,7 @@ pub(crate) async fn restore(
     Ok((node, header))
 }
 
-/// A backup in a few lines.
+/// A short summary of a backup.
 pub(crate) fn described(header: &BackupHeader) -> String {
     let names: Vec<&str> = header.nodes.iter().map(|(_, name)| name.as_str()).collect();
     let key = header.sealing_key.as_deref().unwrap_or("none");

@@ -1,4 +1,5 @@
-//! `guideway bgp-config`: a BIRD or FRR configuration that exports the BGP pools' addresses which this node has on loopback.
+//! `guideway bgp-config`: a BIRD or FRR configuration that exports the BGP pools' addresses which this node has on
+//! loopback.
 
 use std::net::{IpAddr, Ipv4Addr};
 
@@ -38,7 +39,7 @@ enum Format {
     Frr,
 }
 
-/// Why there is no configuration.
+/// Why the configuration could not be generated.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum BgpError {
     #[error(transparent)]
@@ -58,7 +59,7 @@ pub(crate) enum BgpError {
     NoRouterId,
 }
 
-/// What to export to whom, for one address family.
+/// The exported prefixes and the peers of one address family.
 struct Family {
     /// 4 or 6.
     version: u8,

@@ -58,7 +58,7 @@ async fn rotate_keys(args: RotateKeysArgs) -> Result<(), Failure> {
         (false, true) => Rotation::Finish,
         (false, false) => Rotation::Complete,
     };
-    let RotatedKeys { keys, down } = membership::beside(&config)?.rotate_keys(extent).await?;
+    let RotatedKeys { keys, down } = membership::local_client(&config)?.rotate_keys(extent).await?;
     let identity = config.data_dir.join("identity");
     let (identity, authority) = (identity.display(), guideway_identity::Digest(keys.authority.0));
     let mut text = format!("new CA {authority}\nnew encryption key {}\n", keys.sealing);
@@ -83,7 +83,7 @@ async fn rotate_keys(args: RotateKeysArgs) -> Result<(), Failure> {
 }
 
 async fn finalize(args: FinalizeArgs) -> Result<(), Failure> {
-    let node = membership::beside(&load(&args.config.config)?)?;
+    let node = membership::local_client(&load(&args.config.config)?)?;
     let Finalized { from, to } = node.finalize(args.dry_run).await?;
     let version = State::first_version_of(to).unwrap_or_default();
     print(&if from == to {

@@ -150,17 +150,17 @@ fn of_files<'a>(args: &DeleteArgs, resources: &'a [Resource]) -> Result<Vec<Targ
         })
     })?;
     let mut targets = Vec::new();
-    for (place, object) in objects.iter().rev() {
+    for (location, object) in objects.iter().rev() {
         let version = object["apiVersion"].as_str().unwrap_or_default();
         let group = version.split_once('/').map_or("", |(group, _)| group);
         let resource = resources
             .iter()
             .find(|resource| resource.group == group && object["kind"] == resource.kind.as_str());
         let resource =
-            resource.ok_or_else(|| invalid(format!("{place}: the server has no such kind in {version:?}")))?;
+            resource.ok_or_else(|| invalid(format!("{location}: the server has no such kind in {version:?}")))?;
         require(resource, "delete")?;
         let target = Target::of(resource, object, args);
-        targets.push(target.ok_or_else(|| invalid(format!("{place}: metadata.name is missing")))?);
+        targets.push(target.ok_or_else(|| invalid(format!("{location}: metadata.name is missing")))?);
     }
     Ok(targets)
 }

@@ -138,7 +138,8 @@ async fn create(client: &Client, args: &DrainArgs) -> Result<(Value, Vec<String>
         .replace(|c: char| !c.is_ascii_alphanumeric(), "-");
     let metadata = json!({ "name": name.trim_end_matches('-') });
     let drain = manifest::object("guideway.dev/v1alpha1", "Drain", &metadata, &spec);
-    // The API stores a Drain of an unknown target. Here that is a typing error, and the real target would keep its sessions.
+    // The API stores a Drain of an unknown target. Here that is a typing error, and the real target would keep its
+    // sessions.
     let tried = client.post(&format!("{DRAINS}?dryRun=All"), &drain).await?;
     let accepted = condition(&tried["status"], "Accepted");
     if accepted["status"] == "False" {
@@ -174,7 +175,7 @@ async fn poll_drain(client: &Client, path: &str) -> Result<Progress<()>, Request
     }))
 }
 
-/// Ends with the state of the target.
+/// Polls once. When done, returns the target's state.
 async fn poll_service(client: &Client, target: &Target) -> Result<Progress<&'static str>, RequestError> {
     const IN_SERVICE: &str = "is in service";
     let address = match target {
@@ -287,7 +288,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_target_is_found_again_in_its_drain() {
+    fn target_round_trips_through_drain_spec() {
         for (text, shown) in [
             ("10.0.0.1:80", "endpoint 10.0.0.1:80"),
             ("[::ffff:10.0.0.1]:80", "endpoint 10.0.0.1:80"),

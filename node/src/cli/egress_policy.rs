@@ -1,4 +1,4 @@
-//! `guideway egress-policy`: the rule that lets the nodes of the cluster in where endpoints are behind a firewall.
+//! `guideway egress-policy`: firewall rules that allow traffic from the nodes to the endpoints.
 
 mod network_policy;
 mod nftables;
@@ -20,10 +20,10 @@ pub(crate) use self::port::Port;
 
 const NODES: &str = "/apis/guideway.dev/v1alpha1/nodes?resourceVersion=0";
 
-/// Longer than the API waits for the figures of a node.
+/// Longer than the API waits for the stats of a node.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// What the rule is for.
+/// Arguments of `guideway egress-policy`.
 #[derive(Debug, Args)]
 pub(crate) struct PolicyArgs {
     /// Output format
@@ -46,7 +46,7 @@ pub(crate) struct PolicyArgs {
     chain: Chain,
 }
 
-/// For what a rule is written.
+/// The target firewall.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 enum Format {
     /// Kubernetes NetworkPolicy, for kubectl apply
@@ -55,22 +55,19 @@ enum Format {
     Nftables,
 }
 
-/// Why there is no rule.
+/// Why the rules could not be generated.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum PolicyError {
-    /// The API.
+    /// The API request failed.
     #[error("{0}")]
     Request(#[from] RequestError),
-    /// Some members do not say from where they come.
+    /// Some members did not report their source addresses.
     #[error(
         "no response from {}: a rule without their addresses would block them; start these nodes, remove them from \
          the cluster if they are permanently lost, or use --partial to omit them", names.join(", ")
     )]
-    Unknown {
-        /// Their names.
-        names: Vec<String>,
-    },
-    /// No member connects to anything.
+    Unknown { names: Vec<String> },
+    /// No member has a source address.
     #[error(
         "no node has a source address yet: create a Gateway with a route that has endpoints, or set \
          data.source_addresses"
@@ -87,7 +84,7 @@ struct Sources {
     unknown: Vec<String>,
 }
 
-/// The rule, as text.
+/// Renders the rules.
 pub(crate) async fn print(access: Access, arguments: &PolicyArgs) -> Result<String, PolicyError> {
     let client = Client::new(access, REQUEST_TIMEOUT);
     let sources = Sources::of(&client.get(NODES).await?, &floating_addresses(&client).await?);
@@ -103,7 +100,7 @@ pub(crate) async fn print(access: Access, arguments: &PolicyArgs) -> Result<Stri
     })
 }
 
-/// An older node does not serve them, and a role that predates them still gets its rule.
+/// Empty if an older node does not serve floating addresses, or an older role may not list them.
 async fn floating_addresses(api: &Client) -> Result<Vec<FloatingAddress>, RequestError> {
     match client::addresses::list(api).await {
         Err(error) if error.has_status(StatusCode::NOT_FOUND) => Ok(Vec::new()),
@@ -137,7 +134,7 @@ impl Sources {
         sources
     }
 
-    /// A comment that names what is missing.
+    /// A comment that lists the unresponsive members.
     fn remark(&self) -> String {
         match self.unknown.as_slice() {
             [] => String::new(),
@@ -179,7 +176,7 @@ mod tests {
     }
 
     #[test]
-    fn addresses_are_in_order_and_each_once_and_who_is_silent_is_named() {
+    fn sources_are_deduplicated_and_missing_nodes_listed() {
         let sources = nodes();
         let text = |all: &[IpAddr]| all.iter().map(IpAddr::to_string).collect::<Vec<_>>();
         assert_eq!(text(&sources.v4), ["10.0.0.1", "10.0.0.2"]);
@@ -189,7 +186,7 @@ mod tests {
     }
 
     #[test]
-    fn nat_source_addresses_are_allowed_and_listener_addresses_are_not() {
+    fn only_nat_floating_addresses_are_allowed() {
         let floating = [("10.0.0.100", None), ("10.0.0.111", Some("a"))].map(|(name, home)| {
             let mut address = FloatingAddress::default();
             address.metadata.name = name.to_owned();
@@ -202,7 +199,7 @@ mod tests {
     }
 
     #[test]
-    fn what_would_become_another_rule_is_refused() {
+    fn invalid_or_injected_arguments_are_rejected() {
         for words in [
             ["--port", "0"],
             ["--port", "53/sctp"],

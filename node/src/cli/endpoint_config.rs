@@ -1,7 +1,7 @@
 //! `guideway endpoint-config`: a shell script that prepares a Linux host to be a DirectReturn endpoint.
 //!
-//! The host must accept packets for the listeners' addresses, and must never answer or send ARP with them. NDP needs no setting: Linux
-//! answers only for addresses of the receiving interface.
+//! The host must accept packets for the listeners' addresses, and must never answer or send ARP with them. NDP needs no
+//! setting: Linux answers only for addresses of the receiving interface.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -29,7 +29,8 @@ const NETWORK_FILE: &str = "/etc/systemd/network/70-guideway-lo.network";
 pub(super) struct EndpointConfigArgs {
     #[command(flatten)]
     server: ServerArgs,
-    /// Listener address that the endpoint serves; repeatable, and needs no cluster. Default: those of all DirectReturn routes
+    /// Listener address that the endpoint serves; repeatable, and needs no cluster. Default: those of all DirectReturn
+    /// routes
     #[arg(long = "address", value_name = "IP", value_parser = listener_address)]
     addresses: Vec<IpAddr>,
     /// How the script configures the host
@@ -45,7 +46,7 @@ enum Format {
     Networkd,
 }
 
-/// Why there is no script.
+/// Why the script could not be generated.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum EndpointConfigError {
     #[error(transparent)]
@@ -107,7 +108,8 @@ fn has_ipv4(addresses: &BTreeSet<IpAddr>) -> bool {
     addresses.iter().any(IpAddr::is_ipv4)
 }
 
-/// Host scope and a preferred lifetime of zero keep the addresses from becoming the source of the host's own connections.
+/// Host scope and a preferred lifetime of zero keep the addresses from becoming the source of the host's own
+/// connections.
 fn sh(addresses: &BTreeSet<IpAddr>) -> String {
     let mut text = format!("{HEADER}# The settings last until the next boot.\nset -eu\n");
     if has_ipv4(addresses) {
@@ -155,7 +157,7 @@ mod tests {
     }
 
     #[test]
-    fn the_script_silences_arp_before_it_adds_each_address_once() {
+    fn script_suppresses_arp_before_adding_addresses() {
         let script = sh(&addresses(&["2001:db8::100", "192.0.2.100", "::ffff:192.0.2.100"]));
         let commands: Vec<&str> = script.lines().filter(|line| !line.starts_with('#')).collect();
         assert_eq!(
@@ -171,7 +173,7 @@ mod tests {
     }
 
     #[test]
-    fn the_permanent_form_applies_the_arp_settings_before_the_addresses() {
+    fn networkd_script_applies_arp_settings_first() {
         let script = networkd(&addresses(&["192.0.2.100", "2001:db8::100"]));
         let places = [
             "net.ipv4.conf.all.arp_ignore = 1\nnet.ipv4.conf.all.arp_announce = 2\nEND\nsysctl -p ",
@@ -185,7 +187,7 @@ mod tests {
     }
 
     #[test]
-    fn ipv6_alone_leaves_arp_as_it_is() {
+    fn ipv6_only_skips_arp_settings() {
         let only = addresses(&["2001:db8::100"]);
         for script in [sh(&only), networkd(&only)] {
             assert!(
@@ -196,7 +198,7 @@ mod tests {
     }
 
     #[test]
-    fn an_address_that_no_listener_can_have_is_refused() {
+    fn invalid_listener_addresses_are_rejected() {
         for text in [
             "",
             "0.0.0.0",

@@ -41,7 +41,7 @@ use crate::telemetry::exporter::ExporterError;
 const FAILED: u8 = 1;
 const USAGE: u8 = 2;
 const CONFIGURATION: u8 = 3;
-const DATA_FOLDER: u8 = 4;
+const DATA_DIRECTORY: u8 = 4;
 const ADDRESS: u8 = 5;
 const CLUSTER: u8 = 6;
 const INCOMPLETE: u8 = 7;
@@ -52,7 +52,7 @@ pub(super) const CODES: [(u8, &str); 7] = [
     (USAGE, "invalid command line"),
     (CONFIGURATION, "invalid configuration or kubeconfig"),
     (
-        DATA_FOLDER,
+        DATA_DIRECTORY,
         "data directory is uninitialized, already in use, or corrupt",
     ),
     (ADDRESS, "cannot bind an address or port"),
@@ -151,8 +151,8 @@ impl Failure {
             Failure::Run(RunError::Config(_)) | Failure::Upgrade(UpgradeError::Config(_)) => CONFIGURATION,
             Failure::Upgrade(_) => FAILED,
             Failure::Run(_) => FAILED,
-            Failure::Init(_) => DATA_FOLDER,
-            Failure::Join(JoinError::Folder { .. }) => DATA_FOLDER,
+            Failure::Init(_) => DATA_DIRECTORY,
+            Failure::Join(JoinError::Directory { .. }) => DATA_DIRECTORY,
             Failure::Tokens(TokensError::Request(_) | TokensError::NotFound { .. } | TokensError::NoRole(_)) => CLUSTER,
             Failure::Tokens(TokensError::Token(_) | TokensError::Output(_)) => FAILED,
             Failure::EgressPolicy(_) | Failure::Address(_) | Failure::Bgp(BgpError::Request(_)) => CLUSTER,
@@ -162,19 +162,19 @@ impl Failure {
             Failure::Bgp(_) => USAGE,
             Failure::Access(_) => CONFIGURATION,
             Failure::Backup(BackupCommandError::Request(_)) => CLUSTER,
-            Failure::Backup(BackupCommandError::Folder(_) | BackupCommandError::Restore(_)) => DATA_FOLDER,
+            Failure::Backup(BackupCommandError::Directory(_) | BackupCommandError::Restore(_)) => DATA_DIRECTORY,
             Failure::Backup(_) => FAILED,
-            Failure::Recover(RecoverCommandError::NotSure) => FAILED,
-            Failure::Recover(RecoverCommandError::Folder(_) | RecoverCommandError::Stopped(_)) => DATA_FOLDER,
+            Failure::Recover(RecoverCommandError::NotConfirmed) => FAILED,
+            Failure::Recover(RecoverCommandError::Directory(_) | RecoverCommandError::Stopped(_)) => DATA_DIRECTORY,
             Failure::Recover(RecoverCommandError::Beside(BesideError::NoNode(_) | BesideError::Credentials(_))) => {
-                DATA_FOLDER
+                DATA_DIRECTORY
             }
             Failure::Recover(RecoverCommandError::Beside(_)) => CLUSTER,
             Failure::Kubeconfig(KubeconfigError::Access(_)) => CONFIGURATION,
             Failure::Kubeconfig(KubeconfigError::Request(_)) => CLUSTER,
-            Failure::Kubeconfig(KubeconfigError::Admin(AdminError::Credentials(_))) => DATA_FOLDER,
+            Failure::Kubeconfig(KubeconfigError::Admin(AdminError::Credentials(_))) => DATA_DIRECTORY,
             Failure::Kubeconfig(KubeconfigError::Admin(_)) => FAILED,
-            Failure::Owner(_) => DATA_FOLDER,
+            Failure::Owner(_) => DATA_DIRECTORY,
             Failure::UnknownNode(_) => CLUSTER,
             Failure::Stats(_) | Failure::EndpointConfig(EndpointConfigError::Request(_)) => CLUSTER,
             Failure::Setup(SetupError::Invalid { .. }) => USAGE,
@@ -183,7 +183,9 @@ impl Failure {
             Failure::ManPages { .. } => FAILED,
             Failure::Token(_) => USAGE,
             Failure::Beside(BesideError::NoNode(_) | BesideError::Credentials(_))
-            | Failure::Invite(InviteError::Beside(BesideError::NoNode(_) | BesideError::Credentials(_))) => DATA_FOLDER,
+            | Failure::Invite(InviteError::Beside(BesideError::NoNode(_) | BesideError::Credentials(_))) => {
+                DATA_DIRECTORY
+            }
             Failure::Join(_) | Failure::Invite(_) | Failure::Beside(_) | Failure::Status(_) => CLUSTER,
             Failure::Apply(ApplyError::Refused { .. } | ApplyError::Request(_)) => CLUSTER,
             Failure::Apply(_) => FAILED,
@@ -196,7 +198,7 @@ impl Failure {
             Failure::Selection(_) | Failure::Delete(DeleteError::NothingSelected) => USAGE,
             Failure::Expose(_) | Failure::Drain(_) | Failure::Get(_) | Failure::Delete(_) => CLUSTER,
             Failure::Sessions(SessionsError::Request { .. } | SessionsError::NotFound { .. }) => CLUSTER,
-            Failure::Sessions(SessionsError::Unclear) => USAGE,
+            Failure::Sessions(SessionsError::AmbiguousSelection) => USAGE,
             Failure::Sessions(SessionsError::Output(_)) => FAILED,
             Failure::Demo(DemoError::Busy(_)) => ADDRESS,
             Failure::Demo(_) => FAILED,
@@ -213,7 +215,7 @@ fn start_code(error: &StartError) -> u8 {
             | ConsensusStartError::Corrupted { .. }
             | ConsensusStartError::Credentials(_)
             | ConsensusStartError::SealingKey { .. }
-            | ConsensusStartError::Io { .. } => DATA_FOLDER,
+            | ConsensusStartError::Io { .. } => DATA_DIRECTORY,
             _ => FAILED,
         },
         _ => FAILED,
@@ -225,7 +227,7 @@ pub(super) fn report(failure: &Failure) -> ExitCode {
     let line = format!("guideway: {}\n", crate::text::terminal::lines(&failure.to_string()));
     let code = ExitCode::from(failure.code());
     match io::stderr().lock().write_all(line.as_bytes()) {
-        // Without a standard error the code alone says what it can.
+        // If standard error is closed, the exit code still reports the failure.
         Ok(()) | Err(_) => code,
     }
 }

@@ -38,8 +38,8 @@ pub(super) struct ExposeArgs {
     /// Pass through TLS connections with this server name, which lets services share a port; repeatable
     #[arg(long, value_name = "HOSTNAME", conflicts_with = "udp", value_parser = NonEmptyStringValueParser::new())]
     sni: Vec<String>,
-    /// IP address to listen on, or the name of an IPAddressPool; repeatable. Default: an address from a pool with autoAssign,
-    /// or else the nodes' own
+    /// IP address to listen on, or the name of an IPAddressPool; repeatable. Default: an address from a pool with
+    /// autoAssign, or else the nodes' own
     #[arg(long = "address", value_name = "ADDRESS", value_parser = NonEmptyStringValueParser::new())]
     addresses: Vec<String>,
     /// Health check: tcp, tls, http, http:PATH, dns, dns:ZONE, postgresql, mysql, redis, mqtt, smtp, passive or none.

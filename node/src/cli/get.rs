@@ -54,7 +54,7 @@ pub(super) enum GetError {
     Yaml(#[from] YamlError),
 }
 
-/// What was read of one type.
+/// The listing of one resource type.
 type Found<'a> = (&'a Resource, Listing);
 
 pub(super) async fn execute(client: &Client, args: &GetArgs) -> Result<(), Failure> {

@@ -15,7 +15,7 @@ use super::{Output, ServerArgs, access};
 use crate::client::{self, Client, RequestError};
 use crate::text::columns;
 
-/// As long as the API works on a request.
+/// Matches the API's request timeout.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
 
 const REVISIONS: &str = "/apis/guideway.dev/v1alpha1/revisions";

@@ -89,7 +89,7 @@ fn read(input: impl Read) -> io::Result<Vec<u8>> {
 
 /// This machine's files and environment.
 struct Machine<'a> {
-    /// That of the configuration file.
+    /// The configuration file's directory.
     directory: &'a Path,
 }
 

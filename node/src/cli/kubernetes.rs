@@ -51,8 +51,8 @@ pub(super) struct ConnectArgs {
     /// Configuration file of a local node; connects to that node's API
     #[arg(long, value_name = "FILE")]
     config: Option<PathBuf>,
-    /// Kubeconfig with the credentials for Guideway. Default: KUBECONFIG (ignored with --config), then admin.kubeconfig in the data
-    /// directory
+    /// Kubeconfig with the credentials for Guideway. Default: KUBECONFIG (ignored with --config), then admin.kubeconfig
+    /// in the data directory
     #[arg(long, value_name = "FILE")]
     guideway_kubeconfig: Option<PathBuf>,
 }

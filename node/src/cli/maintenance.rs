@@ -7,9 +7,9 @@ use guideway_consensus::{BesideError, Loss, shown_identity};
 
 use super::exit::Failure;
 use super::output::{self, print};
-use super::{ConfigArg, DEFAULT_CONFIG, ServerArgs, access, handed_over, load};
+use super::{ConfigArg, DEFAULT_CONFIG, ServerArgs, access, load, with_owner_restored};
 use crate::admin_kubeconfig::ADMIN_KUBECONFIG;
-use crate::cli::recover::{Left, RecoverCommandError};
+use crate::cli::recover::{RecoverCommandError, Survivor};
 use crate::cli::{backup, recover};
 use crate::config::Config;
 use crate::lifecycle::membership;
@@ -79,13 +79,12 @@ pub(super) enum CertsTask {
     Show(ConfigArg),
 }
 
-/// Does what was asked.
 pub(super) async fn execute(task: Task) -> Result<(), Failure> {
     match task {
         Task::Backup(args) => {
             let header = if args.stopped {
                 let config = load(args.server.config.as_deref().unwrap_or(Path::new(DEFAULT_CONFIG)))?;
-                handed_over(&config, backup::of_stopped(&config, &args.to).await)?
+                with_owner_restored(&config, backup::of_stopped(&config, &args.to).await)?
             } else {
                 backup::of_running(access(&args.server)?, &args.to).await?
             };
@@ -93,19 +92,19 @@ pub(super) async fn execute(task: Task) -> Result<(), Failure> {
         }
         Task::Restore(args) => {
             let config = load(&args.config.config)?;
-            let (node, header) = handed_over(&config, backup::restore(&config, &args.restore).await)?;
+            let (node, header) = with_owner_restored(&config, backup::restore(&config, &args.restore).await)?;
             print(&output::restored(&config, &args.config.config, node, &header))
         }
         Task::Recover(args) => {
             let config = load(&args.config.config)?;
-            let loss = handed_over(&config, recover_if_sure(&config, args.yes).await)?;
+            let loss = with_owner_restored(&config, recover_if_confirmed(&config, args.yes).await)?;
             print(&recover::recovered(&config.name, &loss, &args.config.config))
         }
         Task::Certs {
             task: CertsTask::Rotate(args),
         } => {
             let config = load(&args.config)?;
-            let key = membership::beside(&config)?.rotate().await?;
+            let key = membership::local_client(&config)?.rotate().await?;
             print(&output::rotated(&config.name, key))
         }
         Task::Certs {
@@ -126,19 +125,19 @@ pub(super) async fn execute(task: Task) -> Result<(), Failure> {
             }
             let path = config.data_dir.join(ADMIN_KUBECONFIG);
             let written = crate::admin_kubeconfig::write_private(&path, &text).map_err(KubeconfigError::from);
-            handed_over(&config, written)?;
+            with_owner_restored(&config, written)?;
             print(&format!("wrote {} with a context for each node\n", path.display()))
         }
     }
 }
 
-/// Says what is lost, and makes a cluster of this node alone if that is wanted.
-async fn recover_if_sure(config: &Config, sure: bool) -> Result<Loss, Failure> {
-    let (left, loss) = Left::find(config).await?;
-    print(&recover::stated(&config.name, &loss))?;
-    if !sure {
-        left.close().await;
-        return Err(RecoverCommandError::NotSure.into());
+/// Prints the recovery preview, and recovers if `--yes` was given.
+async fn recover_if_confirmed(config: &Config, confirmed: bool) -> Result<Loss, Failure> {
+    let (survivor, loss) = Survivor::find(config).await?;
+    print(&recover::preview(&config.name, &loss))?;
+    if !confirmed {
+        survivor.close().await;
+        return Err(RecoverCommandError::NotConfirmed.into());
     }
-    Ok(left.recover(config).await?)
+    Ok(survivor.recover(config).await?)
 }

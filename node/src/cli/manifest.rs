@@ -127,7 +127,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_endpoint_is_an_address_or_a_hostname_with_a_port() {
+    fn endpoint_needs_host_and_port() {
         assert_eq!(endpoint("10.0.0.1:80"), Some(json!({"ip": "10.0.0.1", "port": 80})));
         assert_eq!(endpoint("[::1]:80"), Some(json!({"ip": "::1", "port": 80})));
         assert_eq!(endpoint("db.lan:80"), Some(json!({"hostname": "db.lan", "port": 80})));
@@ -147,7 +147,7 @@ mod tests {
     }
 
     #[test]
-    fn yaml_reads_back_as_the_same_objects() {
+    fn yaml_round_trips() {
         let strings = [
             "no",
             "123",

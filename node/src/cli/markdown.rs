@@ -93,7 +93,7 @@ mod tests {
     use crate::cli::CommandLine;
 
     #[test]
-    fn the_page_lists_visible_commands_flags_and_exit_codes() {
+    fn page_lists_only_visible_commands() {
         let text = page(CommandLine::command());
         for expected in [
             "\n## guideway sessions list\n",

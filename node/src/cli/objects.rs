@@ -9,7 +9,7 @@ use super::output::print;
 use super::{ServerArgs, access, delete, drain, expose, get};
 use crate::client::Client;
 
-/// As long as the API works on a request.
+/// Matches the API's request timeout.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
 
 #[derive(Debug, Subcommand)]

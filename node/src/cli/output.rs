@@ -13,7 +13,7 @@ use crate::cli::backup;
 use crate::config::Config;
 use crate::text::{shell, stdout};
 
-/// Writes to standard output. A reader that went away wants no more; that is no failure.
+/// Writes to standard output. A broken pipe is not an error.
 pub(super) fn print(text: &str) -> Result<(), Failure> {
     stdout::write(text).map(drop).map_err(Failure::Output)
 }
@@ -73,7 +73,7 @@ pub(super) fn restored(config: &Config, file: &Path, node: NodeId, header: &Back
     )
 }
 
-/// What a machine keeps that was a member's is worth more than its membership.
+/// Warns that the removed node's data directory still grants API access.
 pub(super) fn removed(node: &str) -> String {
     format!(
         "Removed node {node} from the cluster; members now reject its peer connections.\n\
@@ -142,7 +142,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn whoever_removes_a_node_is_told_what_it_still_has() {
+    fn removal_warns_about_remaining_credentials() {
         let text = removed("node-3");
         assert!(text.starts_with("Removed node node-3 from the cluster"), "{text}");
         assert!(

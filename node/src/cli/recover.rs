@@ -1,4 +1,4 @@
-//! `guideway recover`: what one node has becomes the cluster, after the loss was stated.
+//! `guideway recover`: previews and performs a forced recovery from one node.
 
 use std::path::Path;
 
@@ -11,66 +11,64 @@ use crate::text::shell;
 /// Why nothing was recovered.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum RecoverCommandError {
-    /// The node runs and could not.
+    /// The request to the running node failed.
     #[error(transparent)]
     Beside(#[from] BesideError),
-    /// The node does not run and its folder cannot be used.
+    /// Offline recovery failed.
     #[error(transparent)]
     Stopped(#[from] RecoverError),
-    /// The same.
+    /// The stopped node's data directory cannot be opened.
     #[error(transparent)]
-    Folder(#[from] StartError),
-    /// It was not asked for.
+    Directory(#[from] StartError),
+    /// `--yes` was not given.
     #[error(
         "nothing was changed. If you are sure that none of these members will ever start again, repeat the \
         command with --yes"
     )]
-    NotSure,
+    NotConfirmed,
 }
 
-/// The node whose quorum is lost.
-pub(crate) enum Left {
-    /// It runs.
+/// The surviving node.
+pub(crate) enum Survivor {
     Running(Box<Beside>),
-    /// It does not.
     Stopped(Box<Stopped>),
 }
 
-impl Left {
-    /// Finds out which, and what is lost.
-    pub(crate) async fn find(config: &Config) -> Result<(Left, Loss), RecoverCommandError> {
-        let beside = membership::beside(config)?;
-        match beside.loss().await {
-            Ok(loss) => Ok((Left::Running(Box::new(beside)), loss)),
-            // Whether it runs after all is known by the lock on its folder.
+impl Survivor {
+    /// Contacts the node, or opens its store if it is stopped, and previews the recovery.
+    pub(crate) async fn find(config: &Config) -> Result<(Survivor, Loss), RecoverCommandError> {
+        let local_client = membership::local_client(config)?;
+        match local_client.loss().await {
+            Ok(loss) => Ok((Survivor::Running(Box::new(local_client)), loss)),
+            // If the node is running after all, the store's lock makes this fail.
             Err(BesideError::Silent { .. }) => {
                 let stopped = Stopped::open(&config.data_dir).await?;
                 let loss = stopped.loss()?;
-                Ok((Left::Stopped(Box::new(stopped)), loss))
+                Ok((Survivor::Stopped(Box::new(stopped)), loss))
             }
             Err(error) => Err(error.into()),
         }
     }
 
-    /// Lets go of it, with nothing done.
+    /// Releases the store without changes.
     pub(crate) async fn close(self) {
         match self {
-            Left::Running(_) => {}
-            Left::Stopped(stopped) => stopped.close().await,
+            Survivor::Running(_) => {}
+            Survivor::Stopped(stopped) => stopped.close().await,
         }
     }
 
     /// Makes the node the only member.
     pub(crate) async fn recover(self, config: &Config) -> Result<Loss, RecoverCommandError> {
         Ok(match self {
-            Left::Running(beside) => beside.recover().await?,
-            Left::Stopped(stopped) => stopped.recover(&config.peer_listen.to_string()).await?,
+            Survivor::Running(local_client) => local_client.recover().await?,
+            Survivor::Stopped(stopped) => stopped.recover(&config.peer_listen.to_string()).await?,
         })
     }
 }
 
-/// What is lost, for a person who has to decide.
-pub(crate) fn stated(node: &str, loss: &Loss) -> String {
+/// Formats the preview for the operator.
+pub(crate) fn preview(node: &str, loss: &Loss) -> String {
     let mut text = format!(
         "Node {node} would become the only member, with {objects} objects: everything up to log index \
          {applied}{tail}.\n\
@@ -98,7 +96,7 @@ pub(crate) fn stated(node: &str, loss: &Loss) -> String {
     text
 }
 
-/// What to do next.
+/// Formats the result and the next steps.
 pub(crate) fn recovered(node: &str, loss: &Loss, file: &Path) -> String {
     let file = shell::word(&file.display().to_string());
     let next = if loss.running {

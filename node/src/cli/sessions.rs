@@ -18,7 +18,7 @@ use crate::text::stdout::write;
 /// Longer than the API waits for the slowest node.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// What is done with sessions.
+/// Subcommands of `guideway sessions`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Task {
     /// List sessions
@@ -32,28 +32,23 @@ pub(crate) enum Task {
 /// Why nothing was listed or closed.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum SessionsError {
-    /// The API.
+    /// The API request failed.
     #[error("{source}\nSpecify a running node with --server URL or --config FILE.")]
     Request {
-        /// What happened.
         #[from]
         source: RequestError,
     },
-    /// Sessions that were to be closed are not there.
+    /// The named sessions do not exist.
     #[error("no such session: {}; `guideway sessions list` shows the active ones", names.join(", "))]
-    NotFound {
-        /// Their names.
-        names: Vec<String>,
-    },
-    /// A mistake here closes what nobody meant.
+    NotFound { names: Vec<String> },
+    /// The selection is missing or ambiguous, and guessing could close the wrong sessions.
     #[error("specify which sessions to close: either by name, or with filters or --all")]
-    Unclear,
-    /// Standard output.
+    AmbiguousSelection,
     #[error("cannot write to standard output: {0}")]
     Output(#[from] io::Error),
 }
 
-/// Does what was asked, with the API that `access` leads to.
+/// Runs the subcommand.
 pub(crate) async fn execute(access: Access, task: Task) -> Result<(), SessionsError> {
     let client = Client::new(access, REQUEST_TIMEOUT);
     match task {

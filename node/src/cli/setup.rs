@@ -1,7 +1,7 @@
 //! The flags with which `guideway init` and `guideway join` write the configuration file.
 //!
-//! The file gets its name only after the command has succeeded, so a failed command can be repeated with other flags. An existing
-//! file is never changed.
+//! The file gets its name only after the command has succeeded, so a failed command can be repeated with other flags.
+//! An existing file is never changed.
 
 use std::fs::{DirBuilder, Permissions};
 use std::io::{self, Write};
@@ -143,7 +143,8 @@ fn difference(existing: &Config, wanted: &Config, has_data_dir: bool) -> Option<
     }
 }
 
-/// Writes a temporary file beside `path`. It holds no secret, and the service's user must be able to read it whatever the umask.
+/// Writes a temporary file beside `path`. It holds no secret, and the service's user must be able to read it whatever
+/// the umask.
 fn stage(path: &Path, text: &str) -> io::Result<NamedTempFile> {
     let directory = path.parent().filter(|parent| !parent.as_os_str().is_empty());
     let directory = directory.unwrap_or(Path::new("."));

@@ -40,7 +40,7 @@ const HEADER: [&str; 17] = [
     "ERROR-TREND",
 ];
 
-/// What to show, and how.
+/// Arguments of `guideway stats`.
 #[derive(Debug, Args)]
 pub(crate) struct Arguments {
     /// Only this namespace. Default: all, which needs a cluster-wide role
@@ -226,14 +226,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_trend_shows_a_single_error_beside_a_peak() {
+    fn trend_shows_small_values_beside_peaks() {
         assert_eq!(trend(&json!([0, 1, 500, 1000])), "▁▂▅█");
         assert_eq!(trend(&json!([0, 0])), "-");
         assert_eq!(trend(&Value::from(vec![1; 30])), "█".repeat(10));
     }
 
     #[test]
-    fn problems_come_first_and_endpoints_stay_with_their_route() {
+    fn failing_routes_sort_first_with_endpoints() {
         let items = [
             ("Route", "Up"),
             ("Endpoint", "Up"),

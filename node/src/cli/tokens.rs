@@ -1,4 +1,4 @@
-//! `guideway token`: bearer tokens of the API. The secret is drawn here and shown once; the cluster gets its hash.
+//! `guideway token`: API bearer tokens. The secret is generated locally and shown once; the cluster stores its hash.
 
 mod binding;
 
@@ -13,7 +13,7 @@ use hyper::StatusCode;
 use serde_json::Value;
 
 use crate::client::change_set::ChangeSet;
-use crate::client::tokens::{PATH, draw, now};
+use crate::client::tokens::{PATH, generate, now};
 use crate::client::{self, Access, Client, RequestError};
 use crate::text::percent::encoded;
 use crate::text::{columns, stdout};
@@ -21,7 +21,7 @@ use crate::text::{columns, stdout};
 /// How long one request may take.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// What is to be done with tokens.
+/// Subcommands of `guideway token`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Task {
     /// Create a token and print it; it cannot be shown again
@@ -58,27 +58,23 @@ pub(crate) struct CreateArgs {
 /// Why a command about tokens failed.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum TokensError {
-    /// The API.
+    /// The API request failed.
     #[error("{0}")]
     Request(#[from] RequestError),
-    /// A token could not be drawn.
+    /// Token generation failed.
     #[error(transparent)]
     Token(#[from] TokenError),
-    /// Tokens that were to be revoked are not there.
+    /// The tokens to revoke do not exist.
     #[error("no such token: {}; `guideway token list` shows the existing ones", ids.join(", "))]
-    NotFound {
-        /// Their ids.
-        ids: Vec<String>,
-    },
+    NotFound { ids: Vec<String> },
     /// `--role` names no role.
     #[error("--role: no role named {0:?}; `guideway get clusterroles` lists them. No token was created")]
     NoRole(String),
-    /// Standard output.
     #[error("cannot write to standard output: {0}")]
     Output(#[from] io::Error),
 }
 
-/// Does what was asked, with the API that `access` leads to.
+/// Runs the subcommand.
 pub(crate) async fn execute(access: Access, task: Task) -> Result<(), TokensError> {
     let client = Client::new(access, REQUEST_TIMEOUT);
     match task {
@@ -90,7 +86,7 @@ pub(crate) async fn execute(access: Access, task: Task) -> Result<(), TokensErro
 }
 
 async fn create(client: &Client, arguments: &CreateArgs) -> Result<String, TokensError> {
-    let token = draw(&arguments.user, &arguments.groups, arguments.lifetime)?;
+    let token = generate(&arguments.user, &arguments.groups, arguments.lifetime)?;
     if let Some(role) = &arguments.role {
         let namespace = arguments.namespace.as_deref();
         let kind = binding::role_kind(client, role, namespace).await?;
@@ -118,7 +114,7 @@ async fn list(client: &Client) -> Result<String, TokensError> {
         let groups = spec["groups"].as_array().map(Vec::as_slice).unwrap_or_default();
         let groups: Vec<String> = groups.iter().map(text).collect();
         let mut expires = text(&spec["expirationTimestamp"]);
-        // Both are written alike, so the order of the texts is that of the times.
+        // Both timestamps have the same format, so they compare as strings.
         if expires <= now.to_string() {
             expires += " (expired)";
         }
@@ -167,7 +163,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_lifetime_is_a_number_and_a_unit() {
+    fn lifetime_parses_within_bounds() {
         for (text, minutes) in [
             ("5m", Some(5)),
             ("12h", Some(720)),

@@ -47,7 +47,7 @@ pub(super) enum UpgradeError {
     Failed(String),
 }
 
-/// Returns what to print.
+/// Runs the upgrade and returns its summary.
 pub(super) async fn execute(args: UpgradeArgs) -> Result<String, UpgradeError> {
     let data_dir = data_dir(&args.config.config)?;
     let request = Request {
@@ -67,7 +67,7 @@ pub(super) async fn execute(args: UpgradeArgs) -> Result<String, UpgradeError> {
     Ok(summary(&upgraded.map_err(UpgradeError::Failed)?))
 }
 
-/// Only the new binary judges the file, which may have keys that this one does not know.
+/// Reads only `data_dir`. The new binary validates the file, which may have keys that this one does not know.
 fn data_dir(path: &Path) -> Result<PathBuf, LoadError> {
     let table = std::fs::read_to_string(path).ok();
     let Some(table) = table.and_then(|text| text.parse::<toml::Table>().ok()) else {

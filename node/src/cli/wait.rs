@@ -13,7 +13,7 @@ const INTERVAL: Duration = Duration::from_millis(200);
 /// The result of one poll.
 pub(super) enum Progress<T> {
     Done(T),
-    /// What is still missing.
+    /// A description of the pending step.
     Pending(String),
 }
 

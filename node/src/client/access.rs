@@ -1,4 +1,4 @@
-//! Whom to ask and as whom: what a kubeconfig says.
+//! Loads the server address and credentials from a kubeconfig.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -12,18 +12,18 @@ use rustls_pki_types::pem::PemObject;
 use rustls_pki_types::{CertificateDer, PrivateKeyDer};
 use serde::Deserialize;
 
-/// A server and what is shown to it.
+/// An API server and the credentials for it.
 #[derive(Clone, Debug)]
 pub struct Access {
     /// URL, without a slash at the end.
     pub(super) server: String,
-    /// How TLS is spoken with it; `None` only where the URL is `http:`.
+    /// The TLS configuration; `None` only for an `http:` URL.
     pub(super) tls: Option<Arc<ClientConfig>>,
-    /// Bearer token, if that is how one signs in.
+    /// The bearer token, if any.
     pub(super) token: Option<String>,
 }
 
-/// Why nobody can be asked.
+/// Why a kubeconfig could not be loaded.
 #[derive(Debug, thiserror::Error)]
 pub enum AccessError {
     /// A file cannot be read.
@@ -36,15 +36,15 @@ pub enum AccessError {
     Read {
         /// The file.
         path: PathBuf,
-        /// Why not.
+        /// The underlying error.
         source: io::Error,
     },
-    /// It is not what a kubeconfig should be.
+    /// The kubeconfig is invalid.
     #[error("invalid kubeconfig {}: {problem}", path.display())]
     Content {
         /// The file.
         path: PathBuf,
-        /// What is wrong with it.
+        /// The parse or validation error.
         problem: String,
     },
 }
@@ -104,8 +104,7 @@ struct Context {
 }
 
 impl Access {
-    /// What the current context of a kubeconfig says; `server` is asked instead of its own if given, which is the way to
-    /// ask a certain node.
+    /// Loads a kubeconfig's current context. `server` overrides its URL, to reach a specific node.
     ///
     /// # Errors
     /// The file cannot be read or used.
@@ -117,10 +116,10 @@ impl Access {
         Access::from_text(path, &text, server)
     }
 
-    /// The same for the text of a kubeconfig that is at this path, or will be.
+    /// Parses kubeconfig text. Relative file names are resolved next to `path`.
     ///
     /// # Errors
-    /// It cannot be used.
+    /// The kubeconfig is invalid.
     pub(crate) fn from_text(path: &Path, text: &str, server: Option<&str>) -> Result<Access, AccessError> {
         Access::parse(path, text, server).map_err(|problem| AccessError::Content {
             path: path.to_owned(),
@@ -128,7 +127,7 @@ impl Access {
         })
     }
 
-    /// A server without TLS, asked without signing in: it answers only whether it is well.
+    /// Anonymous access without TLS, for health and metrics endpoints.
     pub fn plain(server: &str) -> Access {
         Access {
             server: server.trim_end_matches('/').to_owned(),
@@ -137,7 +136,7 @@ impl Access {
         }
     }
 
-    /// The same, toward another node.
+    /// The same credentials for another server.
     pub(crate) fn at(&self, server: &str) -> Access {
         Access {
             server: server.trim_end_matches('/').to_owned(),
@@ -157,8 +156,8 @@ impl Access {
             .cluster;
         let found = file.users.into_iter().find(|entry| entry.name == user);
         let user = found.map(|entry| entry.user).unwrap_or_default();
-        let folder = path.parent().unwrap_or(Path::new("."));
-        let pem = |data: &Option<String>, file: &Option<PathBuf>| material(folder, data.as_deref(), file.as_deref());
+        let directory = path.parent().unwrap_or(Path::new("."));
+        let pem = |data: &Option<String>, file: &Option<PathBuf>| material(directory, data.as_deref(), file.as_deref());
         let authority = pem(&cluster.certificate_authority_data, &cluster.certificate_authority)?;
         let certificate = pem(&user.client_certificate_data, &user.client_certificate)?;
         let key = pem(&user.client_key_data, &user.client_key)?;
@@ -171,8 +170,8 @@ impl Access {
     }
 }
 
-/// PEM that stands in the file itself or in another beside it.
-fn material(folder: &Path, data: Option<&str>, file: Option<&Path>) -> Result<Option<Vec<u8>>, String> {
+/// Reads PEM from an inline `*-data` field or from a referenced file.
+fn material(directory: &Path, data: Option<&str>, file: Option<&Path>) -> Result<Option<Vec<u8>>, String> {
     match (data, file) {
         (Some(data), _) => {
             let decoded = BASE64_STANDARD.decode(data);
@@ -181,7 +180,7 @@ fn material(folder: &Path, data: Option<&str>, file: Option<&Path>) -> Result<Op
                 .map_err(|error| format!("a *-data field is not base64: {error}"))
         }
         (None, Some(file)) => {
-            let path = folder.join(file);
+            let path = directory.join(file);
             let read = std::fs::read(&path);
             read.map(Some).map_err(|error| format!("{}: {error}", path.display()))
         }

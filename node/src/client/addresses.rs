@@ -8,7 +8,7 @@ use crate::client::{Client, RequestError};
 
 pub(crate) const GROUP: &str = "/apis/guideway.dev/v1alpha1";
 
-/// Every floating address as the asked node knows it, which needs no quorum.
+/// Every floating address as the queried node knows it, which needs no quorum.
 pub(crate) async fn list(client: &Client) -> Result<Vec<FloatingAddress>, RequestError> {
     let mut addresses: Vec<FloatingAddress> = objects(client, "floatingaddresses").await?;
     addresses.sort_by_key(FloatingAddress::address);

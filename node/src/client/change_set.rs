@@ -47,7 +47,7 @@ impl ChangeSet<'_> {
             self.manager,
             self.force,
         );
-        let (answer, warnings) = client.post_warned(&path, &set).await.map_err(|error| match error {
+        let (response, warnings) = client.post_warned(&path, &set).await.map_err(|error| match error {
             RequestError::Refused { url, status, message } => RequestError::Refused {
                 url,
                 status,
@@ -55,7 +55,7 @@ impl ChangeSet<'_> {
             },
             other => other,
         })?;
-        let objects = answer["status"]["objects"].as_array().into_iter().flatten();
+        let objects = response["status"]["objects"].as_array().into_iter().flatten();
         let objects = objects.map(|one| {
             let result = one["result"].as_str().unwrap_or_default().to_lowercase();
             (result, one["object"].clone())

@@ -12,7 +12,6 @@ pub(crate) const NODES: &str = "/apis/guideway.dev/v1alpha1/nodes";
 #[derive(Clone, Debug, PartialEq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct NodeRow {
-    /// Name.
     pub(crate) name: String,
     pub(crate) id: Option<u64>,
     /// `leader`, `follower` or `learner`.
@@ -21,18 +20,18 @@ pub(crate) struct NodeRow {
     /// Where listeners without an address of their own are bound, or `all`.
     pub(crate) address: String,
     pub(crate) version: Option<String>,
-    /// Highest cluster level that its binary supports; `None` if the asked node is too old to say.
+    /// Highest cluster level that its binary supports; `None` if the queried node is too old to say.
     pub(crate) supported_level: Option<u64>,
     /// The level in force; likewise.
     pub(crate) cluster_level: Option<u64>,
-    /// `None` if the node did not answer.
+    /// `None` if the node did not respond.
     pub(crate) applied_index: Option<u64>,
-    /// `None` if the node did not answer.
+    /// `None` if the node did not respond.
     pub(crate) sessions: Option<u64>,
     /// TLS-terminated sessions in processes from before an in-place upgrade.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) old_process_sessions: Option<u64>,
-    /// What carries its sessions, and why that one; `None` if the node did not answer.
+    /// The node's I/O driver and why it was chosen; `None` if the node did not respond.
     pub(crate) driver: Option<DriverFacts>,
     /// Phase of its Drain; `None` if there is none.
     pub(crate) drain: Option<String>,
@@ -59,12 +58,10 @@ impl NodeRow {
         }
     }
 
-    /// Whether it leads.
     pub(crate) fn leads(&self) -> bool {
         self.role == "leader"
     }
 
-    /// Whether it votes.
     pub(crate) fn votes(&self) -> bool {
         self.leads() || self.role == "follower"
     }
@@ -92,7 +89,7 @@ impl NodeRow {
     }
 }
 
-/// Every member, as the node that is asked sees it.
+/// Lists the members from the server's local state.
 pub(crate) async fn nodes(client: &Client) -> Result<Vec<NodeRow>, RequestError> {
     let list = client.get(&format!("{NODES}?resourceVersion=0")).await?;
     Ok(items(&list).map(NodeRow::of).collect())

@@ -6,22 +6,22 @@ use guideway_identity::{ApiToken, TokenError};
 use guideway_model::meta::{Timestamp, UnixMillis};
 use serde_json::{Value, json};
 
-/// The collection of their records.
+/// API path of the ApiToken collection.
 pub(crate) const PATH: &str = "/apis/guideway.dev/v1alpha1/apitokens";
 
-/// A token, and what the cluster is told of it.
-pub(crate) struct Drawn {
-    /// What the user shows.
+/// A new token and its ApiToken object.
+pub(crate) struct NewToken {
+    /// The secret bearer token.
     pub(crate) text: String,
     /// The ApiToken.
     pub(crate) record: Value,
 }
 
-/// Draws a token that ends after `life`.
+/// Generates a token that expires after `life`.
 ///
 /// # Errors
 /// The system gave no random bytes.
-pub(crate) fn draw(user: &str, groups: &[String], life: Duration) -> Result<Drawn, TokenError> {
+pub(crate) fn generate(user: &str, groups: &[String], life: Duration) -> Result<NewToken, TokenError> {
     let token = ApiToken::create()?;
     let end = now().saturating_add(life);
     let end = Timestamp::from(UnixMillis(u64::try_from(end.as_millis()).unwrap_or(u64::MAX)));
@@ -36,7 +36,7 @@ pub(crate) fn draw(user: &str, groups: &[String], life: Duration) -> Result<Draw
             "expirationTimestamp": end.to_string(),
         },
     });
-    Ok(Drawn {
+    Ok(NewToken {
         text: token.text(),
         record,
     })

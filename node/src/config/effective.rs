@@ -1,4 +1,4 @@
-//! A configuration as text: what is in effect, and what each key means.
+//! Renders the effective configuration and the annotated template.
 
 use std::fmt;
 
@@ -10,7 +10,7 @@ const NOTE_COLUMN: usize = 44;
 /// Width of the comments of `--explain`.
 const COMMENT_WIDTH: usize = 96;
 
-/// The value of every key and whether the file said it. Displays as TOML.
+/// The value of every key, and whether it is the default. Displays as TOML.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Effective {
     values: Vec<(&'static Key, String, bool)>,
@@ -86,7 +86,7 @@ mod tests {
     use std::path::Path;
 
     #[test]
-    fn the_explained_file_is_a_valid_file_of_defaults() {
+    fn template_parses_to_defaults() {
         let file = Path::new("explained.toml");
         let (explained, _) = Config::parse(file, &explain()).expect("a template must be valid");
         let (defaults, _) = Config::parse(file, "name = \"node-1\"").expect("a name is all a file needs");
@@ -94,7 +94,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_in_effect_can_be_read_again() {
+    fn effective_configuration_round_trips() {
         let file = Path::new("node.toml");
         let text = "name = \"b\"\n[data]\nsource_addresses = [\n \"10.0.0.1\",\n \"10.0.0.2\"]\nidle_timeout = '90s'\n";
         let (config, effective) = Config::parse(file, text).expect("valid");

@@ -3,7 +3,7 @@
 use std::fmt;
 use std::path::PathBuf;
 
-/// One rule that a file breaks.
+/// One validation error.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Fault {
     /// The file.
@@ -14,7 +14,7 @@ pub struct Fault {
     pub column: usize,
     /// The key, such as `api.listen`; `None` where the text is not TOML.
     pub key: Option<String>,
-    /// What was found and the rule it breaks.
+    /// The offending value and the rule that it violates.
     pub problem: String,
 }
 
@@ -28,7 +28,7 @@ impl fmt::Display for Fault {
     }
 }
 
-/// Every rule that a file breaks, in the order of the file. Never empty.
+/// All validation errors, in file order. Never empty.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Faults(pub Vec<Fault>);
 

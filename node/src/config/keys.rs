@@ -1,16 +1,16 @@
-//! Every key of the configuration file: its default, its rule and its meaning. The reader, the
-//! faults and `check-config --explain` all come from this list.
+//! The default, rule and description of every configuration key. The parser, its errors and `check-config --explain`
+//! all use this list.
 
 /// One key.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Key {
-    /// Dotted name; what is before the dot is its table.
+    /// Dotted name: `table.key`.
     pub(crate) name: &'static str,
-    /// TOML text of the default; `None` where a file must say.
+    /// The default as TOML; `None` for a required key.
     pub(crate) default: Option<&'static str>,
     /// Completes "must be ...".
     pub(crate) rule: &'static str,
-    /// What it does.
+    /// The key's description.
     pub(crate) meaning: &'static str,
 }
 
@@ -440,7 +440,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_misspelt_key_finds_its_neighbour() {
+    fn misspelt_key_gets_suggestion() {
         for (typed, meant) in [
             ("api.lisen", "api.listen"),
             ("idle_timeout", "data.idle_timeout"),

@@ -78,12 +78,12 @@ mod tests {
     }
 
     #[test]
-    fn the_defaults_are_those_of_consensus() {
+    fn defaults_match_consensus_defaults() {
         assert_eq!(parse(""), Ok(Tuning::default()));
     }
 
     #[test]
-    fn an_election_timeout_too_close_to_the_heartbeat_is_refused() {
+    fn short_election_timeout_is_rejected() {
         let error = parse("raft.heartbeat_interval = \"200ms\"").expect_err("too close");
         assert!(
             error.contains("raft.election_timeout: 850ms is less than five times"),

@@ -1,4 +1,4 @@
-//! Walks a TOML document key by key, collecting faults with their places.
+//! Reads a TOML document key by key, collecting errors with their positions.
 
 use std::ops::Range;
 use std::path::Path;
@@ -11,7 +11,7 @@ use super::environment;
 use super::error::{Fault, Faults};
 use super::keys::{self, Key};
 
-/// Longest piece of a file that a fault repeats, in characters.
+/// Maximum characters of a value quoted in an error.
 const FOUND_LENGTH: usize = 60;
 
 /// Reads keys from one document.
@@ -24,7 +24,7 @@ pub(super) struct Reader<'a> {
 }
 
 impl<'a> Reader<'a> {
-    /// Parses the document; text that is not TOML ends here, with every place where it is not.
+    /// Parses the document, or returns all of its syntax errors.
     pub(super) fn new(file: &'a Path, text: &'a str) -> Result<Reader<'a>, Faults> {
         let (root, errors) = DeTable::parse_recoverable(text);
         let mut reader = Reader {
@@ -45,7 +45,7 @@ impl<'a> Reader<'a> {
         Err(Faults(faults))
     }
 
-    /// The value of `key`, or its default; a value that `convert` refuses is a fault.
+    /// The value of `key`, or its default. Records an error if `convert` rejects it.
     pub(super) fn read<T>(&mut self, key: &'static Key, convert: fn(&DeValue<'_>) -> Option<T>) -> Option<T> {
         if let Some(value) = self.find(key) {
             let span = value.span();
@@ -70,13 +70,13 @@ impl<'a> Reader<'a> {
         parsed
     }
 
-    /// A fault of `key`, at its value if it is in the file.
+    /// Records an error for `key`, positioned at its value if the file has one.
     pub(super) fn fault(&mut self, key: &'static Key, problem: String) {
         let at = self.find(key).map_or(0, |value| value.span().start);
         self.push(at, Some(key.name), problem);
     }
 
-    /// Everything that was read and every fault, unknown keys among them, in the order of the file.
+    /// Returns the effective values and all errors, including unknown keys, in file order.
     pub(super) fn finish(mut self) -> (Effective, Vec<Fault>) {
         for (span, name, problem) in unknown(self.root.get_ref()) {
             self.push(span.start, Some(&name), problem);
@@ -123,7 +123,7 @@ fn broken(found: &str, key: &Key) -> String {
     format!("found {short}; must be {}", key.rule)
 }
 
-/// Keys that are not in [`keys::ALL`]: place, dotted name, and what to do.
+/// The span, dotted name and error message of each key that is not in [`keys::ALL`].
 fn unknown(root: &DeTable<'_>) -> Vec<(Range<usize>, String, String)> {
     let mut found = Vec::new();
     for (name, value) in root.iter() {

@@ -1,4 +1,4 @@
-//! Every fault has its place and its rule, and all of them are reported.
+//! Tests of configuration defaults and validation errors.
 
 use std::path::Path;
 
@@ -12,7 +12,7 @@ fn faults(text: &str) -> Vec<String> {
 }
 
 #[test]
-fn a_name_is_enough() {
+fn only_name_is_required() {
     let (config, _) = Config::parse(Path::new("node.toml"), "name = \"node-1\"").expect("valid");
     assert_eq!(config.data_dir, Path::new("/var/lib/guideway"));
     assert_eq!(config.api_listen, "127.0.0.1:7443".parse().expect("an address"));
@@ -24,7 +24,7 @@ fn a_name_is_enough() {
 }
 
 #[test]
-fn others_are_told_an_address_of_the_api_that_is_not_their_own() {
+fn api_url_replaces_wildcard_address() {
     let url = |api: &str, peer: &str, more: &str| {
         let text = format!("name = \"a\"\napi.listen = \"{api}\"\npeer.listen = \"{peer}\"\n{more}");
         Config::parse(Path::new("node.toml"), &text).expect("valid").0.api_url()
@@ -35,7 +35,7 @@ fn others_are_told_an_address_of_the_api_that_is_not_their_own() {
     assert_eq!(
         url("127.0.0.1:7443", "10.0.0.1:7444", "api.plain_http = true"),
         "https://127.0.0.1:7443",
-        "certificates are shown by TLS alone"
+        "client certificates need TLS"
     );
     assert_eq!(
         url("0.0.0.0:7443", "[fd00::1]:7444", "data.address = \"192.0.2.1\""),
@@ -45,7 +45,7 @@ fn others_are_told_an_address_of_the_api_that_is_not_their_own() {
 
 #[test]
 #[expect(clippy::too_many_lines, reason = "a flat table of cases")]
-fn each_rule_names_its_place_and_key() {
+fn errors_name_position_key_and_rule() {
     const RULE_NAME: &str =
         "must be a name of 1 to 63 lower-case letters, digits and '-', with a letter or digit at both ends";
     const RULE_LOOPBACK: &str =
@@ -157,10 +157,10 @@ fn each_rule_names_its_place_and_key() {
 }
 
 #[test]
-fn every_fault_is_reported_in_the_order_of_the_file() {
+fn errors_are_reported_in_file_order() {
     let text = "name = \"Ä\"\n[data]\nthreads = -1\ncolour = 1\n[api]\nlisten = 5\n";
     let keys: Vec<_> = Config::parse(Path::new("node.toml"), text)
-        .expect_err("four faults")
+        .expect_err("four errors")
         .0
         .into_iter()
         .map(|fault| (fault.line, fault.key.unwrap_or_default()))
@@ -170,7 +170,7 @@ fn every_fault_is_reported_in_the_order_of_the_file() {
 }
 
 #[test]
-fn text_that_is_not_toml_is_placed() {
+fn syntax_errors_have_positions() {
     let all = faults("name = \"a\"\n[data\nthreads = 2\n");
     assert!(all[0].starts_with("node.toml:2:6: not TOML: "), "{all:?}");
     let twice = faults("name = \"a\"\nname = \"b\"\n");
@@ -188,13 +188,13 @@ fn columns_count_characters() {
 }
 
 #[test]
-fn a_long_value_is_cut() {
+fn long_value_is_truncated() {
     let all = faults(&format!("name = \"{}\"", "x".repeat(4000)));
     assert!(all[0].len() < 260, "{all:?}");
 }
 
 #[test]
-fn an_unreadable_file_says_what_to_do() {
+fn unreadable_file_error_suggests_remedy() {
     let error = Config::load(Path::new("/nonexistent/guideway.toml")).expect_err("no such file");
     let text = error.to_string();
     assert!(

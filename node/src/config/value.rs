@@ -18,13 +18,13 @@ const WEEK: Duration = Duration::from_secs(7 * 24 * 3600);
 const MIB: u64 = 1 << 20;
 const GIB: u64 = 1 << 30;
 const TIB: u64 = 1 << 40;
-const MOST_FLOWS: u32 = 1 << 24;
-const MOST_THREADS: usize = 1024;
-const MOST_SOURCE_ADDRESSES: usize = 64;
-const MOST_NAME_SERVERS: usize = 8;
+const MAX_FLOWS: u32 = 1 << 24;
+const MAX_THREADS: usize = 1024;
+const MAX_SOURCE_ADDRESSES: usize = 64;
+const MAX_NAME_SERVERS: usize = 8;
 
-/// Libraries that say more than an operator wants to read, and what is left of it. Raft's own calls return their errors
-/// to those who made them, and its replication repeats for each heartbeat that a member is away.
+/// Level caps for noisy libraries. openraft's calls also return their errors to the caller, and its replication logs an
+/// unreachable member on every heartbeat.
 const QUIET: [(&str, LevelFilter); 5] = [
     ("openraft", LevelFilter::ERROR),
     ("openraft::raft", LevelFilter::OFF),
@@ -104,11 +104,11 @@ pub(super) fn data_address(value: &DeValue<'_>) -> Option<Option<IpAddr>> {
 pub(super) fn threads(value: &DeValue<'_>) -> Option<NonZeroUsize> {
     if value.as_str() == Some("auto") {
         let cores = std::thread::available_parallelism().map_or(1, NonZeroUsize::get);
-        return NonZeroUsize::new(cores.min(MOST_THREADS));
+        return NonZeroUsize::new(cores.min(MAX_THREADS));
     }
     let number = value.as_integer()?;
     let count = usize::from_str_radix(number.as_str(), number.radix()).ok()?;
-    NonZeroUsize::new(count).filter(|count| count.get() <= MOST_THREADS)
+    NonZeroUsize::new(count).filter(|count| count.get() <= MAX_THREADS)
 }
 
 pub(super) fn source_addresses(value: &DeValue<'_>) -> Option<Vec<IpAddr>> {
@@ -116,7 +116,7 @@ pub(super) fn source_addresses(value: &DeValue<'_>) -> Option<Vec<IpAddr>> {
     let mut addresses = Vec::new();
     for entry in entries.iter() {
         let next = address(entry.get_ref().as_str()?)?;
-        if addresses.contains(&next) || addresses.len() == MOST_SOURCE_ADDRESSES {
+        if addresses.contains(&next) || addresses.len() == MAX_SOURCE_ADDRESSES {
             return None;
         }
         addresses.push(next);
@@ -129,7 +129,7 @@ pub(super) fn name_servers(value: &DeValue<'_>) -> Option<Vec<SocketAddr>> {
     for entry in value.as_array()?.iter() {
         let on_port_53 = address(entry.get_ref().as_str()?).filter(|ip| !ip.is_unspecified() && !ip.is_multicast());
         let next = reachable(entry.get_ref()).or(on_port_53.map(|ip| SocketAddr::new(ip, 53)))?;
-        if servers.contains(&next) || servers.len() == MOST_NAME_SERVERS {
+        if servers.contains(&next) || servers.len() == MAX_NAME_SERVERS {
             return None;
         }
         servers.push(next);
@@ -150,11 +150,11 @@ pub(super) fn idle_timeout(value: &DeValue<'_>) -> Option<Duration> {
 }
 
 pub(super) fn flows(value: &DeValue<'_>) -> Option<u32> {
-    number(value, 1, MOST_FLOWS)
+    number(value, 1, MAX_FLOWS)
 }
 
 pub(super) fn forwarded_flows(value: &DeValue<'_>) -> Option<u32> {
-    number(value, 1024, MOST_FLOWS)
+    number(value, 1024, MAX_FLOWS)
 }
 
 pub(super) fn port(value: &DeValue<'_>) -> Option<u16> {
@@ -233,7 +233,7 @@ pub(super) fn access_log_target(value: &DeValue<'_>) -> Option<AccessLogTarget> 
 
 pub(super) fn log_level(value: &DeValue<'_>) -> Option<Targets> {
     let parts: Vec<&str> = value.as_str()?.split(',').map(str::trim).collect();
-    // A word that is no level would be read as the name of a module whose every line is written, and none as the level of errors.
+    // `Targets` would read an unknown word as a module to trace, and an empty one as `error`.
     let known = |part: &&str| part.contains('=') || (!part.is_empty() && part.parse::<LevelFilter>().is_ok());
     if !parts.iter().all(known) {
         return None;

@@ -1,9 +1,7 @@
-//! Tells the cluster which listeners this node has bound and which it could not, and which of their addresses
-//! its machine lacks.
+//! Reports this node's listener bind results, and the listener addresses that are not local.
 //!
-//! One task lives here. It is level-triggered: it compares what the data plane holds with what is
-//! recorded under this node and proposes the difference, until there is none. So a lost report, a
-//! restart or a snapshot needs no case of its own. It ends when the stop signal fires.
+//! One level-triggered task proposes the difference between the data plane and this node's record, so lost reports,
+//! restarts and snapshots need no special handling. It ends on the stop signal.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -19,10 +17,9 @@ use crate::controllers::reserved::Binds;
 use crate::system::routing::RoutingTable;
 use crate::telemetry::metrics::NodeMetrics;
 
-/// How often the routing table is asked again; the kernel's addresses change without the node's doing.
+/// How often route lookups are repeated, because other programs change the host's addresses.
 const LOCALITY_INTERVAL: Duration = Duration::from_secs(1);
 
-/// What the task works with.
 pub(crate) struct BindReporter {
     pub(crate) consensus: Consensus,
     pub(crate) incarnation: Incarnation,
@@ -66,7 +63,7 @@ impl BindReporter {
         }
     }
 
-    /// The next report. None as long as the cluster does not know this start of the node: it would be refused.
+    /// The next report. `None` until this incarnation is registered, because it would be refused.
     fn difference(&self, state: &State, locality: &mut Locality) -> Option<Command> {
         let (node, incarnation) = (self.consensus.node_id(), self.incarnation);
         let record = state
@@ -97,7 +94,7 @@ impl BindReporter {
     }
 }
 
-/// The routing table's answers, kept for one [`LOCALITY_INTERVAL`].
+/// Route lookup results, cached for one [`LOCALITY_INTERVAL`].
 #[derive(Default)]
 struct Locality {
     known: BTreeMap<IpAddr, bool>,

@@ -1,8 +1,8 @@
 //! Logs configuration changes, endpoints that go UP or DOWN, and routes that have no endpoint available.
 //!
-//! One task lives here. It compares successive applied states with [`Tracker`] on a blocking thread, and has nothing to clean
-//! up when it is dropped. States that arrive during a comparison or the pause after it are coalesced, so an endpoint that
-//! goes down and comes back within one pause is not logged.
+//! One task compares successive applied states with [`Tracker`] on a blocking thread, and has nothing to clean up when
+//! it is dropped. States that arrive during a comparison or the pause after it are coalesced, so an endpoint that goes
+//! down and comes back within one pause is not logged.
 
 mod tracker;
 
@@ -22,7 +22,8 @@ const MIN_PAUSE: Duration = Duration::from_millis(100);
 /// Maximum pause between two comparisons.
 const MAX_PAUSE: Duration = Duration::from_secs(2);
 
-/// The pause as a multiple of the last comparison's duration, which grows with the number of endpoints: about 5% of a CPU.
+/// The pause as a multiple of the last comparison's duration, which grows with the number of endpoints: about 5% of a
+/// CPU.
 const PAUSE_FACTOR: u32 = 20;
 
 /// Logs changes until it is dropped. The log entries that a node replays to catch up are not logged.

@@ -1,9 +1,8 @@
-//! Names likely causes of trouble from what the data plane counts and from the loops in the plan, and tells the cluster which it sees.
+//! Diagnoses traffic problems from failure counters and forwarding loops, and reports them to the cluster.
 //!
-//! One task lives here. Once a second it looks at the sums, judges them, and compares what it has found with what is recorded
-//! under this node; it proposes the difference, at most once a second and [`State::FINDINGS_AT_ONCE`] subjects at a time, until there
-//! is none. So a lost report, a restart or a snapshot needs no case of its own, and a node that finds nothing writes nothing.
-//! It ends when the stop signal fires.
+//! Once a second, one level-triggered task runs the detector and proposes the difference from this node's record, for
+//! up to [`State::FINDINGS_AT_ONCE`] listener-route pairs. Lost reports, restarts and snapshots need no special
+//! handling, and a healthy node writes nothing. The task ends on the stop signal.
 
 mod detector;
 mod kernel;
@@ -22,10 +21,9 @@ use crate::controllers::planner::Loops;
 use crate::data_path::forwarding::Forwarding;
 use crate::telemetry::metrics::NodeMetrics;
 
-/// Pause between two looks.
-const LOOK_INTERVAL: Duration = Duration::from_secs(1);
+/// The sampling interval.
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
-/// What the task works with.
 pub(crate) struct Diagnosis {
     pub(crate) consensus: Consensus,
     pub(crate) incarnation: Incarnation,
@@ -36,26 +34,26 @@ pub(crate) struct Diagnosis {
 }
 
 impl Diagnosis {
-    /// Looks and reports until `stop`.
+    /// Samples and reports until `stop`.
     pub(crate) async fn run(self, mut stop: watch::Receiver<bool>) {
         tokio::select! {
-            () = self.look() => {}
+            () = self.sample() => {}
             _ = stop.wait_for(|stop| *stop) => {}
         }
     }
 
-    async fn look(&self) {
+    async fn sample(&self) {
         let mut reporter = self.metrics.finding_reports(&self.consensus);
         let started = Instant::now();
         let applied = self.consensus.watch();
-        let mut judge = Detector::default();
-        let mut looks = tokio::time::interval(LOOK_INTERVAL);
-        looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut detector = Detector::default();
+        let mut samples = tokio::time::interval(POLL_INTERVAL);
+        samples.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
-            looks.tick().await;
+            samples.tick().await;
             let mut symptoms = self.data_plane.symptoms();
             self.forwarding.add_symptoms(&mut symptoms);
-            judge.look(
+            detector.sample(
                 started.elapsed().as_secs(),
                 symptoms,
                 kernel::datagrams_without_socket(),
@@ -66,9 +64,9 @@ impl Diagnosis {
                 .await
                 .unwrap_or_default();
             self.metrics
-                .findings(judge.count() + loops.len() + forwarded.values().map(Vec::len).sum::<usize>());
+                .findings(detector.count() + loops.len() + forwarded.values().map(Vec::len).sum::<usize>());
             let state = applied.borrow().state.clone();
-            let mut found = judge.findings();
+            let mut found = detector.findings();
             for (subject, finding) in loops {
                 found.entry(subject).or_default().push(finding);
             }

@@ -1,8 +1,8 @@
-//! This node's part in Drains: it closes sessions when a deadline has passed, and gives up readiness and leadership while
-//! it is being emptied itself.
+//! Executes Drains on this node: closes sessions after a deadline, and gives up readiness and leadership while the node
+//! itself is draining.
 //!
-//! One task lives here. It only follows the Drain objects of the newest state, so a new leader, a restart and a deleted
-//! Drain need no case of their own. It ends when the stop signal fires.
+//! One task follows the Drain objects in the latest state, so a new leader, a restart and a deleted Drain need no
+//! special handling. It ends on the stop signal.
 
 mod closing;
 mod random;
@@ -20,16 +20,15 @@ use guideway_model::session::LocalSessionId;
 use tokio::sync::watch;
 
 use self::closing::{Closing, Step};
-use self::work::{Which, Work};
+use self::work::{Selector, Work};
 use crate::data_path::DataPath;
 use crate::telemetry::readiness::Readiness;
 use crate::text::duration;
 use crate::text::node_name::node_name;
 
-/// Longest pause between two looks at the state: another may have led.
-const LOOK_INTERVAL: Duration = Duration::from_secs(1);
+/// Maximum pause between checks, because leadership may have changed.
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
-/// What the task works with.
 pub(crate) struct DrainTask {
     pub(crate) consensus: Consensus,
     pub(crate) incarnation: Incarnation,
@@ -46,7 +45,7 @@ impl DrainTask {
         }
     }
 
-    /// Readiness follows the state; leadership is handed over as often as it comes while this node is emptied.
+    /// While this node is draining, fails readiness and transfers leadership whenever it gains it.
     async fn give_up_traffic(&self) {
         let mut applied = self.consensus.watch();
         loop {
@@ -67,21 +66,21 @@ impl DrainTask {
             }
             tokio::select! {
                 changed = applied.changed() => if changed.is_err() { return },
-                () = tokio::time::sleep(LOOK_INTERVAL), if drained => {}
+                () = tokio::time::sleep(POLL_INTERVAL), if drained => {}
             }
         }
     }
 
     async fn close_sessions(&self) {
         let mut applied = self.consensus.watch();
-        let mut under_way: BTreeMap<Uid, Closing> = BTreeMap::new();
+        let mut in_flight: BTreeMap<Uid, Closing> = BTreeMap::new();
         loop {
             let state = applied.borrow_and_update().state.clone();
             let works = work::works(&state, self.consensus.node_id());
-            under_way.retain(|uid, _| works.iter().any(|work| work.uid == *uid));
-            let mut wake = Instant::now() + LOOK_INTERVAL;
+            in_flight.retain(|uid, _| works.iter().any(|work| work.uid == *uid));
+            let mut wake = Instant::now() + POLL_INTERVAL;
             for work in &works {
-                let closing = under_way.entry(work.uid.clone());
+                let closing = in_flight.entry(work.uid.clone());
                 let closing = closing.or_insert_with(|| self.begin(work));
                 wake = wake.min(self.step(closing, work).await);
             }
@@ -101,12 +100,12 @@ impl DrainTask {
         Closing::new(self.incarnation.0, Instant::now())
     }
 
-    /// Does what is due and tells when there may be more.
+    /// Runs the step that is due, and returns when to call again.
     async fn step(&self, closing: &mut Closing, work: &Work) -> Instant {
         match closing.next_step(work.pace, Instant::now()) {
             Step::Wait(until) => until,
-            Step::Look => {
-                let found = self.find(work.which.clone()).await;
+            Step::Scan => {
+                let found = self.find(work.selector.clone()).await;
                 closing.found(found, Instant::now());
                 Instant::now()
             }
@@ -120,12 +119,12 @@ impl DrainTask {
         }
     }
 
-    async fn find(&self, which: Which) -> Vec<LocalSessionId> {
+    async fn find(&self, selector: Selector) -> Vec<LocalSessionId> {
         let find = move |data_plane: &guideway_dataplane::DataPlane| {
             let mut found = Vec::new();
-            // What a thread did not tell in time the next look finds.
+            // The next scan finds the sessions of a worker that timed out.
             data_plane.visit_sessions(|row| {
-                if which.means(row.id, row.endpoint) {
+                if selector.matches(row.id, row.endpoint) {
                     found.push(row.id);
                 }
             });

@@ -1,9 +1,8 @@
-//! The health of endpoints, as far as it is this node's: it sends probes, reports what it finds, and keeps its own new
-//! sessions away from what it does not reach. What the cluster makes of the reports is in the state.
+//! This node's health checks: it probes endpoints, reports its votes, and avoids endpoints that are down locally. The
+//! state machine derives the cluster's status from the votes.
 //!
-//! One task lives here. It is level-triggered: it compares what the prober finds with the votes that are recorded of this
-//! start of the node and proposes the difference, until there is none; so a lost report, a restart or a snapshot needs no
-//! case of its own. It ends when the stop signal fires, and with it the probes that are under way.
+//! One level-triggered task proposes the difference between the probe results and this incarnation's recorded votes, so
+//! lost reports, restarts and snapshots need no special handling. It ends, with its probes, on the stop signal.
 
 mod closing;
 mod failback;
@@ -25,10 +24,9 @@ use crate::data_path::DataPath;
 use crate::telemetry::metrics::NodeMetrics;
 use crate::telemetry::readiness::Readiness;
 
-/// From one look at whether this node reaches anything to the next.
-const REACH_INTERVAL: Duration = Duration::from_secs(1);
+/// How often to check whether this node is isolated from all endpoints.
+const ISOLATION_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// What the task works with.
 pub(crate) struct HealthTask {
     pub(crate) consensus: Consensus,
     pub(crate) incarnation: Incarnation,
@@ -36,7 +34,7 @@ pub(crate) struct HealthTask {
     pub(crate) data_path: DataPath,
     pub(crate) readiness: Readiness,
     pub(crate) prober: Prober,
-    /// Sessions could not connect to endpoints that are checked.
+    /// Signals connect failures to health-checked endpoints.
     pub(crate) suspected: watch::Receiver<u64>,
     pub(crate) metrics: NodeMetrics,
     pub(crate) own: OwnSockets,
@@ -52,14 +50,14 @@ impl HealthTask {
             () = self.report() => {}
             () = self.avoid() => {}
             () = self.hurry() => {}
-            () = self.watch_reach() => {}
+            () = self.watch_isolation() => {}
             () = closer.run() => {}
             () = self.fail_back() => {}
             _ = stop.wait_for(|stop| *stop) => {}
         }
     }
 
-    /// What is probed follows the state.
+    /// Keeps the probe targets in sync with the state.
     async fn follow(&self) {
         let mut applied = self.consensus.watch();
         let mut before = Arc::new(State::default());
@@ -67,10 +65,10 @@ impl HealthTask {
         loop {
             let state = applied.borrow_and_update().state.clone();
             if !state.watches_same(&before) {
-                let asked = state.watched().filter(|watched| watched.check.probe != Probe::Sessions);
-                let (own, others): (Vec<_>, Vec<_>) = asked.partition(|watched| self.own.asked_by(watched).is_some());
+                let active = state.watched().filter(|watched| watched.check.probe != Probe::Sessions);
+                let (own, others): (Vec<_>, Vec<_>) = active.partition(|watched| self.own.probed_by(watched).is_some());
                 self.prober.set_targets(others);
-                self.say_refused(&own, &refused);
+                self.log_refused(&own, &refused);
                 refused = own.into_iter().cloned().collect();
             }
             if !state.has_health_of(&before) {
@@ -84,17 +82,17 @@ impl HealthTask {
         }
     }
 
-    /// Counts the checks that are not made here, and names those that were not among them `before`.
-    fn say_refused(&self, refused: &[&Watched], before: &BTreeSet<Watched>) {
+    /// Counts the skipped checks, and logs those that are not in `before`.
+    fn log_refused(&self, refused: &[&Watched], before: &BTreeSet<Watched>) {
         self.metrics.checks_refused(refused.len());
         for watched in refused.iter().filter(|watched| !before.contains(**watched)) {
             let (endpoint, target) = (watched.endpoint, watched.target());
-            let key = self.own.asked_by(watched).unwrap_or_default();
+            let key = self.own.probed_by(watched).unwrap_or_default();
             tracing::warn!(%endpoint, %target, "health check skipped on this node: its target is this node's own {key}");
         }
     }
 
-    /// New sessions of this node pass by what it does not reach, whatever the others find.
+    /// Steers new sessions away from locally unhealthy endpoints, regardless of other nodes' votes.
     async fn avoid(&self) {
         let mut found = self.prober.changes();
         loop {
@@ -106,24 +104,24 @@ impl HealthTask {
         }
     }
 
-    /// A node that alone finds everything down had better get no traffic. What all find down is no fault of its own; so that
-    /// they have time to say so, it must last from one look to the next.
-    async fn watch_reach(&self) {
+    /// Fails readiness if only this node finds every endpoint down. That must hold for two consecutive checks, so that
+    /// the other nodes have time to vote.
+    async fn watch_isolation(&self) {
         let applied = self.consensus.watch();
-        let mut looks = tokio::time::interval(REACH_INTERVAL);
+        let mut ticks = tokio::time::interval(ISOLATION_CHECK_INTERVAL);
         let mut before = false;
         loop {
-            looks.tick().await;
+            ticks.tick().await;
             let state = applied.borrow().state.clone();
             let (down, checked) = (self.prober.down(), self.prober.targets());
-            let now = is_cut_off(&down, checked, |watched| state.is_down(watched));
+            let now = is_isolated(&down, checked, |watched| state.is_down(watched));
             self.readiness.failing(failing(&down, checked));
-            self.readiness.cut_off(before && now);
+            self.readiness.isolated(before && now);
             before = now;
         }
     }
 
-    /// Where a session could not connect, a probe finds out at once why.
+    /// Probes an endpoint immediately after a connect failure.
     async fn hurry(&self) {
         let mut suspected = self.suspected.clone();
         while suspected.changed().await.is_ok() {
@@ -157,12 +155,12 @@ impl HealthTask {
         }
     }
 
-    /// Most changes of the state say nothing of health.
+    /// Filters out the many state changes that do not affect health.
     fn has_same_health(&self, state: &State, other: &State) -> bool {
         state.has_health_of(other) && self.is_known(state) == self.is_known(other)
     }
 
-    /// Whether the cluster knows this start of the node: before, a report would be refused.
+    /// Whether this incarnation is registered. Reports are refused until then.
     fn is_known(&self, state: &State) -> bool {
         let record = state.node(self.consensus.node_id());
         record.is_some_and(|record| record.incarnation == Some(self.incarnation))
@@ -177,27 +175,26 @@ impl HealthTask {
     }
 }
 
-/// Whether all of the `checked` endpoints are `down` for this node, and it is not agreed that they are.
-fn is_cut_off(down: &BTreeMap<Watched, Opinion>, checked: usize, is_agreed: impl Fn(&Watched) -> bool) -> bool {
+/// Whether every check fails locally although the cluster considers some endpoint up.
+fn is_isolated(down: &BTreeMap<Watched, Opinion>, checked: usize, is_agreed: impl Fn(&Watched) -> bool) -> bool {
     let all = !down.is_empty() && down.len() == checked;
     all && down.keys().any(|watched| !is_agreed(watched))
 }
 
-/// Which sorts of checks fail on this node, for people; empty if none does. It names no endpoint: whoever has not signed in may
-/// read it.
+/// Summarizes failing checks by type; empty if none fails. Omits addresses, because anonymous clients can read it.
 fn failing(down: &BTreeMap<Watched, Opinion>, checked: usize) -> String {
-    let mut sorts: BTreeMap<&str, usize> = BTreeMap::new();
+    let mut kinds: BTreeMap<&str, usize> = BTreeMap::new();
     for watched in down.keys() {
-        *sorts.entry(watched.check.probe.word()).or_default() += 1;
+        *kinds.entry(watched.check.probe.word()).or_default() += 1;
     }
-    if sorts.is_empty() {
+    if kinds.is_empty() {
         return String::new();
     }
-    let sorts: Vec<String> = sorts.iter().map(|(sort, count)| format!("{count} {sort}")).collect();
+    let kinds: Vec<String> = kinds.iter().map(|(kind, count)| format!("{count} {kind}")).collect();
     format!(
         "{} of {checked} health checks are failing on this node ({}); see `kubectl get endpointhealths`",
         down.len(),
-        sorts.join(", ")
+        kinds.join(", ")
     )
 }
 
@@ -224,7 +221,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_is_cut_off_that_alone_finds_everything_down() {
+    fn isolation_requires_cluster_to_disagree() {
         for (found, checked, agreed, expected) in [
             (&[][..], 0, &[][..], false),
             (&[], 2, &[], false),
@@ -235,7 +232,7 @@ mod tests {
         ] {
             let is_agreed = |watched: &Watched| agreed.contains(&watched.endpoint.port());
             assert_eq!(
-                is_cut_off(&down(found), checked, is_agreed),
+                is_isolated(&down(found), checked, is_agreed),
                 expected,
                 "{found:?} {agreed:?}"
             );
@@ -243,12 +240,12 @@ mod tests {
     }
 
     #[test]
-    fn what_fails_is_told_by_sort() {
+    fn failing_checks_are_summarized_by_type() {
         assert_eq!(failing(&down(&[]), 9), "");
-        let told = failing(&down(&[1, 53, 2]), 9);
+        let summary = failing(&down(&[1, 53, 2]), 9);
         assert!(
-            told.starts_with("3 of 9 health checks are failing on this node (1 DNS, 2 TCP)"),
-            "{told}"
+            summary.starts_with("3 of 9 health checks are failing on this node (1 DNS, 2 TCP)"),
+            "{summary}"
         );
     }
 }

@@ -1,4 +1,5 @@
-//! Hands rotated cluster keys to the parts of a node that use them. Each function is one task, which runs until it is dropped.
+//! Hands rotated cluster keys to the parts of a node that use them. Each function is one task, which runs until it is
+//! dropped.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -46,7 +47,8 @@ pub(crate) async fn update_heartbeats(mut keyrings: watch::Receiver<Arc<Keyring>
     }
 }
 
-/// Passes each state on once this node can decrypt its Secrets, so that a node that missed a rotation keeps serving TLS meanwhile.
+/// Passes each state on once this node can decrypt its Secrets, so that a node that missed a rotation keeps serving TLS
+/// meanwhile.
 pub(crate) async fn forward_decryptable(consensus: Consensus, states: watch::Sender<Applied>) {
     let mut applied = consensus.watch();
     loop {

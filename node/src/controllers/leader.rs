@@ -1,8 +1,8 @@
-//! What only the leader does about pins and drains: it goes on without nodes that do not prepare, ends what ends by time,
-//! and reports what is left to drain. It also mirrors KubernetesSources, in tasks that end with it.
+//! The leader's controller: it skips nodes that do not prepare a generation, proposes expiries, and reports drain
+//! progress. It also mirrors KubernetesSources, in tasks that end with it.
 //!
-//! One task lives here on every node, which does nothing while the node does not lead. It looks at the state each time, so
-//! nothing depends on who led before; timers begin anew with each term. It ends when the stop signal fires.
+//! One task runs on every node and idles unless the node is the leader. It acts on the current state only, and restarts
+//! its timers with each term. It ends on the stop signal.
 
 mod kubernetes;
 mod reports;
@@ -22,27 +22,26 @@ use crate::rpc::{RpcClient, RpcRequest, RpcResponse};
 use crate::telemetry::metrics::NodeMetrics;
 use crate::text::node_name::node_name;
 
-/// Shortest pause between two looks, which is kept while something is awaited.
-const LOOK_INTERVAL: Duration = Duration::from_millis(100);
+/// Minimum pause between passes, used while a generation is being prepared.
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Longest one beyond it, while the state stays as it is.
+/// Maximum additional pause while the state is unchanged.
 const QUIET_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Pause between two counts of what is left to drain.
+/// Interval for counting the sessions that remain to drain.
 const COUNT_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Looks that are skipped at least after a proposal was made: it must be applied, or it has failed.
+/// How long to wait for a proposal before the next pass retries it.
 const PROPOSE_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// What the task works with.
 pub(crate) struct LeaderTask {
     pub(crate) consensus: Consensus,
-    pub(crate) asker: RpcClient,
+    pub(crate) rpc: RpcClient,
     pub(crate) metrics: NodeMetrics,
 }
 
-/// How much longer than [`LOOK_INTERVAL`] a look may wait for the state to change: not at all while nodes prepare tables, and
-/// not beyond what ends by time.
+/// How long to wait for a state change beyond [`POLL_INTERVAL`]: zero while a generation is being prepared, and at most
+/// until the next expiry.
 fn quiet(state: &State, now: UnixMillis) -> Duration {
     if state.prepared_generation().is_some() {
         return Duration::ZERO;
@@ -66,14 +65,14 @@ impl LeaderTask {
     async fn lead(&self) {
         let mut applied = self.consensus.watch();
         let mut term: Option<Term> = None;
-        // The last term of which the cluster knows that this node leads in it.
-        let mut told = None;
+        // The last term for which `Command::Lead` was committed.
+        let mut announced_term = None;
         loop {
-            sleep(LOOK_INTERVAL).await;
-            // Before the state is borrowed, which this asks, too.
+            sleep(POLL_INTERVAL).await;
+            // Read the time first, because that borrows the state too.
             let now = self.consensus.time();
             let quiet = quiet(&applied.borrow_and_update().state, now);
-            // Whoever begins to lead applies an entry of its term.
+            // A new leader applies an entry of its term, which ends this wait.
             drop(timeout(quiet, applied.changed()).await);
             let status = self.consensus.status();
             if status.role != Role::Leader {
@@ -85,7 +84,7 @@ impl LeaderTask {
                 other => other.insert(Term::new(status.term)),
             };
             let state = applied.borrow().state.clone();
-            if !term.lost(&state, Instant::now()).is_empty() && self.log_moves().await {
+            if !term.lost(&state, Instant::now()).is_empty() && self.commit_barrier().await {
                 let state = applied.borrow().state.clone();
                 for command in term.lost(&state, Instant::now()) {
                     self.propose(command).await;
@@ -94,41 +93,41 @@ impl LeaderTask {
             if let Some(expire) = expiry(&state, self.consensus.time()) {
                 self.propose(expire).await;
             }
-            if told != Some(status.term) && state.is_initialised() {
+            if announced_term != Some(status.term) && state.is_initialised() {
                 let (node, term) = (self.consensus.node_id(), status.term);
-                told = self.propose(Command::Lead { node, term }).await.then_some(term);
+                announced_term = self.propose(Command::Lead { node, term }).await.then_some(term);
             }
         }
     }
 
-    /// Has a command committed that does nothing, so that what nodes said before it is applied here: while the log itself is
-    /// stalled, by a disk for example, nobody can show progress.
-    async fn log_moves(&self) -> bool {
+    /// Commits a no-op as a barrier, so that earlier node reports are applied. Nodes must not be skipped while the log
+    /// itself is stalled, for example by a disk.
+    async fn commit_barrier(&self) -> bool {
         let nothing = Command::Expire { before: UnixMillis(0) };
         self.propose(nothing).await
     }
 
-    /// Beside the other duties, since a node that does not answer takes its time.
+    /// Reports drain progress. A separate loop, because an unresponsive node delays it.
     async fn count(&self) {
         let applied = self.consensus.watch();
         let mut ticks = tokio::time::interval(COUNT_INTERVAL);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
             ticks.tick().await;
-            let endpoints = reports::asked_about(&applied.borrow().state);
+            let endpoints = reports::endpoints_to_count(&applied.borrow().state);
             let leads = || self.consensus.status().role == Role::Leader;
             let Some(endpoints) = endpoints.filter(|_| leads()) else {
                 continue;
             };
-            let question = RpcRequest::Count { endpoints };
-            let answers = self.asker.ask_all(&question, |answer| match answer {
+            let request = RpcRequest::Count { endpoints };
+            let results = self.rpc.call_all(&request, |response| match response {
                 RpcResponse::Count { all, at } => Some(Counted {
                     all,
                     at: at.into_iter().collect(),
                 }),
                 _ => None,
             });
-            let counted = answers.await.heard.into_iter().collect();
+            let counted = results.await.responses.into_iter().collect();
             let state = applied.borrow().state.clone();
             for report in reports::reports(&state, &counted) {
                 self.propose(report).await;
@@ -136,7 +135,7 @@ impl LeaderTask {
         }
     }
 
-    /// Whether it is committed.
+    /// Returns whether the command was committed.
     async fn propose(&self, command: Command) -> bool {
         if let Command::PassOver { node, generation } = &command {
             let node = node_name(&self.consensus, *node);

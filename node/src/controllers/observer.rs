@@ -6,20 +6,20 @@ use guideway_dataplane::Observer;
 use guideway_model::node::{BindResult, SocketKey};
 use tokio::sync::watch;
 
-/// Wakes tasks; called from the data plane's threads, so it does nothing else. The numbers only have to differ.
+/// Called on the data plane's threads, so it only wakes tasks. The counter values have no meaning.
 pub(crate) struct WakeUps {
     binds: watch::Sender<u64>,
     pins: watch::Sender<u64>,
     suspects: watch::Sender<u64>,
 }
 
-/// Where the tasks listen.
+/// The receivers of [`WakeUps`].
 pub(crate) struct Wakes {
     /// The results of binds changed.
     pub(crate) binds: watch::Receiver<u64>,
-    /// Needs of pins changed, or a walk is complete.
+    /// The desired pins changed, or a session scan finished.
     pub(crate) pins: watch::Receiver<u64>,
-    /// Sessions could not connect to endpoints that are checked.
+    /// Signals connect failures to health-checked endpoints.
     pub(crate) suspects: watch::Receiver<u64>,
 }
 

@@ -1,5 +1,5 @@
-//! The sockets by which this node is managed, which no listener leads to and no probe asks: an endpoint that is one of them would
-//! show everyone what is for this machine, or for members.
+//! Keeps routes and health checks away from this node's management sockets. A route to one would expose a service that
+//! is meant only for this host or for members.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
@@ -13,11 +13,11 @@ use guideway_model::plan::{Entry, Listener, Pool};
 use crate::config::{Config, keys};
 use crate::system::egress::chosen_for;
 
-/// Which sockets they are, each with the key of the configuration that says where it listens.
+/// The management sockets, each with its configuration key.
 #[derive(Clone, Debug)]
 pub(crate) struct OwnSockets([(&'static str, SocketAddr); 3]);
 
-/// Endpoints that are one of them, each with the key.
+/// Endpoints that are management sockets, each with the configuration key.
 pub(crate) type Refused = BTreeMap<SocketAddr, &'static str>;
 
 impl OwnSockets {
@@ -29,8 +29,8 @@ impl OwnSockets {
         ])
     }
 
-    /// Whether an endpoint of a plan has the port of one of them, without which none is refused whatever addresses this machine
-    /// has. `clear` is a plan where none has: what is shared with it is not looked at.
+    /// A cheap precheck: whether any endpoint uses a management port. Skips the listeners shared with `clear`, a plan
+    /// in which none does.
     pub(crate) fn have_port_in(&self, plan: &Plan, clear: Option<&Plan>) -> bool {
         let ports = self.0.map(|(_, listen)| listen.port());
         let mut ranges = plan.unshared(clear).filter_map(Listener::port_range);
@@ -38,8 +38,8 @@ impl OwnSockets {
             || endpoints(plan, clear).any(|endpoint| ports.contains(&endpoint.port()))
     }
 
-    /// The plan with a refusal in the place of each endpoint that is one of them, and which those are. Where there is none it is the
-    /// same plan.
+    /// Replaces endpoints that are management sockets with reject entries, and lists them. Without any, the plan is not
+    /// copied.
     pub(crate) fn refuse(&self, mut plan: Arc<Plan>) -> (Arc<Plan>, Refused) {
         let found = plan.listeners.iter().map(|listener| self.reached_through(listener));
         let found: Vec<(usize, Refused)> = found.enumerate().filter(|(_, refused)| !refused.is_empty()).collect();
@@ -53,7 +53,7 @@ impl OwnSockets {
         (plan, found.into_iter().flat_map(|(_, refused)| refused).collect())
     }
 
-    /// The endpoints of a listener that lead to one of them. Sessions of a port range go to any of its ports.
+    /// A listener's endpoints that reach a management socket. A port range can reach any of its ports.
     fn reached_through(&self, listener: &Listener) -> Refused {
         let key_of = |endpoint: SocketAddr| match listener.port_range() {
             None => self.key_of(endpoint),
@@ -70,8 +70,9 @@ impl OwnSockets {
             .collect()
     }
 
-    /// Which of them a probe would ask. What is expected of an answer says, try by try, what the answer is.
-    pub(crate) fn asked_by(&self, watched: &Watched) -> Option<&'static str> {
+    /// The management socket that a probe would reach. Repeated checks with different expectations could leak its
+    /// response.
+    pub(crate) fn probed_by(&self, watched: &Watched) -> Option<&'static str> {
         match watched.check.probe {
             Probe::Udp(_) | Probe::Dns(_) | Probe::Sessions => None,
             Probe::Tcp(_) | Probe::Http(_) | Probe::Tls(_) | Probe::MySql => self.key_of(watched.target()),
@@ -85,13 +86,13 @@ impl OwnSockets {
     }
 }
 
-/// Where connections go from the listeners that a plan does not share with `other`.
+/// The TCP endpoints of the listeners that `plan` does not share with `other`.
 fn endpoints<'a>(plan: &'a Plan, other: Option<&'a Plan>) -> impl Iterator<Item = SocketAddr> {
     let pools = plan.unshared(other).flat_map(pools_of);
     pools.flat_map(|pool| &pool.entries).filter_map(address)
 }
 
-/// Pools that connections go to: what listens for datagrams has ports of its own.
+/// A listener's TCP pools. UDP cannot reach the management sockets.
 fn pools_of(listener: &Listener) -> Vec<&Arc<Pool>> {
     match listener.socket.protocol {
         Protocol::Tcp => listener.service.routes().into_iter().map(|route| &route.pool).collect(),
@@ -127,24 +128,24 @@ fn without(pool: &Pool, refused: &Refused) -> Pool {
     pool.indexed()
 }
 
-/// Whether a connection to `endpoint` from this machine comes to what listens there.
+/// Whether a local connection to `endpoint` reaches the socket bound to `listen`.
 fn reaches(endpoint: SocketAddr, listen: SocketAddr) -> bool {
     if endpoint.port() != listen.port() {
         return false;
     }
     let (to, at) = (endpoint.ip().to_canonical(), listen.ip().to_canonical());
-    // To no address is to this machine.
-    to == at || to.is_unspecified() || (at.is_unspecified() && is_here(to))
+    // A connection to the unspecified address goes to this host.
+    to == at || to.is_unspecified() || (at.is_unspecified() && is_local(to))
 }
 
-/// Whether this machine has an address: the kernel goes there from it, or lets a socket have it, and not just any.
-fn is_here(address: IpAddr) -> bool {
-    let nobodys: IpAddr = match address {
+/// Whether an address is local: it is its own route source, or it can be bound while non-local binds are disabled.
+fn is_local(address: IpAddr) -> bool {
+    let unassigned: IpAddr = match address {
         IpAddr::V4(_) => Ipv4Addr::new(240, 0, 0, 1).into(),
         IpAddr::V6(_) => Ipv6Addr::new(0x100, 0, 0, 0, 0, 0, 0, 1).into(),
     };
-    let can_have = |address: IpAddr| UdpSocket::bind((address, 0)).is_ok();
-    address.is_loopback() || chosen_for(address) == Some(address) || (can_have(address) && !can_have(nobodys))
+    let can_bind = |address: IpAddr| UdpSocket::bind((address, 0)).is_ok();
+    address.is_loopback() || chosen_for(address) == Some(address) || (can_bind(address) && !can_bind(unassigned))
 }
 
 #[cfg(test)]

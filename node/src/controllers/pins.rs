@@ -1,8 +1,8 @@
-//! Pins: what this node's sessions need goes to the cluster, what the cluster has goes to the data plane.
+//! Replicates this node's desired pins, and passes the cluster's pins to the data plane.
 //!
-//! One task lives here, [`PinTask`]. It owns the [`Reconciler`], wakes when the data plane has something to take, when a
-//! state is applied, when what it proposed has its answer, and when the core asks for it. It ends when the stop signal
-//! fires; a proposal that is under way then may or may not be committed, which the next start finds out.
+//! One task, [`PinTask`], owns the [`Reconciler`]. It wakes on data plane changes, applied states, proposal results and
+//! the reconciler's timer, and ends on the stop signal. A proposal in flight may still commit, which the next start
+//! reconciles.
 
 #[cfg(test)]
 mod flood;
@@ -25,35 +25,35 @@ use crate::parts::Parts;
 use crate::telemetry::metrics::NodeMetrics;
 use crate::text::duration;
 
-/// Needs that are taken from the data plane in one step, and steps before other work has its turn.
+/// Pin changes fetched per batch, and batches between yields.
 const STEP: usize = 16_384;
 const STEPS: usize = 16;
 
-/// What the data plane has to do with pins.
+/// The data plane's pin interface.
 pub(crate) trait Pinning: Send + Sync {
-    /// Needs that changed since they were last taken, the newest of each key; at most `most`, the others next time.
-    fn pin_changes(&self, most: usize) -> Vec<(PinKey, Option<SocketAddr>)>;
+    /// Takes up to `limit` pending changes to the desired pins, with the latest value of each key.
+    fn pin_changes(&self, limit: usize) -> Vec<(PinKey, Option<SocketAddr>)>;
 
-    /// The prepared generation whose walk is complete; what it needs is in [`Pinning::pin_changes`].
+    /// The prepared generation whose session scan has finished. Its pins are in [`Pinning::pin_changes`].
     fn walked(&self) -> Option<u64>;
 
-    /// From now on these are the pins for keys that the data plane does not know.
+    /// Sets the pins that apply to flow keys without local state.
     fn set_pins(&self, pins: Arc<Pins>);
 }
 
-/// The data plane of a node.
+/// [`Pinning`] for the real data plane, filtered by the hooks.
 pub(crate) struct Pinned {
     pub(crate) data_plane: Arc<DataPlane>,
     pub(crate) parts: Arc<dyn Parts>,
 }
 
 impl Pinning for Pinned {
-    fn pin_changes(&self, most: usize) -> Vec<(PinKey, Option<SocketAddr>)> {
+    fn pin_changes(&self, limit: usize) -> Vec<(PinKey, Option<SocketAddr>)> {
         loop {
-            let taken = self.data_plane.pin_changes(most);
-            let is_all = taken.len() < most;
+            let taken = self.data_plane.pin_changes(limit);
+            let is_all = taken.len() < limit;
             let changes = self.parts.needs(taken);
-            // Nothing would mean that nothing is left.
+            // An empty result would mean that no changes remain.
             if is_all || !changes.is_empty() {
                 return changes;
             }
@@ -69,23 +69,23 @@ impl Pinning for Pinned {
     }
 }
 
-/// Hands pins to the data plane: the newest, whoever saw them first. A plan must not come before the pins that were
-/// committed before it, so the planner uses it, too.
+/// Passes pins to the data plane in log order. The planner shares it, because a plan must not overtake the pins
+/// committed before it.
 #[derive(Clone)]
-pub(crate) struct PinOutlet {
+pub(crate) struct PinPublisher {
     data_plane: Arc<dyn Pinning>,
     index: Arc<Mutex<u64>>,
 }
 
-impl PinOutlet {
-    pub(crate) fn new(data_plane: Arc<dyn Pinning>) -> PinOutlet {
-        PinOutlet {
+impl PinPublisher {
+    pub(crate) fn new(data_plane: Arc<dyn Pinning>) -> PinPublisher {
+        PinPublisher {
             data_plane,
             index: Arc::default(),
         }
     }
 
-    /// Hands over the pins of a state, unless those of a later one have been.
+    /// Passes on a state's pins, unless newer ones have been passed already.
     pub(crate) fn hand_over(&self, applied: &Applied) {
         let mut index = self.index.lock().unwrap_or_else(PoisonError::into_inner);
         if *index < applied.index {
@@ -95,18 +95,17 @@ impl PinOutlet {
     }
 }
 
-/// What the task works with.
 pub(crate) struct PinTask {
     pub(crate) consensus: Consensus,
     pub(crate) holder: Holder,
-    pub(crate) outlet: PinOutlet,
-    /// Says that the data plane has something to take.
+    pub(crate) publisher: PinPublisher,
+    /// Signals pending pin changes in the data plane.
     pub(crate) wake: watch::Receiver<u64>,
     pub(crate) metrics: NodeMetrics,
 }
 
-/// A proposal under way.
-type Asked = OptionFuture<BoxFuture<'static, Answer>>;
+/// A proposal in progress.
+type InFlight = OptionFuture<BoxFuture<'static, Answer>>;
 
 impl PinTask {
     /// Reconciles until `stop`.
@@ -121,35 +120,35 @@ impl PinTask {
         let mut core = Reconciler::new(self.holder);
         let mut applied = self.consensus.watch();
         let mut pins = Pins::default();
-        let mut asked = Asked::default();
+        let mut in_flight = InFlight::default();
         loop {
             self.wake.mark_unchanged();
             let now = applied.borrow_and_update().clone();
             let view = View::of(&now, &pins, self.holder);
             if now.state.pins().differ_from(&pins) {
-                self.outlet.hand_over(&now);
+                self.publisher.hand_over(&now);
             }
             pins = now.state.pins().clone();
             if let Some(ended) = core.handle_view(view, Instant::now()) {
                 self.record(ended);
             }
-            let all_taken = self.take_needs(&mut core);
+            let all_taken = self.take_pin_changes(&mut core);
             for waited in core.take_waited() {
                 self.metrics.pin_wait_seconds.record(waited);
             }
             let (needed, held) = core.figures();
             self.metrics.pins(needed, held, pins.len());
-            self.metrics.given_up(pins.shed(), now.state.graces_dropped());
+            self.metrics.evictions(pins.shed(), now.state.graces_dropped());
             self.metrics.kept(&now.state);
             if let Some(command) = core.next_command(Instant::now()) {
-                asked = Some(self.propose(command)).into();
+                in_flight = Some(self.propose(command)).into();
             }
             tokio::select! {
                 changed = self.wake.changed() => if changed.is_err() { return },
                 changed = applied.changed() => if changed.is_err() { return },
-                Some(answer) = &mut asked => {
+                Some(answer) = &mut in_flight => {
                     core.handle_answer(answer, Instant::now());
-                    asked = Asked::default();
+                    in_flight = InFlight::default();
                 }
                 () = until(core.poll_timeout()) => {}
                 () = tokio::task::yield_now(), if !all_taken => {}
@@ -157,10 +156,10 @@ impl PinTask {
         }
     }
 
-    /// Takes what the data plane needs; `false` if there is more.
-    fn take_needs(&self, core: &mut Reconciler) -> bool {
-        let data_plane = &self.outlet.data_plane;
-        // Asked first: what a walk needs is there before the walk is said to be complete.
+    /// Drains the data plane's pin changes; `false` if more remain.
+    fn take_pin_changes(&self, core: &mut Reconciler) -> bool {
+        let data_plane = &self.publisher.data_plane;
+        // Read this first: a scan queues its pins before it reports completion.
         let walked = data_plane.walked();
         for _ in 0..STEPS {
             let changes = data_plane.pin_changes(STEP);

@@ -1,12 +1,11 @@
-//! From applied state to the data plane.
+//! Compiles the applied state into plans for the data plane.
 //!
-//! One task lives here. It owns the last plan and works on a blocking thread, since compiling may take
-//! milliseconds that other tasks of the runtime need. States that arrive while it works are coalesced by
-//! the watch: only the newest is compiled. It ends when the stop signal fires; a plan that is then being
-//! compiled is still handed over.
+//! One task owns the last plan and works on a blocking thread, since compiling may take milliseconds that other tasks
+//! of the runtime need. States that arrive while it works are coalesced by the watch: only the newest is compiled. It
+//! ends when the stop signal fires; a plan that is then being compiled is still handed over.
 //!
-//! Whether a plan has [forwarding loops](loops) also depends on which addresses and ports the nodes have, so while it could have one, it is
-//! checked again every [`LOOP_CHECK_INTERVAL`].
+//! Whether a plan has [forwarding loops](loops) also depends on which addresses and ports the nodes have, so while it
+//! could have one, it is checked again every [`LOOP_CHECK_INTERVAL`].
 
 mod loops;
 mod yielding;
@@ -30,7 +29,7 @@ use tokio::time::MissedTickBehavior;
 pub(crate) use self::loops::Loops;
 use self::yielding::Yielder;
 use crate::controllers::own_sockets::{OwnSockets, Refused};
-use crate::controllers::pins::PinOutlet;
+use crate::controllers::pins::PinPublisher;
 use crate::data_path::CurrentPlan;
 use crate::parts::Parts;
 use crate::telemetry::metrics::NodeMetrics;
@@ -42,23 +41,23 @@ const LOOP_CHECK_INTERVAL: Duration = Duration::from_secs(2);
 pub(crate) struct Planner {
     applied: watch::Receiver<Applied>,
     data_plane: Arc<DataPlane>,
-    pins: PinOutlet,
+    pins: PinPublisher,
     current_plan: CurrentPlan,
     metrics: NodeMetrics,
     parts: Arc<dyn Parts>,
     sealing: Sealing,
     own: OwnSockets,
-    /// Endpoints that are one of them, of the plan that was handed over last.
+    /// Endpoints that are management sockets, each with the configuration key.
     refused: Refused,
     node: NodeId,
-    /// Those that are broken in the plan that was handed over last.
+    /// The forwarding loops that are broken in the current plan.
     loops: watch::Sender<Arc<Loops>>,
-    /// They have changed although the plan may not have.
+    /// The loops have changed, although the plan may not have.
     are_loops_outdated: bool,
     previous: Option<Arc<Plan>>,
-    /// No endpoint of `previous` has the port of one of them.
+    /// No endpoint of `previous` uses a management port.
     is_clear: bool,
-    /// That build tables. Asked once: it takes several files to tell.
+    /// Threads for building tables. Cached, because the lookup reads several files.
     threads: NonZeroUsize,
 }
 
@@ -66,7 +65,7 @@ impl Planner {
     pub(crate) fn new(
         (node, applied): (NodeId, watch::Receiver<Applied>),
         data_plane: Arc<DataPlane>,
-        pins: PinOutlet,
+        pins: PinPublisher,
         current_plan: CurrentPlan,
         metrics: NodeMetrics,
         (parts, sealing, own): (Arc<dyn Parts>, Sealing, OwnSockets),
@@ -109,10 +108,10 @@ impl Planner {
         let (node, are_loops_outdated) = (self.node, std::mem::take(&mut self.are_loops_outdated));
         let work = move || {
             let started = Instant::now();
-            let courtesy = Yielder::default();
+            let yielder = Yielder::default();
             let means = Means {
                 threads,
-                pause: &|| courtesy.give_way(),
+                pause: &|| yielder.yield_now(),
             };
             let plan = Arc::new(plan::compile_opened(
                 &applied.state,
@@ -123,8 +122,8 @@ impl Planner {
             metrics.plan_compile_seconds.record(started.elapsed());
             metrics.listeners_refused(applied.state.listeners_beyond());
             metrics.history(applied.state.history());
-            // Most changes of the state, those of pins among them, change no plan; a data plane that is given one looks at
-            // all of its sessions.
+            // Most state changes, including pins, leave the plan unchanged. Skip those: applying a plan scans every
+            // session.
             if previous.as_ref() == Some(&plan) && !are_loops_outdated {
                 return (plan, None);
             }
@@ -154,7 +153,7 @@ impl Planner {
         let (plan, handed_over) = tokio::task::spawn_blocking(work).await?;
         if let Some((refused, is_clear, loops)) = handed_over {
             self.is_clear = is_clear;
-            self.tell_refused(refused);
+            self.log_refused(refused);
             self.publish_loops(loops);
         }
         self.current_plan.set(plan.clone(), index);
@@ -162,8 +161,8 @@ impl Planner {
         Ok(())
     }
 
-    /// Names endpoints that nobody is led to, once each.
-    fn tell_refused(&mut self, refused: Refused) {
+    /// Logs each newly rejected endpoint.
+    fn log_refused(&mut self, refused: Refused) {
         self.metrics.endpoints_refused(refused.len());
         for (endpoint, key) in refused
             .iter()
@@ -193,7 +192,7 @@ impl Planner {
         }
     }
 
-    /// Whether the last plan has other loops now than those that are broken in it.
+    /// Whether the current plan's loops differ from those that were broken in it.
     async fn have_loops_changed(&self) -> bool {
         let known = Arc::clone(&self.loops.borrow());
         let (plan, state, node) = (self.previous.clone(), self.applied.borrow().state.clone(), self.node);
@@ -225,17 +224,17 @@ impl Planner {
     }
 }
 
-/// Says of each Secret that does not open that it does not: traffic that needs it is refused on this node.
+/// Logs each Secret that fails to decrypt, because this node rejects the traffic that needs it.
 struct ReportedSealing(Sealing);
 
 impl Sealer for ReportedSealing {
-    fn seal(&self, plain: &[u8], place: &[u8]) -> Result<Vec<u8>, SealerFault> {
-        self.0.seal(plain, place)
+    fn seal(&self, plain: &[u8], associated_data: &[u8]) -> Result<Vec<u8>, SealerFault> {
+        self.0.seal(plain, associated_data)
     }
 
-    fn open(&self, envelope: &[u8], place: &[u8]) -> Result<Vec<u8>, SealerFault> {
-        self.0.open(envelope, place).inspect_err(|problem| {
-            let secret = String::from_utf8_lossy(place).replace('\0', " ");
+    fn open(&self, envelope: &[u8], associated_data: &[u8]) -> Result<Vec<u8>, SealerFault> {
+        self.0.open(envelope, associated_data).inspect_err(|problem| {
+            let secret = String::from_utf8_lossy(associated_data).replace('\0', " ");
             tracing::error!(secret, %problem, "failed to decrypt Secret; this node rejects traffic that needs it");
         })
     }

@@ -1,7 +1,8 @@
 //! Keeps listeners off the ports and file descriptors that a node needs for itself.
 //!
-//! The kernel gives a port to whoever binds first. Without this filter a stored Gateway could take the failover port before the heartbeats
-//! do, or the API port of another member on the same machine while that member restarts. A refused listener is reported as a failed bind.
+//! The kernel gives a port to whoever binds first. Without this filter a stored Gateway could take the failover port
+//! before the heartbeats do, or the API port of another member on the same machine while that member restarts. A
+//! refused listener is reported as a failed bind.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv6Addr, SocketAddr};

@@ -1,8 +1,8 @@
-//! Looks up the DNS names of endpoints with this node's resolvers, and tells the cluster where that differs from what is agreed.
+//! Resolves endpoint hostnames, and reports differences from the cluster's agreed addresses.
 //!
-//! One task lives here. Each name is looked up again when its answer is over, and what was found is compared with the state; the
-//! difference is proposed until there is none, so a lost report, a restart or a snapshot needs no case of its own. The task ends
-//! when the stop signal fires; lookups that are then under way have no effect.
+//! One level-triggered task resolves each name when its TTL expires and proposes the difference from the state, so lost
+//! reports, restarts and snapshots need no special handling. It ends on the stop signal, and discards lookups in
+//! flight.
 
 mod answers;
 mod client;
@@ -20,13 +20,12 @@ use self::client::Client;
 use crate::config::Dns;
 use crate::telemetry::metrics::NodeMetrics;
 
-/// Lookups at once; further names wait for one to end.
-const LOOKUPS_AT_ONCE: usize = 16;
+/// Maximum concurrent lookups; further names wait.
+const MAX_CONCURRENT_LOOKUPS: usize = 16;
 
-/// Longest pause between two looks at what is due.
-const LOOK_INTERVAL: Duration = Duration::from_secs(60);
+/// Maximum pause between checks for due lookups.
+const POLL_INTERVAL: Duration = Duration::from_secs(60);
 
-/// What the task works with.
 pub(crate) struct ResolverTask {
     pub(crate) consensus: Consensus,
     pub(crate) incarnation: Incarnation,
@@ -52,7 +51,7 @@ impl ResolverTask {
         loop {
             let state = applied.borrow_and_update().state.clone();
             answers.follow(state.hostnames());
-            let room = LOOKUPS_AT_ONCE.saturating_sub(lookups.len());
+            let room = MAX_CONCURRENT_LOOKUPS.saturating_sub(lookups.len());
             lookups.extend(answers.due(Instant::now()).take(room).map(|name| client.look_up(name)));
             self.metrics.names(answers.counts());
             if let Some(command) = self.difference(&state, &answers) {
@@ -62,11 +61,11 @@ impl ResolverTask {
             reporter.settled();
             let pause = answers
                 .next()
-                .map_or(LOOK_INTERVAL, |next| next.saturating_duration_since(Instant::now()));
-            let pause = if lookups.len() < LOOKUPS_AT_ONCE {
-                pause.min(LOOK_INTERVAL)
+                .map_or(POLL_INTERVAL, |next| next.saturating_duration_since(Instant::now()));
+            let pause = if lookups.len() < MAX_CONCURRENT_LOOKUPS {
+                pause.min(POLL_INTERVAL)
             } else {
-                LOOK_INTERVAL
+                POLL_INTERVAL
             };
             tokio::select! {
                 Some((name, answer)) = lookups.next() => {
@@ -83,7 +82,7 @@ impl ResolverTask {
         }
     }
 
-    /// What the cluster is to be told.
+    /// The next report, if the results differ from the state.
     fn difference(&self, state: &State, answers: &Answers) -> Option<Command> {
         let node = self.consensus.node_id();
         let changes = state.names_report(node, self.incarnation, answers.all());

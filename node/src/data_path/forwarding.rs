@@ -1,4 +1,5 @@
-//! Kernel forwarding as the rest of the node uses it: beside the data plane, whose listings and counters include its sessions.
+//! Kernel forwarding as the rest of the node uses it: beside the data plane, whose listings and counters include its
+//! sessions.
 
 mod reports;
 
@@ -37,7 +38,8 @@ struct Forwarded {
     has_proxied_flows: bool,
 }
 
-/// The ports of a listener for which the proxy opens sockets. Of a range that only the kernel can serve, that is the first.
+/// The ports of a listener for which the proxy opens sockets. Of a range that only the kernel can serve, that is the
+/// first.
 pub(crate) fn proxied_ports(listener: &Listener) -> usize {
     Some(listener.ports().len())
         .filter(|ports| *ports <= PortRange::MAX_PROXIED)
@@ -59,8 +61,9 @@ impl Forwarding {
         Ok(forwarding)
     }
 
-    /// Gives a plan to the kernel, and returns the plan for the proxy. That keeps the forwarded listeners, for the sessions that it has
-    /// and for clients on the node itself. It refuses the sessions of routes that cannot be forwarded as they ask. Blocks.
+    /// Gives a plan to the kernel, and returns the plan for the proxy. That keeps the forwarded listeners, for the
+    /// sessions that it has and for clients on the node itself. It refuses the sessions of routes that cannot be
+    /// forwarded as they ask. Blocks.
     pub(crate) fn apply(&self, mut plan: Arc<Plan>, data_plane: &DataPlane) -> Arc<Plan> {
         let (mut pools, mut udp_listeners, mut subjects) = (Vec::new(), BTreeSet::new(), BTreeSet::new());
         for listener in &plan.listeners {

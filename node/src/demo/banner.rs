@@ -1,18 +1,18 @@
-//! What a demo tells its user.
+//! The demo's console messages.
 
 use std::path::Path;
 use std::process::ExitStatus;
 use std::time::Duration;
 
 use super::child::{Children, run_arguments};
-use super::directory::Folder;
+use super::directory::Directory;
 use super::layout::{LISTENER_PORT, Layout};
 use super::token::SignIn;
 use crate::client::nodes::NodeRow;
 use crate::text::columns;
 use crate::text::shell::word;
 
-/// Everything is up.
+/// The banner for a ready cluster.
 pub(super) fn ready(
     layout: &Layout,
     nodes: &[NodeRow],
@@ -41,12 +41,12 @@ pub(super) fn ready(
     text += &format!(
         "\nKubeconfig: {}\nData:       {}\n",
         kubeconfig.display(),
-        layout.folder().display()
+        layout.directory().display()
     );
     text
 }
 
-/// The page to open, and what it asks for.
+/// The dashboard's URL and token.
 fn dashboard(sign_in: &SignIn) -> String {
     match &sign_in.url {
         Some(url) => format!(
@@ -60,7 +60,7 @@ fn dashboard(sign_in: &SignIn) -> String {
     }
 }
 
-/// What is worth a try.
+/// Suggested commands.
 pub(super) fn what_to_try(layout: &Layout, kubeconfig: &Path, children: &Children) -> String {
     let mut text = if layout.listener {
         with_endpoints(layout, kubeconfig, children)
@@ -114,7 +114,7 @@ fn empty(layout: &Layout, kubeconfig: &Path) -> String {
     )
 }
 
-/// A node died; nobody starts it again but the user.
+/// Reports a node's exit, with the command that restarts it.
 pub(super) fn node_ended(layout: &Layout, index: usize, status: ExitStatus, running: usize) -> String {
     let node = &layout.nodes[index];
     let rest = match running {
@@ -133,19 +133,19 @@ pub(super) fn node_ended(layout: &Layout, index: usize, status: ExitStatus, runn
     )
 }
 
-/// The last words.
-pub(super) fn gone(folder: &Folder) -> String {
-    if folder.is_temporary() {
+/// The shutdown message.
+pub(super) fn gone(directory: &Directory) -> String {
+    if directory.is_temporary() {
         "All nodes stopped; the demo's directory was removed.\n".to_owned()
-    } else if folder.holds_cluster() {
+    } else if directory.holds_cluster() {
         format!(
             "All nodes stopped; their data remains in {}. Run the same command to resume.\n",
-            folder.path().display()
+            directory.path().display()
         )
     } else {
         format!(
             "All nodes stopped before the cluster was created. Delete {} before starting another demo there.\n",
-            folder.path().display()
+            directory.path().display()
         )
     }
 }

@@ -18,7 +18,7 @@ use super::DemoError;
 use super::directory::failed;
 use super::layout::DemoNode;
 
-/// Bytes of a log's end that are looked at for its last lines.
+/// Bytes at the end of a log that are searched for its last lines.
 const TAIL_BYTES: usize = 8 * 1024;
 
 /// Lines of a log that an error repeats.
@@ -70,12 +70,12 @@ impl Children {
         &self.pids
     }
 
-    /// How many run.
+    /// The number of running children.
     pub(super) fn running(&self) -> usize {
         self.children.iter().filter(|child| child.id().is_some()).count()
     }
 
-    /// The next child that ends: its place and how it ended. Never returns if none runs.
+    /// Waits for the next exit, and returns the child's index and status. Never returns if none is running.
     pub(super) async fn next_exit(&mut self) -> (usize, ExitStatus) {
         loop {
             let running = self
@@ -104,7 +104,7 @@ impl Children {
                 .and_then(|pid| i32::try_from(pid).ok())
                 .and_then(Pid::from_raw)
             {
-                // It may have ended in this moment; it is waited for below in any case.
+                // The child may just have exited; it is reaped below either way.
                 kill_process(pid, Signal::TERM).ok();
             }
         }
@@ -121,7 +121,7 @@ impl Children {
     }
 }
 
-/// What the demo's own binary is told to be this node.
+/// The command-line arguments that run this node.
 pub(super) fn run_arguments(node: &DemoNode) -> [String; 5] {
     [
         "run".to_owned(),

@@ -1,4 +1,4 @@
-//! Where a demo keeps its data: a temporary folder, or one that outlives it.
+//! The demo's data directory, temporary or persistent.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -7,28 +7,28 @@ use tempfile::TempDir;
 
 use super::{DemoError, DemoOptions};
 
-/// Marks a folder whose cluster is complete, and says what it is.
+/// Marks a fully created cluster, and records its node count and base address.
 const MARKER: &str = "demo.txt";
 
-/// The folder of one demo.
+/// The directory of one demo.
 #[derive(Debug)]
-pub(super) struct Folder {
+pub(super) struct Directory {
     path: PathBuf,
     /// Removed with everything in it when the demo ends.
     temporary: Option<TempDir>,
     shape: String,
 }
 
-impl Folder {
-    /// Makes the folder, or takes one that an earlier demo of the same shape left.
-    pub(super) fn open(options: &DemoOptions) -> Result<Folder, DemoError> {
+impl Directory {
+    /// Makes the directory, or takes one that an earlier demo of the same shape left.
+    pub(super) fn open(options: &DemoOptions) -> Result<Directory, DemoError> {
         let shape = format!("{} nodes from {} on", options.nodes, options.base_address);
         let Some(path) = &options.data_dir else {
             let temporary = tempfile::Builder::new()
                 .prefix("guideway-demo-")
                 .tempdir()
                 .map_err(|source| failed(&std::env::temp_dir(), source))?;
-            return Ok(Folder {
+            return Ok(Directory {
                 path: temporary.path().to_owned(),
                 temporary: Some(temporary),
                 shape,
@@ -36,23 +36,23 @@ impl Folder {
         };
         let path = std::path::absolute(path).map_err(|source| failed(path, source))?;
         std::fs::create_dir_all(&path).map_err(|source| failed(&path, source))?;
-        let folder = Folder {
+        let directory = Directory {
             path,
             temporary: None,
             shape,
         };
-        match std::fs::read_to_string(folder.marker()) {
-            Ok(found) if found.trim() != folder.shape => Err(DemoError::OtherDemo {
-                path: folder.path,
+        match std::fs::read_to_string(directory.marker()) {
+            Ok(found) if found.trim() != directory.shape => Err(DemoError::OtherDemo {
+                path: directory.path,
                 found: found.trim().to_owned(),
-                wanted: folder.shape,
+                wanted: directory.shape,
             }),
-            Err(error) if error.kind() != io::ErrorKind::NotFound => Err(failed(&folder.marker(), error)),
-            Ok(_) | Err(_) => Ok(folder),
+            Err(error) if error.kind() != io::ErrorKind::NotFound => Err(failed(&directory.marker(), error)),
+            Ok(_) | Err(_) => Ok(directory),
         }
     }
 
-    /// The folder, absolute.
+    /// The directory, absolute.
     pub(super) fn path(&self) -> &Path {
         &self.path
     }
@@ -67,7 +67,7 @@ impl Folder {
         self.marker().exists()
     }
 
-    /// Says that every node has its place.
+    /// Records that every node has joined.
     pub(super) fn mark_complete(&self) -> Result<(), DemoError> {
         let marker = self.marker();
         std::fs::write(&marker, format!("{}\n", self.shape)).map_err(|source| failed(&marker, source))
@@ -78,7 +78,7 @@ impl Folder {
     }
 }
 
-/// The error of a file or folder.
+/// Wraps an I/O error on `path`.
 pub(super) fn failed(path: &Path, source: io::Error) -> DemoError {
     DemoError::Io {
         path: path.to_owned(),

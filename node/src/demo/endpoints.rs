@@ -1,9 +1,8 @@
 //! Three small TCP servers to connect to, each with a name.
 //!
-//! A client that says nothing is greeted; each line comes back behind the endpoint's name; an HTTP
-//! request gets an HTTP answer, so that `nc`, `curl` and a browser all show which endpoint it is.
-//! One task accepts for each endpoint and one serves each connection; all end with the process or when
-//! [`Endpoints`] is dropped.
+//! An idle client gets a banner, each line is echoed after the endpoint's name, and an HTTP request gets a response, so
+//! `nc`, `curl` and browsers all show the endpoint. Each endpoint and each connection has a task; all end with the
+//! process or when [`Endpoints`] is dropped.
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
@@ -18,16 +17,16 @@ use tokio::time::timeout;
 use super::DemoError;
 use super::directory::failed;
 
-/// Names of the endpoints; also what they greet with.
+/// The endpoints' names, which appear in their responses.
 const NAMES: [&str; 3] = ["red", "green", "blue"];
 
 /// Connections of one endpoint at once; further ones wait in the listen queue.
-const MOST_CONNECTIONS: usize = 4096;
+const MAX_CONNECTIONS: usize = 4096;
 
 /// Longest line that is sent back; a longer one ends the connection.
 const MAX_LINE_BYTES: u64 = 64 * 1024;
 
-/// How long a client may say nothing before it is greeted.
+/// Idle time before a client gets the banner.
 const GREETING_AFTER: Duration = Duration::from_millis(150);
 
 /// The running endpoints.
@@ -57,21 +56,21 @@ impl Endpoints {
 }
 
 async fn accept(name: &'static str, listener: TcpListener) {
-    let places = Arc::new(Semaphore::new(MOST_CONNECTIONS));
+    let permits = Arc::new(Semaphore::new(MAX_CONNECTIONS));
     loop {
-        let Ok(place) = places.clone().acquire_owned().await else {
+        let Ok(permit) = permits.clone().acquire_owned().await else {
             return;
         };
         match listener.accept().await {
             Ok((stream, _)) => {
                 tokio::spawn(async move {
-                    // A connection that breaks is its client's affair.
+                    // Connection errors affect only that client.
                     stream.set_nodelay(true).ok();
                     serve(name, stream).await.ok();
-                    drop(place);
+                    drop(permit);
                 });
             }
-            // Descriptors may be short; the next connection waits a moment for one.
+            // Back off, because file descriptors may be exhausted.
             Err(_) => tokio::time::sleep(Duration::from_millis(100)).await,
         }
     }
@@ -97,7 +96,7 @@ pub(super) async fn serve(name: &str, stream: impl AsyncRead + AsyncWrite + Unpi
                 "HTTP/1.1 200 OK\r\ncontent-type: text/plain\r\ncontent-length: {}\r\nconnection: close\r\n\r\n{body}",
                 body.len()
             );
-            // The rest of the request is read, since closing with unread bytes would reset the answer away.
+            // Read the rest of the request: closing with unread data sends a reset, which could discard the response.
             while line.as_slice() != b"\r\n" && line.as_slice() != b"\n" && !line.is_empty() {
                 line.clear();
                 reader.read_until(b'\n', &mut line).await?;
@@ -131,24 +130,24 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn lines_come_back_with_the_name() {
+    async fn lines_are_echoed_with_endpoint_name() {
         assert_eq!(ask(b"one\ntwo\nhalf").await, "green: one\ngreen: two\n");
     }
 
     #[tokio::test]
-    async fn http_gets_http() {
+    async fn http_request_gets_http_response() {
         let answer = ask(b"GET / HTTP/1.1\r\nHost: x\r\n\r\n").await;
         assert!(answer.starts_with("HTTP/1.1 200 OK\r\n"), "{answer}");
         assert!(answer.ends_with("\r\n\r\nhello from green\n"), "{answer}");
     }
 
     #[tokio::test]
-    async fn silence_is_greeted() {
+    async fn idle_client_gets_banner() {
         let endpoints = Endpoints::start(Ipv4Addr::LOCALHOST).await.expect("free ports");
         let mut stream = TcpStream::connect(endpoints.all[0].1).await.expect("it listens");
         let mut start = [0; 14];
         let read = timeout(Duration::from_secs(20), stream.read_exact(&mut start)).await;
-        read.expect("greeted in time").expect("it is open");
+        read.expect("the banner arrives").expect("it is open");
         assert_eq!(&start, b"hello from red");
     }
 }

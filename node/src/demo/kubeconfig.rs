@@ -1,5 +1,5 @@
-//! A kubeconfig for a demo: one cluster and one context for each node, all with the administrator's certificate. The last
-//! node's is current: the demo proposes to kill the first, and kubectl should live through that.
+//! A kubeconfig for a demo: one cluster and one context for each node, all with the administrator's certificate. The
+//! last node's is current: the demo proposes to kill the first, and kubectl should live through that.
 
 use std::path::PathBuf;
 
@@ -9,7 +9,7 @@ use super::DemoError;
 use super::layout::Layout;
 use crate::client::Access;
 
-/// Writes it and says where.
+/// Writes the kubeconfig and returns its path.
 pub(super) fn write(layout: &Layout) -> Result<PathBuf, DemoError> {
     let path = path(layout);
     // The first server is that of the current context.
@@ -27,7 +27,7 @@ pub(super) fn write(layout: &Layout) -> Result<PathBuf, DemoError> {
     Ok(path)
 }
 
-/// The administrator's way to the nodes. The kubeconfig is written if it is not there yet.
+/// Loads the admin credentials, writing the kubeconfig first if needed.
 pub(super) fn access(layout: &Layout) -> Result<Access, DemoError> {
     if !path(layout).exists() {
         write(layout)?;
@@ -36,5 +36,5 @@ pub(super) fn access(layout: &Layout) -> Result<Access, DemoError> {
 }
 
 fn path(layout: &Layout) -> PathBuf {
-    layout.folder().join("kubeconfig")
+    layout.directory().join("kubeconfig")
 }

@@ -1,4 +1,4 @@
-//! Who has which address, port and folder in a demo.
+//! The addresses, ports and directories of a demo.
 
 use std::net::{Ipv4Addr, SocketAddr, TcpListener};
 use std::path::{Path, PathBuf};
@@ -26,9 +26,9 @@ pub(super) struct Layout {
     pub(super) nodes: Vec<DemoNode>,
     /// Whether the demo's listener is wanted.
     pub(super) listener: bool,
-    /// Whether its traffic is wanted.
+    /// Whether `--traffic` was given.
     pub(super) traffic: bool,
-    folder: PathBuf,
+    directory: PathBuf,
 }
 
 /// One node of a demo.
@@ -38,24 +38,24 @@ pub(super) struct DemoNode {
     pub(super) name: String,
     /// Address of its API, metrics, transport and listeners.
     pub(super) address: Ipv4Addr,
-    folder: PathBuf,
+    directory: PathBuf,
     settings: Vec<Setting>,
 }
 
-/// Addresses that a demo needs and cannot have.
+/// Required addresses that cannot be bound.
 #[derive(Debug, thiserror::Error)]
 pub(crate) struct Busy {
     taken: Vec<(SocketAddr, String, io::Error)>,
 }
 
 impl Layout {
-    pub(super) fn new(options: &DemoOptions, folder: &Path) -> Result<Layout, DemoError> {
+    pub(super) fn new(options: &DemoOptions, directory: &Path) -> Result<Layout, DemoError> {
         let base = u32::from(options.base_address);
         let node = |offset: u8| {
             let address = Ipv4Addr::from(base.checked_add(u32::from(offset))?);
             let name = format!("node-{}", offset + 1);
             address.is_loopback().then(|| DemoNode {
-                folder: folder.join(&name),
+                directory: directory.join(&name),
                 name,
                 address,
                 settings: options.set.clone(),
@@ -69,13 +69,13 @@ impl Layout {
             })?,
             listener: !options.no_endpoints,
             traffic: options.traffic,
-            folder: folder.to_owned(),
+            directory: directory.to_owned(),
         })
     }
 
-    /// Folder of everything.
-    pub(super) fn folder(&self) -> &Path {
-        &self.folder
+    /// The demo's root directory.
+    pub(super) fn directory(&self) -> &Path {
+        &self.directory
     }
 
     /// Whether every address and port that the nodes will bind is free now.
@@ -108,24 +108,23 @@ impl DemoNode {
         SocketAddr::from((self.address, LISTENER_PORT))
     }
 
-    /// Everything of this node.
-    pub(super) fn folder(&self) -> &Path {
-        &self.folder
+    /// The node's directory.
+    pub(super) fn directory(&self) -> &Path {
+        &self.directory
     }
 
     /// Its store and its identity.
     pub(super) fn data_dir(&self) -> PathBuf {
-        self.folder.join("data")
+        self.directory.join("data")
     }
 
-    /// Its configuration.
     pub(super) fn config_file(&self) -> PathBuf {
-        self.folder.join("guideway.toml")
+        self.directory.join("guideway.toml")
     }
 
-    /// What it writes to standard output and standard error.
+    /// The file that receives the node's standard output and standard error.
     pub(super) fn log_file(&self) -> PathBuf {
-        self.folder.join("guideway.log")
+        self.directory.join("guideway.log")
     }
 
     /// Text of its configuration.

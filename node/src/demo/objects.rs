@@ -1,4 +1,4 @@
-//! What a demo applies through the API, as a user would: a Backend, a TCPRoute and a Gateway.
+//! The Backend, TCPRoute and Gateway that a demo applies through the API.
 
 use serde_json::{Value, json};
 

@@ -1,4 +1,4 @@
-//! Where everything is, for tools: written once the cluster answers, whole or not at all.
+//! The `--ready-file`: the demo's addresses and paths for tools, written atomically once the cluster is ready.
 
 use std::io::Write;
 use std::path::{Path, PathBuf};
@@ -35,7 +35,7 @@ struct NodeEntry<'a> {
 }
 
 impl ReadyFile {
-    /// Removes what an earlier demo left, so that nobody takes it for this one's.
+    /// Removes a stale file from an earlier demo.
     pub(super) fn at(path: &PathBuf) -> Result<ReadyFile, DemoError> {
         let path = std::path::absolute(path).map_err(|source| failed(path, source))?;
         match std::fs::remove_file(&path) {
@@ -44,7 +44,7 @@ impl ReadyFile {
         }
     }
 
-    /// Writes it beside its place and moves it there.
+    /// Writes the file atomically.
     pub(super) fn write(
         &self,
         layout: &Layout,
@@ -71,8 +71,8 @@ impl ReadyFile {
         let write = || {
             let mut text = serde_json::to_vec_pretty(&contents)?;
             text.push(b'\n');
-            let folder = self.path.parent().unwrap_or(Path::new("/"));
-            let mut file = NamedTempFile::new_in(folder)?;
+            let directory = self.path.parent().unwrap_or(Path::new("/"));
+            let mut file = NamedTempFile::new_in(directory)?;
             file.write_all(&text)?;
             file.persist(&self.path)?;
             Ok(())
@@ -82,7 +82,7 @@ impl ReadyFile {
 
     /// Removes it at the end of the demo.
     pub(super) fn remove(self) {
-        // Somebody else may have removed it; gone is gone.
+        // It may already have been removed.
         std::fs::remove_file(&self.path).ok();
     }
 }

@@ -24,7 +24,7 @@ impl Setting {
             }
             None => Some(configuration),
         };
-        // The node names a key that is not in a table where one is needed.
+        // If the parent is not a table, leave the error to the node's validation.
         if let Some(place) = place {
             place.insert(self.leaf.clone(), self.value.clone());
         }
@@ -77,7 +77,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_setting_is_refused() {
+    fn malformed_setting_is_rejected() {
         for text in ["data.threads", "data.threads=", "data.threads=one"] {
             assert!(text.parse::<Setting>().is_err(), "{text}");
         }

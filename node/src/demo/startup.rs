@@ -1,4 +1,4 @@
-//! From nothing to a cluster that answers.
+//! Starts the demo cluster and waits until it is ready.
 
 use std::time::Duration;
 
@@ -8,9 +8,9 @@ use tokio::net::TcpStream;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::child::{self, Children};
-use super::directory::{Folder, failed};
+use super::directory::{Directory, failed};
 use super::layout::{DemoNode, Layout};
-use super::{DemoError, kubeconfig, say};
+use super::{DemoError, kubeconfig, print};
 use crate::client::nodes::NodeRow;
 use crate::client::{Access, Client, RequestError};
 use crate::config::Config;
@@ -25,13 +25,13 @@ const JOIN_LIFE: Duration = START_DEADLINE;
 /// How long one request may take.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Time between two looks at something that is waited for.
+/// Interval between readiness polls.
 const POLL_INTERVAL: Duration = Duration::from_millis(30);
 
 /// Starts every node, applies the demo's objects, and waits until all answer.
 pub(super) async fn start(
     layout: &Layout,
-    folder: &Folder,
+    directory: &Directory,
     objects: &[(String, Value)],
     children: &mut Children,
 ) -> Result<Vec<NodeRow>, DemoError> {
@@ -39,19 +39,19 @@ pub(super) async fn start(
     for node in &layout.nodes {
         write_config(node)?;
     }
-    if folder.holds_cluster() {
-        say(&format!(
+    if directory.holds_cluster() {
+        print(&format!(
             "Starting {} on the data in {}.\n",
             count(layout),
-            folder.path().display()
+            directory.path().display()
         ));
         for node in &layout.nodes {
             children.start(node)?;
         }
     } else {
-        say(&format!("Starting {}.\n", count(layout)));
+        print(&format!("Starting {}.\n", count(layout)));
         make_cluster(layout, children, &waiting).await?;
-        folder.mark_complete()?;
+        directory.mark_complete()?;
     }
     let access = kubeconfig::access(layout)?;
     for node in &layout.nodes {
@@ -81,7 +81,7 @@ pub(super) async fn start(
     Ok(nodes)
 }
 
-/// The first node makes the cluster, and each further one asks it for a place.
+/// Initializes the first node, and joins the others to it.
 async fn make_cluster(layout: &Layout, children: &mut Children, waiting: &Waiting) -> Result<(), DemoError> {
     let Some((first, others)) = layout.nodes.split_first() else {
         return Ok(());
@@ -104,7 +104,7 @@ async fn make_cluster(layout: &Layout, children: &mut Children, waiting: &Waitin
     Ok(())
 }
 
-/// One deadline for everything that is waited for.
+/// A shared deadline for all startup waits.
 struct Waiting {
     deadline: Instant,
 }
@@ -116,18 +116,18 @@ impl Waiting {
         }
     }
 
-    /// Polls `look` until it finds something; fails when a node ends or the deadline passes.
+    /// Polls `poll` until it finds something; fails when a node ends or the deadline passes.
     async fn until<T, F: Future<Output = Option<T>>>(
         &self,
         children: &mut Children,
         layout: &Layout,
         node: &DemoNode,
         what: &str,
-        look: impl Fn() -> F,
+        poll: impl Fn() -> F,
     ) -> Result<T, DemoError> {
         let found = async {
             loop {
-                if let Some(found) = look().await {
+                if let Some(found) = poll().await {
                     return found;
                 }
                 sleep(POLL_INTERVAL).await;
@@ -162,7 +162,7 @@ fn count(layout: &Layout) -> String {
 }
 
 fn write_config(node: &DemoNode) -> Result<(), DemoError> {
-    std::fs::create_dir_all(node.folder()).map_err(|source| failed(node.folder(), source))?;
+    std::fs::create_dir_all(node.directory()).map_err(|source| failed(node.directory(), source))?;
     let file = node.config_file();
     std::fs::write(&file, node.config()).map_err(|source| failed(&file, source))
 }
@@ -201,7 +201,7 @@ async fn apply(client: &Client, collection: &str, mut object: Value) -> Result<(
     Ok(())
 }
 
-/// Whether an endpoint greets through this node's listener.
+/// Whether an endpoint responds through this node's listener.
 async fn answers(node: &DemoNode) -> Option<()> {
     let ask = async {
         let mut stream = TcpStream::connect(node.listener()).await?;

@@ -1,4 +1,4 @@
-//! Nodes that were started again by hand: they end with the demo, too, before its folder is removed.
+//! Stops manually restarted nodes before the demo's directory is removed.
 
 use std::io;
 use std::time::Duration;
@@ -7,7 +7,7 @@ use rustix::process::{Pid, Signal, kill_process};
 
 use crate::system::parent_watch::ParentWatch;
 
-/// SIGTERM to every node that was told to end with this process, then waits for their end.
+/// Sends SIGTERM to every such node, and waits for it to exit.
 ///
 /// A node that is left at the deadline ends by itself once this process is gone.
 pub(super) async fn stop(deadline: Duration) {
@@ -19,7 +19,6 @@ pub(super) async fn stop(deadline: Duration) {
             watch.gone().await;
         }
     });
-    // At the deadline the demo goes on: see above.
     tokio::time::timeout(deadline, futures_util::future::join_all(gone))
         .await
         .ok();
@@ -38,7 +37,7 @@ fn find() -> io::Result<Vec<Pid>> {
         else {
             continue;
         };
-        // A process that ends while it is looked at is one less to find.
+        // A process may exit during the scan.
         let command = std::fs::read(entry.path().join("cmdline")).unwrap_or_default();
         let words: Vec<&[u8]> = command.split(|byte| *byte == 0).collect();
         let told = words

@@ -1,4 +1,4 @@
-//! What one signs in to the dashboard of a demo with.
+//! The demo's dashboard token.
 
 use std::time::Duration;
 
@@ -8,18 +8,16 @@ use crate::client::Client;
 
 /// How long the request may take.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
-/// How long the token is good for; a demo that goes on for longer can be given another by `guideway token create`.
+/// The token's lifetime. `guideway token create` can issue another.
 const LIFE: Duration = Duration::from_secs(7 * 24 * 3600);
-/// Who signs in.
 const USER: &str = "demo";
-/// May do everything.
+/// The cluster-admin group.
 const GROUP: &str = "system:masters";
 
-/// Where the dashboard is, and what it asks for.
+/// The dashboard's URL and token.
 pub(super) struct SignIn {
     /// At the last node: the demo proposes to kill the first. `None` if the dashboard is not in this binary.
     pub(super) url: Option<String>,
-    /// The token.
     pub(super) token: String,
 }
 
@@ -27,7 +25,7 @@ pub(super) struct SignIn {
 pub(super) async fn prepare(layout: &Layout) -> Result<SignIn, DemoError> {
     let last = &layout.nodes[layout.nodes.len() - 1];
     let client = Client::new(kubeconfig::access(layout)?.at(&last.api()), REQUEST_TIMEOUT);
-    let token = crate::client::tokens::draw(USER, &[GROUP.to_owned()], LIFE)?;
+    let token = crate::client::tokens::generate(USER, &[GROUP.to_owned()], LIFE)?;
     client.post(crate::client::tokens::PATH, &token.record).await?;
     Ok(SignIn {
         url: guideway_api::has_dashboard().then(|| format!("{}/ui/", last.api())),

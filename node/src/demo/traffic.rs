@@ -1,9 +1,8 @@
-//! What `--traffic` adds to a demo: routes of several kinds in the namespace `shop`, endpoints for them, and clients that keep
-//! them busy, so that there is something to look at.
+//! `--traffic`: sample routes, endpoints and clients in the namespace `shop`.
 //!
-//! One task accepts or receives for each endpoint, one serves each connection, and one is each client; all end with the
-//! process or when [`Traffic`] is dropped. Their number is fixed ([`clients`] says it), each has at most one connection, and
-//! each waits between two messages, so that all of it together stays a fraction of one core.
+//! Each endpoint, connection and client has a task; all end with the process or when [`Traffic`] is dropped. The number
+//! of [`clients`] is fixed, and each has one connection and pauses between messages, so the load stays a fraction of
+//! one core.
 
 mod clients;
 mod objects;
@@ -24,7 +23,7 @@ pub(crate) use self::secure::SecureError;
 
 /// Port of the listener for short requests.
 pub(super) const WEB_PORT: u16 = 7410;
-/// Port of the listener for sessions that stay.
+/// Port of the listener for long-lived sessions.
 pub(super) const QUEUE_PORT: u16 = 7411;
 /// Port of the UDP listener.
 pub(super) const TELEMETRY_PORT: u16 = 7412;
@@ -34,7 +33,7 @@ pub(super) const SECURE_PORT: u16 = 7413;
 /// The ports that listeners of the traffic take on every node, by TCP.
 pub(super) const TCP_PORTS: [u16; 3] = [WEB_PORT, QUEUE_PORT, SECURE_PORT];
 
-/// Endpoints of the traffic; its clients once they have begun.
+/// The sample endpoints, and the clients once started.
 pub(super) struct Traffic {
     servers: Servers,
     secure: Secure,

@@ -16,7 +16,7 @@ use crate::controllers::key_rotation;
 use crate::lifecycle::api_backend::ConsensusCluster;
 use crate::lifecycle::node_info::VERSION;
 
-/// Takes the API's port, before any listener can.
+/// Binds the API's port before a Gateway listener can take it.
 pub(super) async fn bind(config: &Config) -> Result<TcpListener, StartError> {
     let address = config.api_listen;
     let bound = TcpListener::bind(address).await;
@@ -73,7 +73,7 @@ pub(super) fn serve(
     let mut stop = servers.stop.subscribe();
     servers.running.spawn(async move {
         let stopped = async move {
-            // A sender that is gone means the node is gone.
+            // The channel closes if the node is dropped.
             if stop.wait_for(|stop| *stop).await.is_err() {
                 tracing::debug!("stopping the API: the node was dropped without a shutdown");
             }

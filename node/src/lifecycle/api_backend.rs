@@ -31,7 +31,7 @@ use crate::telemetry::user_events::UserEventLog;
 pub(crate) struct ConsensusCluster {
     consensus: Consensus,
     readiness: Readiness,
-    asker: RpcClient,
+    rpc: RpcClient,
     data_path: DataPath,
     deeds: UserEventLog,
     parts: Arc<dyn Parts>,
@@ -46,7 +46,7 @@ impl ConsensusCluster {
         parts: Arc<dyn Parts>,
     ) -> ConsensusCluster {
         ConsensusCluster {
-            asker: RpcClient::new(consensus.clone()),
+            rpc: RpcClient::new(consensus.clone()),
             consensus,
             readiness,
             data_path,
@@ -177,26 +177,26 @@ impl Cluster for ConsensusCluster {
     }
 
     fn traffic_stats(&self, query: StatsQuery) -> BoxFuture<'_, FoundStats> {
-        traffic::stats(&self.asker, query).boxed()
+        traffic::stats(&self.rpc, query).boxed()
     }
 
     fn closed_sessions(&self, query: ClosedQuery) -> BoxFuture<'_, FoundClosed> {
-        traffic::closed_sessions(&self.asker, query).boxed()
+        traffic::closed_sessions(&self.rpc, query).boxed()
     }
 }
 
 impl Probes for ConsensusCluster {
     fn met(&self, watched: Watched) -> BoxFuture<'_, FoundProbes> {
         async move {
-            let question = RpcRequest::Met(watched);
-            let answers = self.asker.ask_all(&question, |answer| match answer {
+            let request = RpcRequest::Met(watched);
+            let results = self.rpc.call_all(&request, |response| match response {
                 RpcResponse::Met(met) => Some(met),
                 _ => None,
             });
-            let answers = answers.await;
+            let results = results.await;
             FoundProbes {
-                met: answers.heard,
-                silent: answers.silent,
+                met: results.responses,
+                silent: results.silent,
             }
         }
         .boxed()
@@ -206,17 +206,17 @@ impl Probes for ConsensusCluster {
 impl AuditLogs for ConsensusCluster {
     fn audit_lines(&self, asked: Vec<(NodeId, AuditQuery)>) -> BoxFuture<'_, FoundAuditLines> {
         async move {
-            let questions = asked
+            let requests = asked
                 .into_iter()
                 .map(|(node, query)| (node, RpcRequest::AuditLines(query)));
-            let answers = self.asker.ask_each(questions.collect(), |answer| match answer {
+            let results = self.rpc.call_each(requests.collect(), |response| match response {
                 RpcResponse::AuditLines(page) => Some(page),
                 _ => None,
             });
-            let answers = answers.await;
+            let results = results.await;
             FoundAuditLines {
-                pages: answers.heard,
-                silent: answers.silent,
+                pages: results.responses,
+                silent: results.silent,
             }
         }
         .boxed()
@@ -230,14 +230,14 @@ impl Deeds for ConsensusCluster {
 
     fn deeds(&self) -> BoxFuture<'_, FoundDeeds> {
         async move {
-            let answers = self.asker.ask_all(&RpcRequest::Deeds, |answer| match answer {
+            let results = self.rpc.call_all(&RpcRequest::Deeds, |response| match response {
                 RpcResponse::Deeds(deeds) => Some(deeds),
                 _ => None,
             });
-            let answers = answers.await;
+            let results = results.await;
             FoundDeeds {
-                deeds: answers.heard.into_iter().flat_map(|(_, deeds)| deeds).collect(),
-                silent: answers.silent,
+                deeds: results.responses.into_iter().flat_map(|(_, deeds)| deeds).collect(),
+                silent: results.silent,
             }
         }
         .boxed()

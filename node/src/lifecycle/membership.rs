@@ -19,10 +19,10 @@ use crate::client::{Access, AccessError, Client, RequestError};
 use crate::config::Config;
 use crate::lifecycle::node_info;
 
-/// Why no cluster was made.
+/// Why `guideway init` failed.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum InitError {
-    /// The folder or the store in it.
+    /// The data directory or the store could not be created.
     #[error(transparent)]
     Store(#[from] consensus::InitError),
     /// The system gave no random bytes for the cluster's hash seed.
@@ -33,29 +33,28 @@ pub(crate) enum InitError {
     Admin(#[from] AdminError),
 }
 
-/// Why there is no kubeconfig with all nodes.
+/// Why a kubeconfig for all nodes could not be created.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum KubeconfigError {
-    /// What was made to ask the node with cannot be used.
+    /// The temporary admin credentials are unusable.
     #[error(transparent)]
     Access(#[from] AccessError),
-    /// The node does not say who the others are.
+    /// Listing the nodes failed.
     #[error("{0}\nThe node of this configuration must be running.")]
     Request(#[from] RequestError),
-    /// The new one cannot be made or written.
+    /// The kubeconfig cannot be generated or written.
     #[error(transparent)]
     Admin(#[from] AdminError),
 }
 
-/// Why this node has no place in the cluster.
+/// Why `guideway join` failed.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum JoinError {
-    /// The folder is not one that a joining node can use.
+    /// The data directory is unusable.
     #[error("{problem}")]
-    Folder {
-        /// The folder.
+    Directory {
         path: PathBuf,
-        /// What is wrong with it, with what to do.
+        /// The error and its remedy.
         problem: String,
     },
     /// A node of this name is a member already.
@@ -64,33 +63,32 @@ pub(crate) enum JoinError {
          another `name` in the configuration, or remove the old node first"
     )]
     NameTaken {
-        /// Who was asked.
+        /// The address of the contacted member.
         member: String,
-        /// The name.
         name: String,
     },
-    /// The member did not answer or the cluster did not agree.
+    /// The member is unreachable, or the join was rejected or not committed.
     #[error(
         "join through {member} failed: {problem}\n\
          Check that this is the peer.listen of a running node (`guideway status` lists them), then try again."
     )]
     Member {
-        /// Who was asked.
+        /// The address of the contacted member.
         member: String,
         /// Why it failed.
         problem: String,
     },
-    /// The token does not open.
+    /// The token was rejected.
     #[error("{0}")]
     Token(String),
-    /// The node has its place, and its administrator has no kubeconfig.
+    /// The node has joined, but the admin kubeconfig could not be written.
     #[error(transparent)]
     Admin(#[from] AdminError),
 }
 
-/// Where the API lists nodes.
+/// API path of the node list.
 const NODES: &str = "/apis/guideway.dev/v1alpha1/nodes";
-/// How long that may take.
+/// Timeout for listing nodes.
 const NODES_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Creates a cluster in `data_dir`, with this node as its first.
@@ -108,7 +106,7 @@ pub(crate) async fn init(config: &Config) -> Result<NodeId, InitError> {
     Ok(node)
 }
 
-/// What is said of this node when it is the first of a cluster.
+/// The parameters for creating a cluster on this node.
 pub(crate) fn founding(config: &Config) -> Founding {
     Founding {
         peer_address: config.peer_listen.to_string(),
@@ -120,15 +118,15 @@ pub(crate) fn founding(config: &Config) -> Founding {
 /// Makes a token with which `nodes` nodes can join within `life`, through the node that runs with this configuration.
 pub(crate) async fn invite(config: &Config, life: Duration, nodes: u8) -> Result<JoinToken, InviteError> {
     let address = config.peer_listen.to_string();
-    beside(config)?.invite_nodes(&address, life, nodes).await
+    local_client(config)?.invite_nodes(&address, life, nodes).await
 }
 
-/// The node that runs with this configuration.
-pub(crate) fn beside(config: &Config) -> Result<Beside, BesideError> {
+/// An admin client for the node with this configuration.
+pub(crate) fn local_client(config: &Config) -> Result<Beside, BesideError> {
     Beside::new(&config.data_dir, config.peer_listen)
 }
 
-/// Asks `member`, a peer address, or else those in the token, for a place and writes it to the data folder.
+/// Joins through the peer address `member`, or those in the token, and initializes the data directory.
 pub(crate) async fn join(config: &Config, token: &JoinToken, member: Option<&str>) -> Result<NodeId, JoinError> {
     let joining = Joining {
         token: token.clone(),
@@ -143,14 +141,16 @@ pub(crate) async fn join(config: &Config, token: &JoinToken, member: Option<&str
     Ok(node)
 }
 
-/// Writes a kubeconfig with which whoever can read it may do everything: the owner of the data folder, who has the
-/// authority's key anyway.
+/// Writes a cluster-admin kubeconfig. Only the data directory's owner can read it, who has the CA key anyway.
 pub(crate) fn write_admin(config: &Config) -> Result<(), AdminError> {
-    write_private(&config.data_dir.join(ADMIN_KUBECONFIG), &administrator_here(config)?)
+    write_private(
+        &config.data_dir.join(ADMIN_KUBECONFIG),
+        &local_admin_kubeconfig(config)?,
+    )
 }
 
-/// A kubeconfig for a new administrator who asks this node.
-fn administrator_here(config: &Config) -> Result<String, AdminError> {
+/// A new admin kubeconfig that points to this node.
+fn local_admin_kubeconfig(config: &Config) -> Result<String, AdminError> {
     let server = KubeconfigServer {
         name: config.name.clone(),
         url: config.api_url(),
@@ -158,12 +158,11 @@ fn administrator_here(config: &Config) -> Result<String, AdminError> {
     administrator(&config.data_dir, &[server])
 }
 
-/// A kubeconfig with a context for each node of the cluster, this one's first: whom it asks by default, since it is near. The
-/// node is asked who the others are, with a certificate made for that: the file that was there may be lost, or its certificate
-/// have ended.
+/// A kubeconfig with a context per node, and the local node as the default. The nodes are listed with a fresh
+/// certificate, because the existing kubeconfig may be lost or expired.
 pub(crate) async fn kubeconfig_of_all(config: &Config) -> Result<String, KubeconfigError> {
     let path = config.data_dir.join(ADMIN_KUBECONFIG);
-    let access = Access::from_text(&path, &administrator_here(config)?, None)?;
+    let access = Access::from_text(&path, &local_admin_kubeconfig(config)?, None)?;
     let client = Client::new(access, NODES_TIMEOUT);
     let nodes = client.get(NODES).await?;
     let named = |node: &serde_json::Value| KubeconfigServer {
@@ -193,7 +192,7 @@ pub(crate) async fn kubeconfig_of_all(config: &Config) -> Result<String, Kubecon
 /// The ID of the member with this name, according to the local node's API.
 pub(crate) async fn find_node(config: &Config, name: &str) -> Result<Option<NodeId>, KubeconfigError> {
     let path = config.data_dir.join(ADMIN_KUBECONFIG);
-    let access = Access::from_text(&path, &administrator_here(config)?, None)?;
+    let access = Access::from_text(&path, &local_admin_kubeconfig(config)?, None)?;
     let client = Client::new(access, NODES_TIMEOUT);
     let members = crate::client::nodes::nodes(&client).await?;
     let member = members.into_iter().find(|member| member.name == name);
@@ -204,11 +203,11 @@ fn join_error(config: &Config, member: &str, error: consensus::JoinError) -> Joi
     use consensus::JoinError as Cause;
     let member = member.to_owned();
     match error {
-        Cause::NotEmpty { ref path, .. } | Cause::Io { ref path, .. } => JoinError::Folder {
+        Cause::NotEmpty { ref path, .. } | Cause::Io { ref path, .. } => JoinError::Directory {
             path: path.clone(),
             problem: error.to_string(),
         },
-        Cause::Credentials(_) => JoinError::Folder {
+        Cause::Credentials(_) => JoinError::Directory {
             path: config.data_dir.clone(),
             problem: error.to_string(),
         },

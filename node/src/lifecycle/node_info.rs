@@ -9,7 +9,7 @@ use crate::config::Config;
 /// Version of this binary.
 pub(crate) const VERSION: &str = env!("CARGO_PKG_VERSION");
 
-/// What this node's certificate names: the addresses by which it is reached.
+/// The subject alternative names of this node's certificate.
 pub(crate) fn names(config: &Config) -> Names {
     let listens = [config.peer_listen.ip(), config.api_listen.ip()];
     Names {

@@ -27,13 +27,13 @@ use crate::text::duration;
 /// The longest time between two checks for the watchdog.
 const WATCHDOG_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Why a node did not run, or not to its orderly end.
+/// Why a node failed to start or to shut down cleanly.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum RunError {
-    /// Signals cannot be taken over.
+    /// Signal handlers cannot be installed.
     #[error("failed to install signal handlers: {0}")]
     Signals(io::Error),
-    /// The process that this one should end with is not there.
+    /// The `--stop-with` process does not exist.
     #[error(transparent)]
     ParentWatch(#[from] ParentWatchError),
     /// The new process of an upgrade rejects the configuration.
@@ -42,18 +42,18 @@ pub(crate) enum RunError {
     /// The node did not start.
     #[error(transparent)]
     Start(#[from] StartError),
-    /// A part of the node ended by itself.
+    /// A task exited unexpectedly.
     #[error(transparent)]
     TaskEnded(#[from] TaskEnded),
     /// A second signal came while the node shut down.
     #[error("a second {0} aborted the graceful shutdown; open sessions were closed")]
-    CutOff(&'static str),
+    Aborted(&'static str),
 }
 
-/// What ends a node.
-struct Ends {
+/// The events that stop a node.
+struct StopTriggers {
     stop: Stop,
-    guardian: Option<ParentWatch>,
+    parent_watch: Option<ParentWatch>,
 }
 
 /// Runs a node until SIGTERM or SIGINT; a second one ends the shutdown at once.
@@ -85,9 +85,9 @@ async fn run_after(
         // Only a test that runs several nodes in one process gets here.
         tracing::debug!(%error, "logging is already initialized");
     }
-    let mut ends = Ends {
+    let mut triggers = StopTriggers {
         stop: Stop::listen().map_err(RunError::Signals)?,
-        guardian: stop_with.map(ParentWatch::of).transpose()?,
+        parent_watch: stop_with.map(ParentWatch::of).transpose()?,
     };
     let origin = Origin {
         binary: own_path(),
@@ -95,15 +95,15 @@ async fn run_after(
         stop_with,
     };
     announce(&config);
-    let predecessor = old_process.map(|channel| Predecessor::meet(channel, &config, parts.clone()));
+    let predecessor = old_process.map(|channel| Predecessor::handshake(channel, &config, parts.clone()));
     let mut predecessor = predecessor.transpose().map_err(StartError::from)?;
     let mut node = tokio::select! {
         node = Box::pin(Node::start_after(&config, parts, predecessor.as_mut())) => node?,
-        signal = ends.stop.next() => {
+        signal = triggers.stop.next() => {
             tracing::info!(signal, "stopped during startup");
             return Ok(());
         }
-        () = gone(ends.guardian.as_ref()) => return Ok(()),
+        () = gone(triggers.parent_watch.as_ref()) => return Ok(()),
     };
     let inherited = predecessor.and_then(|mut old| old.sections.take(CONTROL_SOCKET)?.descriptors.pop());
     let control = ControlSocket::open(&config.data_dir, inherited)
@@ -123,27 +123,27 @@ async fn run_after(
     if let Some(timeout) = notify::watchdog_timeout() {
         node.workers.spawn(feed_watchdog(node.data_plane.clone(), timeout));
     }
-    Box::pin(serve(node, control, &origin, ends)).await
+    Box::pin(serve(node, control, &origin, triggers)).await
 }
 
 async fn serve(
     mut node: Node,
     control: Option<ControlSocket>,
     origin: &Origin,
-    mut ends: Ends,
+    mut triggers: StopTriggers,
 ) -> Result<(), RunError> {
     let signal = loop {
         let (socket, request, client) = tokio::select! {
-            signal = ends.stop.next() => break signal,
+            signal = triggers.stop.next() => break signal,
             ended = node.task_ended() => return Err(ended.into()),
-            () = gone(ends.guardian.as_ref()) => return Ok(()),
+            () = gone(triggers.parent_watch.as_ref()) => return Ok(()),
             request = next_request(control.as_ref()) => request,
         };
         notify::reloading();
         match node.hand_over(origin, socket, &request).await {
             Ok(committed) => {
                 drop(control);
-                retire(node, committed, (client, origin.data_dir.as_path()), ends).await;
+                retire(node, committed, (client, origin.data_dir.as_path()), triggers).await;
                 return Ok(());
             }
             Err(reason) => {
@@ -168,8 +168,8 @@ async fn serve(
             );
             Ok(())
         }
-        signal = ends.stop.next() => Err(RunError::CutOff(signal)),
-        () = gone(ends.guardian.as_ref()) => Ok(()),
+        signal = triggers.stop.next() => Err(RunError::Aborted(signal)),
+        () = gone(triggers.parent_watch.as_ref()) => Ok(()),
     };
     control::remove(&origin.data_dir);
     result
@@ -189,7 +189,12 @@ fn respond(client: &Channel, response: &Response) {
     }
 }
 
-async fn retire(node: Node, mut committed: Committed, (client, data_dir): (Channel, &Path), mut ends: Ends) {
+async fn retire(
+    node: Node,
+    mut committed: Committed,
+    (client, data_dir): (Channel, &Path),
+    mut triggers: StopTriggers,
+) {
     let (pid, remaining) = (committed.successor.id(), committed.remaining);
     match &committed.response {
         Ok(upgraded) => {
@@ -208,21 +213,21 @@ async fn retire(node: Node, mut committed: Committed, (client, data_dir): (Chann
     respond(&client, &committed.response);
     drop(client);
     // A signal that came during the upgrade was meant for the node.
-    if ends.stop.next().now_or_never().is_some() {
+    if triggers.stop.next().now_or_never().is_some() {
         kill_process(Pid::from_child(&committed.successor), Signal::TERM).ok();
     }
     let interrupted = async {
         tokio::select! {
-            _ = ends.stop.next() => {}
-            () = gone(ends.guardian.as_ref()) => {}
+            _ = triggers.stop.next() => {}
+            () = gone(triggers.parent_watch.as_ref()) => {}
         }
     };
     node.retire((data_dir, registration), &mut committed.successor, interrupted)
         .await;
 }
 
-/// Feeds systemd's watchdog while the async runtime runs tasks and the data plane's threads make progress. A lost quorum does not
-/// count, because a restart would only close the sessions.
+/// Feeds systemd's watchdog while the async runtime runs tasks and the data plane's threads make progress. A lost
+/// quorum does not count, because a restart would only close the sessions.
 async fn feed_watchdog(data_plane: Arc<DataPlane>, timeout: Duration) {
     let mut fed = None;
     loop {
@@ -265,10 +270,10 @@ fn announce(config: &Config) {
     );
 }
 
-async fn gone(guardian: Option<&ParentWatch>) {
-    match guardian {
-        Some(guardian) => {
-            guardian.gone().await;
+async fn gone(parent_watch: Option<&ParentWatch>) {
+    match parent_watch {
+        Some(parent_watch) => {
+            parent_watch.gone().await;
             tracing::warn!("the process given by --stop-with has exited; exiting");
         }
         None => std::future::pending().await,

@@ -38,16 +38,16 @@ struct Startup<'a> {
 }
 
 impl Node {
-    /// Starts everything that `config` asks for, put together of `parts`; returns when the node serves.
+    /// Starts a node with the hooks in `parts`, and returns once it is serving.
     ///
     /// # Errors
-    /// What could not be started; everything started before it has been dropped.
+    /// A component failed to start. Those started before it have been dropped.
     pub async fn start(config: &Config, parts: Arc<dyn Parts>) -> Result<Node, StartError> {
         Box::pin(Node::start_after(config, parts, None)).await
     }
 
-    /// [`Node::start`], taking over from the old process of an upgrade if there is one. Until that has committed, this one accepts
-    /// no connection and runs no controller but the planner.
+    /// [`Node::start`], taking over from the old process of an upgrade if there is one. Until that has committed, this
+    /// one accepts no connection and runs no controller but the planner.
     pub(super) async fn start_after(
         config: &Config,
         parts: Arc<dyn Parts>,
@@ -124,7 +124,7 @@ impl<'a> Startup<'a> {
     }
 }
 
-/// Random, so that no two starts of a node are taken for one.
+/// Random, so that every start of a node is distinct.
 fn incarnation() -> Incarnation {
     let (high, low) = Uuid::new_v4().as_u64_pair();
     Incarnation(high ^ low)

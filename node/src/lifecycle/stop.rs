@@ -1,4 +1,4 @@
-//! The orderly end of a node.
+//! Graceful shutdown.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,13 +18,13 @@ pub(super) const WORKERS_DEADLINE: Duration = Duration::from_secs(2);
 /// How long the API may take to finish requests before they are cut off.
 pub(super) const SERVERS_DEADLINE: Duration = Duration::from_secs(2);
 
-/// How long a successor may take to lead.
+/// Timeout of the leadership transfer.
 const HANDOVER_DEADLINE: Duration = Duration::from_secs(2);
 
-/// How long consensus may take to close its store; what was acknowledged is on disk before.
+/// How long consensus may take to close its store. Acknowledged writes are already durable.
 const CONSENSUS_DEADLINE: Duration = Duration::from_secs(3);
 
-/// How a node ended.
+/// The outcome of a graceful shutdown.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct StopReport {
     /// Sessions that ended by themselves within the deadline.
@@ -34,8 +34,8 @@ pub struct StopReport {
 }
 
 impl Node {
-    /// `/readyz` says no, floating addresses move, listeners close, sessions drain within `shutdown.deadline` while leadership moves to another
-    /// node; then the API, the store and the transport close.
+    /// Fails `/readyz`, moves floating addresses, closes listeners, and drains sessions within `shutdown.deadline`
+    /// while leadership is transferred. Then closes the API, the store and the transport.
     pub async fn stop(mut self) -> StopReport {
         let deadline = self.shutdown_deadline;
         self.readiness.stopping();
@@ -48,7 +48,8 @@ impl Node {
         // Removing addresses may wait for the kernel.
         let release = move || {
             drop(self.floating);
-            // Only now: without the program, the host's stack would reset forwarded connections on an address that it still has.
+            // Only now: without the program, the host's stack would reset forwarded connections on an address that it
+            // still has.
             self.forwarding.forwarder.stop();
         };
         if let Err(error) = tokio::task::spawn_blocking(release).await {
@@ -74,7 +75,7 @@ impl Tasks {
     }
 }
 
-/// Blocks a thread of its own; nobody else holds the data plane once the workers have ended.
+/// Drains on a blocking thread. Needs the only reference to the data plane, so the workers must have ended.
 pub(super) async fn drain(data_plane: Arc<DataPlane>, deadline: Duration) -> ShutdownReport {
     let nothing = ShutdownReport { ended: 0, closed: 0 };
     let Some(data_plane) = Arc::into_inner(data_plane) else {

@@ -14,11 +14,11 @@
 //!   retires                 ◀───────── Serving ─────────
 //! ```
 //!
-//! Until `Commit` is written, any failure makes the old process kill the new one, resume traffic and reopen its store. Until then it
-//! also answers the leader's pings and keeps the floating addresses.
+//! Until `Commit` is written, any failure makes the old process kill the new one, resume traffic and reopen its store.
+//! Until then it also answers the leader's pings and keeps the floating addresses.
 //!
-//! Both sides block the main thread, which runs nothing but [`run`](super::run). Every wait of the old process has a timeout. The
-//! new one waits until the old one answers, kills it or exits.
+//! Both sides block the main thread, which runs nothing but [`run`](super::run). Every wait of the old process has a
+//! timeout. The new one waits until the old one answers, kills it or exits.
 
 pub(crate) mod control;
 pub(super) mod hand_over;

@@ -8,21 +8,21 @@ use guideway_model::NodeId;
 
 use super::{RpcRequest, RpcResponse, encode};
 
-/// How long a node may take to answer.
-const PATIENCE: Duration = Duration::from_secs(4);
+/// Request timeout.
+const TIMEOUT: Duration = Duration::from_secs(4);
 
-/// Asks nodes; clones are handles to the same consensus.
+/// Sends peer RPCs. Cheap to clone.
 #[derive(Clone)]
 pub(crate) struct RpcClient {
     consensus: Consensus,
 }
 
-/// What several nodes said.
+/// The result of a fan-out.
 #[derive(Debug)]
-pub(crate) struct Answers<A> {
-    /// In the order of their numbers.
-    pub(crate) heard: Vec<(NodeId, A)>,
-    /// Those that did not answer in time, or could not say.
+pub(crate) struct FanOut<A> {
+    /// Ordered by node ID.
+    pub(crate) responses: Vec<(NodeId, A)>,
+    /// Nodes that timed out or had no result.
     pub(crate) silent: Vec<NodeId>,
 }
 
@@ -31,12 +31,12 @@ impl RpcClient {
         RpcClient { consensus }
     }
 
-    /// The nodes that the cluster agrees to be alive, in the order of their numbers.
+    /// The live nodes, ordered by ID.
     pub(crate) fn live_nodes(&self) -> Vec<NodeId> {
         self.live_nodes_where(|_, _| true)
     }
 
-    /// Those of them whose number and name are `wanted`.
+    /// The live nodes whose ID and name satisfy `wanted`.
     pub(crate) fn live_nodes_where(&self, wanted: impl Fn(NodeId, &str) -> bool) -> Vec<NodeId> {
         let applied = self.consensus.watch();
         let applied = applied.borrow();
@@ -45,49 +45,49 @@ impl RpcClient {
         wanted.map(|(node, _)| node).collect()
     }
 
-    /// Asks one node; `read` takes the answer that fits the question.
+    /// Calls one node; `read` extracts the expected response variant.
     pub(crate) async fn ask<A>(
         &self,
         node: NodeId,
-        question: &RpcRequest,
+        request: &RpcRequest,
         read: impl Fn(RpcResponse) -> Option<A>,
     ) -> Option<A> {
-        let answer = self.consensus.ask(node, encode(question), PATIENCE).await;
-        let answer = answer
+        let response = self.consensus.ask(node, encode(request), TIMEOUT).await;
+        let response = response
             .map_err(|error| tracing::debug!(error = %self.consensus.named(&error), "peer RPC failed"))
             .ok()?;
-        read(serde_json::from_slice(&answer).ok()?)
+        read(serde_json::from_slice(&response).ok()?)
     }
 
-    /// Asks several nodes at once, each with its own question.
-    pub(crate) async fn ask_each<A>(
+    /// Calls several nodes concurrently, each with its own request.
+    pub(crate) async fn call_each<A>(
         &self,
-        questions: Vec<(NodeId, RpcRequest)>,
+        requests: Vec<(NodeId, RpcRequest)>,
         read: impl Fn(RpcResponse) -> Option<A> + Copy,
-    ) -> Answers<A> {
-        let asked = questions.iter().map(|(node, question)| self.ask(*node, question, read));
-        let mut answers = Answers {
-            heard: Vec::new(),
+    ) -> FanOut<A> {
+        let calls = requests.iter().map(|(node, request)| self.ask(*node, request, read));
+        let mut results = FanOut {
+            responses: Vec::new(),
             silent: Vec::new(),
         };
-        let nodes = questions.iter().map(|(node, _)| *node);
-        for (node, answer) in nodes.zip(join_all(asked).await) {
-            match answer {
-                Some(answer) => answers.heard.push((node, answer)),
-                None => answers.silent.push(node),
+        let nodes = requests.iter().map(|(node, _)| *node);
+        for (node, response) in nodes.zip(join_all(calls).await) {
+            match response {
+                Some(response) => results.responses.push((node, response)),
+                None => results.silent.push(node),
             }
         }
-        answers
+        results
     }
 
-    /// Asks every live node the same.
-    pub(crate) async fn ask_all<A>(
+    /// Sends the same request to every live node.
+    pub(crate) async fn call_all<A>(
         &self,
-        question: &RpcRequest,
+        request: &RpcRequest,
         read: impl Fn(RpcResponse) -> Option<A> + Copy,
-    ) -> Answers<A> {
+    ) -> FanOut<A> {
         let nodes = self.live_nodes().into_iter();
-        self.ask_each(nodes.map(|node| (node, question.clone())).collect(), read)
+        self.call_each(nodes.map(|node| (node, request.clone())).collect(), read)
             .await
     }
 }

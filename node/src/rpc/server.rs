@@ -23,50 +23,50 @@ use super::{Phase, RpcRequest, RpcResponse, encode};
 use crate::data_path::DataPath;
 use crate::telemetry::user_events::UserEventLog;
 
-/// Time between the two looks that say what passes.
-const MEASURED: Duration = Duration::from_millis(200);
+/// Interval between the two samples of a throughput measurement.
+const SAMPLE_INTERVAL: Duration = Duration::from_millis(200);
 
-/// Answers what other nodes, and this one, ask.
+/// Handles RPCs from peers and from this node.
 #[derive(Clone)]
 pub(crate) struct RpcServer {
     phase: watch::Receiver<Phase>,
     incarnation: Incarnation,
-    telling: EventBuffer,
-    deeds: UserEventLog,
+    events: EventBuffer,
+    user_events: UserEventLog,
 }
 
 impl RpcServer {
-    pub(crate) fn new(phase: watch::Receiver<Phase>, incarnation: Incarnation, deeds: UserEventLog) -> RpcServer {
+    pub(crate) fn new(phase: watch::Receiver<Phase>, incarnation: Incarnation, user_events: UserEventLog) -> RpcServer {
         RpcServer {
-            deeds,
+            user_events,
             phase,
             incarnation,
-            telling: EventBuffer::default(),
+            events: EventBuffer::default(),
         }
     }
 
-    /// Answers a question in its bytes.
-    pub(crate) fn answer(&self, question: Bytes) -> BoxFuture<'static, Bytes> {
-        let answerer = self.clone();
+    /// Decodes a request and returns the encoded response.
+    pub(crate) fn answer(&self, request: Bytes) -> BoxFuture<'static, Bytes> {
+        let server = self.clone();
         async move {
-            if Forwarder::is_request(&question) {
-                let Some(data_path) = answerer.data_path() else {
+            if Forwarder::is_request(&request) {
+                let Some(data_path) = server.data_path() else {
                     return Bytes::new();
                 };
                 let response = data_path
-                    .block_on_forwarder(move |forwarder| forwarder.answer(&question))
+                    .block_on_forwarder(move |forwarder| forwarder.answer(&request))
                     .await;
                 return response.flatten().map(Bytes::from).unwrap_or_default();
             }
-            let bytes = match serde_json::from_slice(&question) {
+            let bytes = match serde_json::from_slice(&request) {
                 Ok(RpcRequest::Session {
                     incarnation,
                     id,
                     look: Look::Measure,
-                }) if incarnation == answerer.incarnation => answerer.measure(id).await,
-                Ok(RpcRequest::Deeds) => Some(encode(&RpcResponse::Deeds(answerer.deeds.kept()))),
-                Ok(RpcRequest::AuditLines(query)) => answerer.audit_lines(query).await,
-                Ok(question) => answerer.do_work(question).await,
+                }) if incarnation == server.incarnation => server.measure(id).await,
+                Ok(RpcRequest::Deeds) => Some(encode(&RpcResponse::Deeds(server.user_events.kept()))),
+                Ok(RpcRequest::AuditLines(query)) => server.audit_lines(query).await,
+                Ok(request) => server.dispatch_blocking(request).await,
                 Err(error) => {
                     tracing::debug!(%error, "cannot decode a peer request; the peer may run another version");
                     None
@@ -77,31 +77,35 @@ impl RpcServer {
         .boxed()
     }
 
-    /// Works on a blocking thread, which also writes the answer.
-    async fn do_work(self, question: RpcRequest) -> Option<Bytes> {
+    /// Handles the request and encodes the response on a blocking thread.
+    async fn dispatch_blocking(self, request: RpcRequest) -> Option<Bytes> {
         let data_path = self.data_path()?;
         let handle = data_path.clone();
-        let work = move |data_plane: &DataPlane| Some(encode(&self.work(&handle, data_plane, question)?));
+        let work = move |data_plane: &DataPlane| Some(encode(&self.dispatch(&handle, data_plane, request)?));
         data_path.block_on_sessions(work).await.flatten()
     }
 
     /// Reads the audit log, on a blocking thread.
     async fn audit_lines(&self, query: AuditQuery) -> Option<Bytes> {
-        let book = self.phase.borrow().replica()?.audit.clone();
-        let read = tokio::task::spawn_blocking(move || book.newest(&query)).await.ok()?;
+        let audit = self.phase.borrow().replica()?.audit.clone();
+        let read = tokio::task::spawn_blocking(move || audit.newest(&query)).await.ok()?;
         let lines = read.inspect_err(|error| tracing::warn!(%error, "failed to read the audit log"));
         Some(encode(&RpcResponse::AuditLines(lines.ok()?)))
     }
 
-    /// Looks at a session twice.
+    /// Samples a session twice to measure its throughput.
     async fn measure(&self, id: LocalSessionId) -> Option<Bytes> {
         let data_path = self.data_path()?;
-        let before = data_path.block_on_sessions(move |plane| look(plane, id)).await??;
+        let before = data_path
+            .block_on_sessions(move |plane| session_detail(plane, id))
+            .await??;
         let Some(before) = before else {
             return Some(encode(&RpcResponse::Session(None)));
         };
-        sleep(MEASURED).await;
-        let after = data_path.block_on_sessions(move |plane| look(plane, id)).await??;
+        sleep(SAMPLE_INTERVAL).await;
+        let after = data_path
+            .block_on_sessions(move |plane| session_detail(plane, id))
+            .await??;
         let after = after.map(|mut after| {
             after.rates = Rates::between(&before.row, &after.row);
             Box::new(after)
@@ -113,15 +117,15 @@ impl RpcServer {
         self.phase.borrow().data_path().cloned()
     }
 
-    fn work(&self, data_path: &DataPath, data_plane: &DataPlane, question: RpcRequest) -> Option<RpcResponse> {
-        match question {
+    fn dispatch(&self, data_path: &DataPath, data_plane: &DataPlane, request: RpcRequest) -> Option<RpcResponse> {
+        match request {
             RpcRequest::Sessions(query) => self.sessions(data_path, data_plane, &query),
             RpcRequest::SessionEvents(query) if query.after.incarnation == self.incarnation => {
-                Some(RpcResponse::SessionEvents(self.telling.since(data_plane, &query)))
+                Some(RpcResponse::SessionEvents(self.events.since(data_plane, &query)))
             }
             RpcRequest::SessionEvents(_) => Some(RpcResponse::SessionEvents(SessionEvents::Lost)),
             RpcRequest::Session { incarnation, id, .. } if incarnation == self.incarnation => {
-                Some(RpcResponse::Session(look(data_plane, id)?.map(Box::new)))
+                Some(RpcResponse::Session(session_detail(data_plane, id)?.map(Box::new)))
             }
             RpcRequest::Session { .. } => Some(RpcResponse::Session(None)),
             RpcRequest::Close { incarnation, ids } if incarnation == self.incarnation => close(data_plane, &ids),
@@ -130,17 +134,17 @@ impl RpcServer {
                 let gone = data_path.state().addresses_not_held_by(data_path.node());
                 count(data_plane, &endpoints, gone, data_path.forwarded_sessions())
             }
-            RpcRequest::Deeds => Some(RpcResponse::Deeds(self.deeds.kept())),
-            // No data plane is needed for it.
+            RpcRequest::Deeds => Some(RpcResponse::Deeds(self.user_events.kept())),
+            // Handled earlier, without the data plane.
             RpcRequest::AuditLines(_) => None,
-            RpcRequest::Met(watched) => Some(RpcResponse::Met(self.met(data_plane, &watched)?)),
+            RpcRequest::Met(watched) => Some(RpcResponse::Met(self.probe_status(data_plane, &watched)?)),
             RpcRequest::TrafficStats(query) => Some(RpcResponse::TrafficStats(data_plane.traffic_stats(&query))),
             RpcRequest::ClosedSessions(query) => Some(RpcResponse::ClosedSessions(data_plane.closed_sessions(&query))),
             RpcRequest::Impact { commands } => self.impact(data_path, data_plane, commands),
         }
     }
 
-    fn met(&self, data_plane: &DataPlane, watched: &Watched) -> Option<Met> {
+    fn probe_status(&self, data_plane: &DataPlane, watched: &Watched) -> Option<Met> {
         let prober = self.phase.borrow().prober()?.clone();
         let ejections = data_plane.ejections().into_iter();
         Some(Met {
@@ -153,7 +157,7 @@ impl RpcServer {
 
     fn sessions(&self, data_path: &DataPath, data_plane: &DataPlane, query: &SessionQuery) -> Option<RpcResponse> {
         let node = data_path.node();
-        let next = query.marked.then(|| self.telling.keep(data_plane));
+        let next = query.marked.then(|| self.events.keep(data_plane));
         let answer = data_plane.sessions(|row| query.filter.matches(row));
         let mut page = query.page(node, self.incarnation, &answer.found);
         if let Some(next) = next {
@@ -163,23 +167,22 @@ impl RpcServer {
         (answer.silent == 0).then_some(RpcResponse::Sessions(page))
     }
 
-    /// Tries the commands on a copy of the state. What is not applied here yet, or no more, is missing in it; it is what
-    /// this node would do now.
+    /// Applies the commands to a copy of this node's state, which may be behind or ahead of the caller's.
     fn impact(&self, data_path: &DataPath, data_plane: &DataPlane, commands: Vec<Command>) -> Option<RpcResponse> {
         let (state, running) = (data_path.state(), data_path.plan());
         let before = plan::compile(&state, running.as_deref());
-        let mut tried = State::clone(&state);
-        let time = tried.time();
+        let mut simulated = State::clone(&state);
+        let time = simulated.time();
         for command in commands {
-            tried.apply(Proposal { time, command });
+            simulated.apply(Proposal { time, command });
         }
-        let after = plan::compile(&tried, Some(&before));
-        let deadlines = Deadlines::new(&state, &tried);
+        let after = plan::compile(&simulated, Some(&before));
+        let deadlines = Deadlines::new(&state, &simulated);
         let comparison = Comparison::new(&before, &after).with_deadlines(deadlines, data_path.node());
-        let mut leaving = state.addresses_leaving(&tried, data_path.node());
+        let mut leaving = state.addresses_leaving(&simulated, data_path.node());
         if data_path.forwarding().forwarder.has_second_chance() {
-            // Their connections go on, unless the address is given up.
-            leaving.retain(|address| !tried.is_announced(*address));
+            // A second chance keeps these connections alive, unless the address is withdrawn.
+            leaving.retain(|address| !simulated.is_announced(*address));
         }
         let leaving = data_plane.sessions_at(leaving);
         let reset = leaving
@@ -197,8 +200,8 @@ impl RpcServer {
     }
 }
 
-/// All about one session, `None` within if it has ended; `None` if its thread does not answer.
-fn look(data_plane: &DataPlane, id: LocalSessionId) -> Option<Option<SessionDetail>> {
+/// A session's details; `Some(None)` if it has ended, and `None` if its worker timed out.
+fn session_detail(data_plane: &DataPlane, id: LocalSessionId) -> Option<Option<SessionDetail>> {
     let answer = data_plane.session(id);
     (answer.silent == 0).then_some(answer.found)
 }
@@ -208,7 +211,8 @@ fn close(data_plane: &DataPlane, ids: &[LocalSessionId]) -> Option<RpcResponse> 
     (answer.silent == 0).then_some(RpcResponse::Closed(answer.found))
 }
 
-/// `all` leaves out the UDP flows on addresses that are `gone` from this node: they only keep their pins until they expire.
+/// `all` leaves out the UDP flows on addresses that are `gone` from this node: they only keep their pins until they
+/// expire.
 fn count(
     data_plane: &DataPlane,
     endpoints: &[SocketAddr],

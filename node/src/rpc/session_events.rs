@@ -1,59 +1,59 @@
 //! Buffers session open and close events for watches on any node.
 //!
-//! The relay threads keep it while someone asks, and for [`LEASE`] after. One task lives for as long: it looks at when the
-//! last question came and ends with the lease. It holds nothing but the watch, so dropping it with the runtime is safe.
+//! Workers buffer events until [`LEASE`] after the last request. One task ends the lease. It owns only the watch, so
+//! dropping it with the runtime is safe.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use guideway_dataplane::{DataPlane, SessionEvent as Happened, SessionWatch};
+use guideway_dataplane::{DataPlane, SessionEvent as WorkerEvent, SessionWatch};
 use guideway_model::session::{SessionEvent, SessionEventQuery, SessionEvents};
 use tokio::runtime::Handle;
 use tokio::time::{Instant, sleep_until};
 
-/// How long events are kept for who asks again; also the time from a list to the watch that goes on from it.
+/// How long buffering continues after a request; also the maximum gap between a list and the watch that resumes it.
 const LEASE: Duration = Duration::from_secs(60);
 
-/// Events that one question looks at. The relay threads wait for the lock while so many are copied.
-const AT_ONCE: usize = 1024;
+/// Maximum events per request. Workers wait for the lock while they are copied.
+const MAX_EVENTS: usize = 1024;
 
-/// Keeps events while someone wants them. Clones share it.
+/// Buffers events while the lease is renewed. Clones share the buffer.
 #[derive(Clone, Default)]
 pub(super) struct EventBuffer {
-    kept: Arc<Mutex<Option<Kept>>>,
+    lease: Arc<Mutex<Option<Lease>>>,
 }
 
-struct Kept {
+struct Lease {
     watch: SessionWatch,
-    asked: Instant,
+    renewed: Instant,
 }
 
 impl EventBuffer {
-    /// Keeps what happens from now on, if it is not kept already; gives the number of the next event.
+    /// Starts or renews buffering, and returns the next event's sequence number.
     pub(super) fn keep(&self, data_plane: &DataPlane) -> u64 {
-        let mut kept = self.kept();
-        self.renew(&mut kept, data_plane).watch.end()
+        let mut lease = self.lease();
+        self.renew(&mut lease, data_plane).watch.end()
     }
 
-    /// What has happened since a mark of this start of the node.
+    /// The events after a cursor of this incarnation.
     pub(super) fn since(&self, data_plane: &DataPlane, query: &SessionEventQuery) -> SessionEvents {
-        let mut kept = self.kept();
-        let watch = &self.renew(&mut kept, data_plane).watch;
+        let mut lease = self.lease();
+        let watch = &self.renew(&mut lease, data_plane).watch;
         let (from, end) = (query.after.next, watch.end());
         if from > end {
-            // No such number was ever given out.
+            // The cursor was never issued.
             return SessionEvents::Lost;
         }
-        let watched = watch.since(from, AT_ONCE);
-        drop(kept);
+        let watched = watch.since(from, MAX_EVENTS);
+        drop(lease);
         if watched.missed > 0 {
             return SessionEvents::Lost;
         }
         let numbered = (from..).zip(watched.events);
-        let events = numbered.filter_map(|(number, happened)| {
-            let (row, closed) = match happened {
-                Happened::Opened(row) => (row, None),
-                Happened::Closed(row, reason) => (row, Some(reason.word().to_owned())),
+        let events = numbered.filter_map(|(number, event)| {
+            let (row, closed) = match event {
+                WorkerEvent::Opened(row) => (row, None),
+                WorkerEvent::Closed(row, reason) => (row, Some(reason.word().to_owned())),
             };
             query
                 .filter
@@ -67,17 +67,17 @@ impl EventBuffer {
         }
     }
 
-    fn renew<'a>(&self, kept: &'a mut Option<Kept>, data_plane: &DataPlane) -> &'a Kept {
-        let asked = Instant::now();
-        if kept.is_none() {
+    fn renew<'a>(&self, lease: &'a mut Option<Lease>, data_plane: &DataPlane) -> &'a Lease {
+        let renewed = Instant::now();
+        if lease.is_none() {
             Handle::current().spawn(self.clone().end_with_lease());
         }
-        let kept = kept.get_or_insert_with(|| Kept {
+        let lease = lease.get_or_insert_with(|| Lease {
             watch: data_plane.watch_sessions(),
-            asked,
+            renewed,
         });
-        kept.asked = asked;
-        kept
+        lease.renewed = renewed;
+        lease
     }
 
     async fn end_with_lease(self) {
@@ -86,19 +86,19 @@ impl EventBuffer {
         }
     }
 
-    /// When the lease ends; `None` if it has, and nothing is kept any more.
+    /// The lease's expiry. Once that has passed, drops the buffer and returns `None`.
     fn leased_until(&self) -> Option<Instant> {
-        let mut kept = self.kept();
-        let until = kept.as_ref()?.asked + LEASE;
+        let mut lease = self.lease();
+        let until = lease.as_ref()?.renewed + LEASE;
         if until <= Instant::now() {
-            *kept = None;
+            *lease = None;
             return None;
         }
         Some(until)
     }
 
-    /// What is kept is whole at every moment, so a panic elsewhere leaves nothing half done.
-    fn kept(&self) -> MutexGuard<'_, Option<Kept>> {
-        self.kept.lock().unwrap_or_else(PoisonError::into_inner)
+    /// Ignores poisoning, because the value is never left half updated.
+    fn lease(&self) -> MutexGuard<'_, Option<Lease>> {
+        self.lease.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -1,7 +1,7 @@
 //! Messages with file descriptors over a Unix stream socket. Every call blocks.
 //!
-//! A frame is three big-endian `u32` (the lengths of message and payload, and the number of file descriptors), the message in JSON,
-//! the payload, and one byte for each batch of `SCM_RIGHTS`.
+//! A frame is three big-endian `u32` (the lengths of message and payload, and the number of file descriptors), the
+//! message in JSON, the payload, and one byte for each batch of `SCM_RIGHTS`.
 
 use std::io::{self, IoSlice, IoSliceMut, Read, Write};
 use std::mem::MaybeUninit;
@@ -28,7 +28,7 @@ const LIMITS: [usize; 3] = [1 << 20, 1 << 30, 1 << 24];
 #[derive(Debug)]
 pub(crate) struct Channel(UnixStream);
 
-/// What one [`Channel::send`] has sent.
+/// One received message.
 #[derive(Debug)]
 pub(crate) struct Frame<T> {
     pub(crate) message: T,
@@ -135,7 +135,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_frame_carries_more_descriptors_than_one_batch() {
+    fn frame_carries_more_descriptors_than_one_batch() {
         let (near, far) = UnixStream::pair().expect("a pair");
         let (passed, mut other_end) = UnixStream::pair().expect("a pair");
         let (near, far) = (Channel::new(near), Channel::new(far));
@@ -152,7 +152,7 @@ mod tests {
     }
 
     #[test]
-    fn an_oversized_frame_is_rejected() {
+    fn oversized_frame_is_rejected() {
         let (mut near, far) = UnixStream::pair().expect("a pair");
         near.write_all(&u32::MAX.to_be_bytes()).expect("written");
         let error = Channel::new(far).receive::<String>().expect_err("too long");

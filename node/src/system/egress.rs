@@ -1,4 +1,4 @@
-//! From which addresses this node reaches the endpoints of its plan: what firewalls in front of them must let in.
+//! The source addresses from which this node reaches its endpoints, for their firewalls to allow.
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
@@ -6,12 +6,10 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 use guideway_model::Plan;
 use guideway_model::plan::Entry;
 
-/// Endpoints' addresses of one family for which the kernel is asked at most, the lowest ones; those of one network mostly have
-/// the same answer.
-const ASKED: usize = 256;
+/// Maximum route lookups per address family, lowest addresses first. Endpoints in one subnet usually share a source.
+const MAX_LOOKUPS: usize = 256;
 
-/// The addresses that connections to endpoints come from, in order: those that are configured, and for a family of which none
-/// is, those that the kernel chooses for the endpoints at this moment.
+/// The sorted source addresses: the configured ones, and the kernel's current choices for a family with none.
 pub(crate) fn source_addresses(configured: &[IpAddr], plan: Option<&Plan>) -> Vec<IpAddr> {
     let mut sources: BTreeSet<IpAddr> = configured.iter().map(IpAddr::to_canonical).collect();
     let endpoints = plan.map(endpoints).unwrap_or_default();
@@ -25,10 +23,10 @@ fn left_to_kernel(configured: &BTreeSet<IpAddr>, endpoints: &BTreeSet<IpAddr>) -
     let (v4, v6): (Vec<IpAddr>, Vec<IpAddr>) = endpoints.iter().copied().partition(IpAddr::is_ipv4);
     let mut left = Vec::new();
     if !configured.iter().any(IpAddr::is_ipv4) {
-        left.extend(v4.into_iter().take(ASKED));
+        left.extend(v4.into_iter().take(MAX_LOOKUPS));
     }
     if !configured.iter().any(IpAddr::is_ipv6) {
-        left.extend(v6.into_iter().take(ASKED));
+        left.extend(v6.into_iter().take(MAX_LOOKUPS));
     }
     left
 }
@@ -43,14 +41,14 @@ fn endpoints(plan: &Plan) -> BTreeSet<IpAddr> {
     addresses.collect()
 }
 
-/// Connecting a socket for datagrams sends nothing, and names the source that the routes give; `None` without a route.
+/// The source address that the kernel selects; `None` without a route. Connecting a UDP socket sends nothing.
 pub(crate) fn chosen_for(endpoint: IpAddr) -> Option<IpAddr> {
     let any: IpAddr = match endpoint {
         IpAddr::V4(_) => Ipv4Addr::UNSPECIFIED.into(),
         IpAddr::V6(_) => Ipv6Addr::UNSPECIFIED.into(),
     };
     let socket = UdpSocket::bind((any, 0)).ok()?;
-    // Any port but 0, with which connect(2) undoes itself.
+    // Any port except 0, which would disconnect the socket.
     socket.connect(SocketAddr::new(endpoint, 9)).ok()?;
     Some(socket.local_addr().ok()?.ip().to_canonical())
 }
@@ -60,7 +58,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_configured_goes_before_what_the_kernel_would_choose() {
+    fn configured_sources_take_precedence() {
         let configured = ["10.0.0.2", "::ffff:10.0.0.1", "10.0.0.1"].map(|text| text.parse().expect("an address"));
         let sources = source_addresses(&configured, None);
         assert_eq!(
@@ -71,7 +69,7 @@ mod tests {
     }
 
     #[test]
-    fn the_kernel_is_asked_for_the_family_of_which_nothing_is_configured() {
+    fn kernel_selects_source_for_unconfigured_family() {
         let set = |text: &str| -> BTreeSet<IpAddr> {
             let addresses = text.split_whitespace();
             addresses.map(|address| address.parse().expect("an address")).collect()
@@ -86,10 +84,10 @@ mod tests {
             let left = left_to_kernel(&set(configured), &endpoints);
             assert_eq!(BTreeSet::from_iter(left), set(asked), "{configured:?}");
         }
-        // Many of one family keep none of the other out.
+        // The limit applies per family.
         let mut many = endpoints;
         many.extend((0..1000).map(|bits| IpAddr::from(Ipv4Addr::from_bits(bits))));
-        assert_eq!(left_to_kernel(&BTreeSet::new(), &many).len(), ASKED + 1);
+        assert_eq!(left_to_kernel(&BTreeSet::new(), &many).len(), MAX_LOOKUPS + 1);
     }
 
     #[test]

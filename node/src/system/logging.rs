@@ -1,7 +1,7 @@
-//! The process log: what the process says of itself, on standard error.
+//! The process log, on standard error.
 //!
-//! Levels: `error` needs a person now, `warn` needs one soon, `info` is what an operator wants to
-//! read of a healthy day, `debug` explains decisions, `trace` may follow single sessions.
+//! Levels: `error` needs an operator now, `warn` needs one soon, `info` records normal operation, `debug` explains
+//! decisions, and `trace` may follow single sessions.
 
 use std::io::{self, IsTerminal, StderrLock};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -21,8 +21,8 @@ static HAS_ENDED: AtomicBool = AtomicBool::new(false);
 
 /// Starts the log for the whole process. A second start is an error and changes nothing.
 pub(crate) fn start(log: &Log) -> Result<(), TryInitError> {
-    // kube logs every failed request, which the source's conditions report. It also turns on rustls's logging of bad handshakes, with
-    // which any client could fill the log.
+    // kube logs every failed request, which the source's conditions report. It also turns on rustls's logging of bad
+    // handshakes, with which any client could fill the log.
     let silenced = ["kube_client", "rustls"].map(|target| (target, tracing::level_filters::LevelFilter::OFF));
     let registry = tracing_subscriber::registry().with(log.level.clone().with_targets(silenced));
     match log.format {
@@ -56,7 +56,8 @@ pub(crate) fn end() {
     HAS_ENDED.store(true, Ordering::Relaxed);
 }
 
-/// Message and fields with control characters escaped: a name that a user chose can neither forge a line nor drive the terminal.
+/// Message and fields with control characters escaped: a name that a user chose can neither forge a line nor drive the
+/// terminal.
 struct EscapedFields;
 
 impl<'a> FormatFields<'a> for EscapedFields {
@@ -67,7 +68,7 @@ impl<'a> FormatFields<'a> for EscapedFields {
     }
 }
 
-/// Where one line goes.
+/// The writer for one line; discards it after [`end`].
 fn writer() -> OptionalWriter<StderrLock<'static>> {
     let stderr = io::stderr().lock();
     (!HAS_ENDED.load(Ordering::Relaxed)).then_some(stderr).into()

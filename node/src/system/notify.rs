@@ -30,7 +30,7 @@ pub(crate) fn stopping() {
     send("STOPPING=1");
 }
 
-/// That process is the service from now on.
+/// Tells systemd that `pid` is now the main process.
 pub(crate) fn main_pid(pid: u32) {
     send(&format!("MAINPID={pid}"));
 }

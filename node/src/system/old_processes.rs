@@ -1,7 +1,7 @@
 //! Processes that still relay TLS sessions after an in-place upgrade.
 //!
-//! Each keeps its number of sessions in a file of `old-processes/` in the data directory, and holds a lock on it. The kernel releases
-//! the lock however the process ends, so an unlocked file is stale.
+//! Each keeps its number of sessions in a file of `old-processes/` in the data directory, and holds a lock on it. The
+//! kernel releases the lock however the process ends, so an unlocked file is stale.
 
 use std::fs::{self, File};
 use std::io;

@@ -38,7 +38,7 @@ impl ParentWatch {
         arm().map_err(|source| ParentWatchError { pid, source })
     }
 
-    /// Watches `pid` and nothing more.
+    /// Watches `pid` without arming the parent-death signal.
     pub(crate) fn watch(pid: Pid) -> io::Result<ParentWatch> {
         let descriptor = pidfd_open(pid, PidfdFlags::empty())?;
         let (ended, gone) = watch::channel(false);
@@ -51,7 +51,7 @@ impl ParentWatch {
 
     /// Returns when the process has ended.
     pub(crate) async fn gone(&self) {
-        // A sender that is gone without a word would mean that nobody watches: the process counts as ended.
+        // If the watcher thread has died, treat the process as exited.
         self.gone.clone().wait_for(|gone| *gone).await.ok();
     }
 }
@@ -78,10 +78,10 @@ mod tests {
     use std::time::Duration;
 
     #[tokio::test]
-    async fn notices_the_end_of_a_process() {
+    async fn process_exit_is_detected() {
         let mut child = Command::new("cat").stdin(Stdio::piped()).spawn().expect("cat starts");
-        let guardian = ParentWatch::of(i32::try_from(child.id()).expect("a pid")).expect("it runs");
-        let mut gone = std::pin::pin!(guardian.gone());
+        let parent_watch = ParentWatch::of(i32::try_from(child.id()).expect("a pid")).expect("it runs");
+        let mut gone = std::pin::pin!(parent_watch.gone());
         assert!(futures_util::poll!(gone.as_mut()).is_pending());
         child.kill().expect("it runs");
         tokio::time::timeout(Duration::from_secs(20), gone)
@@ -91,7 +91,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_process_that_is_not_there_is_an_error() {
+    async fn missing_process_is_an_error() {
         let mut child = Command::new("true").spawn().expect("true starts");
         let pid = i32::try_from(child.id()).expect("a pid");
         child.wait().expect("it ends");

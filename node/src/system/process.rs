@@ -1,4 +1,4 @@
-//! What the operating system grants and counts for this process.
+//! Resource limits and usage of this process.
 
 use std::io;
 use std::time::{SystemTime, UNIX_EPOCH};
@@ -8,9 +8,9 @@ use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 /// File descriptors that the process may open.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct DescriptorLimit {
-    /// What it was.
+    /// The previous soft limit.
     pub before: u64,
-    /// What it is; `u64::MAX` is no limit.
+    /// The current soft limit; `u64::MAX` means unlimited.
     pub now: u64,
 }
 
@@ -29,9 +29,9 @@ pub(crate) fn raise_descriptor_limit() -> io::Result<DescriptorLimit> {
     Ok(DescriptorLimit { before, now })
 }
 
-/// One look at `/proc/self`.
+/// A sample of `/proc/self`.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub(crate) struct Figures {
+pub(crate) struct ProcessStats {
     pub(crate) start_time_seconds: f64,
     pub(crate) cpu_seconds: f64,
     pub(crate) resident_bytes: f64,
@@ -41,19 +41,19 @@ pub(crate) struct Figures {
     pub(crate) threads: f64,
 }
 
-impl Figures {
+impl ProcessStats {
     /// Reads `/proc/self/stat` (proc_pid_stat(5)) and counts `/proc/self/fd`.
-    pub(crate) fn read() -> io::Result<Figures> {
+    pub(crate) fn read() -> io::Result<ProcessStats> {
         let stat = std::fs::read_to_string("/proc/self/stat")?;
         let uptime = std::fs::read_to_string("/proc/uptime")?;
         let open_fds =
             guideway_dataplane::open_descriptors().ok_or_else(|| io::Error::other("cannot read /proc/self/fd"))?;
         let max_fds = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
-        let mut figures = parse(&stat, &uptime, unix_seconds())
+        let mut stats = parse(&stat, &uptime, unix_seconds())
             .ok_or_else(|| io::Error::new(io::ErrorKind::InvalidData, "cannot parse /proc/self/stat"))?;
-        figures.open_fds = number(open_fds);
-        figures.max_fds = number(max_fds);
-        Ok(figures)
+        stats.open_fds = number(open_fds);
+        stats.max_fds = number(max_fds);
+        Ok(stats)
     }
 }
 
@@ -70,14 +70,14 @@ fn number(count: u64) -> f64 {
 
 /// The command name may hold spaces and parentheses, so fields are counted after the last `)`: there
 /// the state is field 3.
-fn parse(stat: &str, uptime: &str, now: f64) -> Option<Figures> {
+fn parse(stat: &str, uptime: &str, now: f64) -> Option<ProcessStats> {
     let (_, rest) = stat.rsplit_once(')')?;
     let fields: Vec<&str> = rest.split_whitespace().collect();
     let field = |number: usize| fields.get(number - 3)?.parse::<u64>().ok().map(self::number);
     let ticks = number(rustix::param::clock_ticks_per_second());
     let page = number(rustix::param::page_size() as u64);
     let uptime: f64 = uptime.split_whitespace().next()?.parse().ok()?;
-    Some(Figures {
+    Some(ProcessStats {
         start_time_seconds: now - uptime + field(22)? / ticks,
         cpu_seconds: (field(14)? + field(15)?) / ticks,
         resident_bytes: field(24)? * page,
@@ -94,28 +94,25 @@ mod tests {
 
     #[test]
     fn reads_this_process() {
-        let figures = Figures::read().expect("/proc is mounted");
-        assert!(figures.resident_bytes > 100_000.0, "{figures:?}");
-        assert!(figures.threads >= 1.0, "{figures:?}");
-        assert!(
-            figures.open_fds >= 3.0 && figures.open_fds <= figures.max_fds,
-            "{figures:?}"
-        );
-        let age = unix_seconds() - figures.start_time_seconds;
-        assert!((-1.0..3600.0).contains(&age), "{figures:?}");
+        let stats = ProcessStats::read().expect("/proc is mounted");
+        assert!(stats.resident_bytes > 100_000.0, "{stats:?}");
+        assert!(stats.threads >= 1.0, "{stats:?}");
+        assert!(stats.open_fds >= 3.0 && stats.open_fds <= stats.max_fds, "{stats:?}");
+        let age = unix_seconds() - stats.start_time_seconds;
+        assert!((-1.0..3600.0).contains(&age), "{stats:?}");
     }
 
     #[test]
-    fn a_command_name_cannot_shift_the_fields() {
+    fn command_name_cannot_shift_fields() {
         let fields = (3..=30).map(|field| field.to_string()).collect::<Vec<_>>().join(" ");
         let stat = format!("42 (a) b) 7) {fields}");
-        let figures = parse(&stat, "1000.00 1.0", 5000.0).expect("well-formed");
-        assert_eq!(figures.threads, 20.0);
-        assert!(figures.resident_bytes >= 24.0 * 4096.0);
+        let stats = parse(&stat, "1000.00 1.0", 5000.0).expect("well-formed");
+        assert_eq!(stats.threads, 20.0);
+        assert!(stats.resident_bytes >= 24.0 * 4096.0);
     }
 
     #[test]
-    fn the_soft_limit_becomes_the_hard_one() {
+    fn soft_limit_becomes_hard_one() {
         let limit = raise_descriptor_limit().expect("raising to the hard limit needs no privilege");
         assert_eq!(getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX), limit.now);
     }

@@ -1,7 +1,7 @@
 //! Asks the kernel whether it routes an address as local, as `ip route get` does.
 //!
-//! A test bind would not tell: `ip_nonlocal_bind`, which keepalived setups often enable, makes every bind succeed, and an IPv6
-//! `local` route delivers packets for addresses that cannot be bound.
+//! A test bind would not tell: `ip_nonlocal_bind`, which keepalived setups often enable, makes every bind succeed, and
+//! an IPv6 `local` route delivers packets for addresses that cannot be bound.
 
 use std::io;
 use std::net::IpAddr;
@@ -30,7 +30,8 @@ impl RoutingTable {
         Ok(RoutingTable(socket))
     }
 
-    /// Whether packets for this address are delivered to this machine. Does not block: the kernel answers within the send.
+    /// Whether packets for this address are delivered to this machine. Does not block: the kernel answers within the
+    /// send.
     pub(crate) fn is_local(&self, address: IpAddr) -> io::Result<bool> {
         rustix::net::sendto(
             &self.0,

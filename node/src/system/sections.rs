@@ -1,4 +1,5 @@
-//! Named file descriptors with a payload, which a component passes to itself in the next process of an in-place upgrade.
+//! Named file descriptors with a payload, which a component passes to itself in the next process of an in-place
+//! upgrade.
 
 use std::collections::BTreeMap;
 use std::io;

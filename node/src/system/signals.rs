@@ -4,8 +4,8 @@ use std::io::{self, IsTerminal};
 
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
-/// SIGTERM, SIGINT, and SIGHUP of a terminal that was closed. From [`Stop::listen`] on, none ends the process by
-/// itself. Where there was no terminal, SIGHUP means "read your configuration again" to many, and stops nobody.
+/// Handles SIGTERM, SIGINT and SIGHUP, in place of their default actions. SIGHUP stops the process only on a terminal,
+/// because for a daemon it conventionally means reload.
 pub(crate) struct Stop {
     hangup: Signal,
     terminate: Signal,
@@ -14,7 +14,7 @@ pub(crate) struct Stop {
 }
 
 impl Stop {
-    /// Takes the signals over.
+    /// Installs the handlers.
     pub(crate) fn listen() -> io::Result<Stop> {
         Ok(Stop {
             hangup: signal(SignalKind::hangup())?,

@@ -16,7 +16,7 @@ use guideway_model::{Kind, Object, ObjectKey, Plan, State};
 use metrics::Unit;
 
 use crate::data_path::CurrentPlan;
-use crate::system::process::Figures;
+use crate::system::process::ProcessStats;
 
 const fn gauge(name: &'static str, unit: Unit, labels: &'static [&'static str], help: &'static str) -> Metric {
     Metric {
@@ -118,10 +118,10 @@ impl Collector {
         *self.0.lock().unwrap_or_else(PoisonError::into_inner) = Some((consensus, current_plan));
     }
 
-    pub(super) fn render(&self, process: Option<Figures>) -> String {
+    pub(super) fn render(&self, process: Option<ProcessStats>) -> String {
         let mut page = Page::default();
-        if let Some(figures) = process {
-            page.process(&figures);
+        if let Some(stats) = process {
+            page.process(&stats);
         }
         let sources = self.0.lock().unwrap_or_else(PoisonError::into_inner).clone();
         if let Some((consensus, current_plan)) = sources {
@@ -140,16 +140,16 @@ impl Collector {
 }
 
 impl Page {
-    fn process(&mut self, figures: &Figures) {
+    fn process(&mut self, stats: &ProcessStats) {
         // Each reading differs by some milliseconds, which `changes()` would take for a restart.
         static STARTED: OnceLock<f64> = OnceLock::new();
-        self.add(&START_TIME, &[], *STARTED.get_or_init(|| figures.start_time_seconds));
-        self.add(&CPU, &[], figures.cpu_seconds);
-        self.add(&OPEN_FDS, &[], figures.open_fds);
-        self.add(&MAX_FDS, &[], figures.max_fds);
-        self.add(&RESIDENT, &[], figures.resident_bytes);
-        self.add(&VIRTUAL, &[], figures.virtual_bytes);
-        self.add(&THREADS, &[], figures.threads);
+        self.add(&START_TIME, &[], *STARTED.get_or_init(|| stats.start_time_seconds));
+        self.add(&CPU, &[], stats.cpu_seconds);
+        self.add(&OPEN_FDS, &[], stats.open_fds);
+        self.add(&MAX_FDS, &[], stats.max_fds);
+        self.add(&RESIDENT, &[], stats.resident_bytes);
+        self.add(&VIRTUAL, &[], stats.virtual_bytes);
+        self.add(&THREADS, &[], stats.threads);
     }
 
     /// The members, and the floating addresses that they own.

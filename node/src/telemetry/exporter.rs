@@ -1,8 +1,7 @@
 //! `/metrics` on its own listener.
 //!
-//! Two tasks live here: the HTTP server, which ends when the stop signal fires, and upkeep, which folds
-//! histogram samples so that they stay bounded while nobody scrapes; aborting either loses nothing but
-//! the answer in flight.
+//! Two tasks run until the stop signal: the HTTP server, and the recorder's upkeep, which keeps histogram samples
+//! bounded between scrapes. Aborting them loses only the response in flight.
 
 use std::io;
 use std::net::SocketAddr;
@@ -42,7 +41,7 @@ pub enum ExporterError {
     Bind {
         /// The address.
         address: SocketAddr,
-        /// Why.
+        /// The underlying error.
         source: io::Error,
     },
 }
@@ -90,7 +89,7 @@ async fn scrape(handle: PrometheusHandle, metrics: NodeMetrics) -> impl IntoResp
     ([(CONTENT_TYPE, CONTENT)], render(&handle, &metrics))
 }
 
-/// The metrics as they are, as text.
+/// Renders all metrics in the text exposition format.
 pub(crate) fn render(handle: &PrometheusHandle, metrics: &NodeMetrics) -> String {
     let process = metrics.refresh();
     let mut text = handle.render();
@@ -111,7 +110,7 @@ async fn upkeep(handle: PrometheusHandle, stop: watch::Receiver<bool>) {
 }
 
 async fn stopped(mut stop: watch::Receiver<bool>) {
-    // A sender that is gone means the node is gone: stop as well.
+    // The channel closes if the node is dropped; stop then too.
     if stop.wait_for(|stop| *stop).await.is_err() {
         tracing::debug!("stopping the metrics server: the node was dropped without a shutdown");
     }

@@ -1,47 +1,4 @@
-//! Metrics of the process itself: names, units and where each number comes from.
-//!
-//! | name | unit | meaning |
-//! |---|---|---|
-//! | `guideway_build_info{version}` | 1 | version of the binary |
-//! | `guideway_node_ready` | 0 or 1 | whether `/readyz` says yes |
-//! | `guideway_node_plan_generation` | number | generation of the plan that was last handed to the data plane |
-//! | `guideway_node_plan_compile_seconds` | histogram | time to compile one plan |
-//! | `guideway_node_plan_tables_built_total` | count | tables of endpoints that were built, and not taken over from the plan before |
-//! | `guideway_node_listeners_refused` | count | listeners of ListenerSets whose Gateway has as many as it takes |
-//! | `guideway_node_endpoints_refused` | count | endpoints that are sockets by which this node is managed |
-//! | `guideway_node_checks_refused` | count | checks that would ask one of them |
-//! | `guideway_node_resolve_failures_total` | count | names of endpoints that did not resolve |
-//! | `guideway_node_names` | count | names of endpoints that this node looks up |
-//! | `guideway_node_names_failing` | count | those that it has no answer for |
-//! | `guideway_node_names_beyond` | count | names that it does not look up because there are more than 4 096 |
-//! | `guideway_node_history_revisions` | count | revisions in the configuration history |
-//! | `guideway_node_history_bytes` | bytes | their size as JSON |
-//! | `guideway_node_name_reports_total{result}` | count | reports of what names stand for, `committed` or `failed` |
-//! | `guideway_node_bind_reports_total{result}` | count | reports of bind results, `committed` or `failed` |
-//! | `guideway_node_address_reports_total{result}` | count | reports about floating addresses, `committed` or `failed` |
-//! | `guideway_node_findings` | count | likely causes of trouble that this node sees in its traffic |
-//! | `guideway_node_finding_reports_total{result}` | count | reports of them to the cluster, `committed` or `failed` |
-//! | `guideway_node_pins` | count | pins of the cluster, as this node has applied them |
-//! | `guideway_node_pins_needed` | count | flow keys of this node's sessions that need a pin |
-//! | `guideway_node_pins_held` | count | pins that name this start of the node as holder |
-//! | `guideway_node_pins_shed_total` | count | holds of pins that the cluster shed because there were too many |
-//! | `guideway_node_graces_dropped_total` | count | graces that the cluster ended early because there were too many |
-//! | `guideway_node_events` | count | Events of the cluster that are kept; with 1 024 the oldest goes for each new one |
-//! | `guideway_node_deeds` | count | what users did through this node and is kept for Events; with 1 024 the oldest goes for each new one |
-//! | `guideway_node_join_tokens` | count | tokens to join with that are kept; with 64 good ones no other is taken |
-//! | `guideway_node_endpoints_departed` | count | endpoints that have left the Backend which a Drain empties, and are emptied too; with 256 of one Drain the first goes for each new one |
-//! | `guideway_node_pin_batches_total{result}` | count | pin batches and `Prepared` proposed, `committed` or `failed` |
-//! | `guideway_node_pin_wait_seconds` | histogram | from when a session or affinity entry needs a pin until it is applied here |
-//! | `guideway_node_prepare_seconds` | histogram | from a generation seen prepared until it is seen active |
-//! | `guideway_node_sessions_unpinned_total` | count | flow keys that lacked their pin when the cluster went on without this node |
-//! | `guideway_node_endpoints_down` | count | endpoints that the cluster agrees are down, each once for each of its checks |
-//! | `guideway_node_health_reports_total{result}` | count | reports of health, `committed` or `failed` |
-//! | `guideway_node_passed_over_total` | count | nodes that this one, as leader, had passed over |
-//! | `guideway_process_start_time_seconds` | Unix time | when the process started |
-//! | `guideway_process_cpu_seconds` | seconds | user and system time |
-//! | `guideway_process_resident_memory_bytes` | bytes | resident memory |
-//! | `guideway_process_open_fds`, `guideway_process_max_fds` | count | file descriptors and their limit |
-//! | `guideway_process_threads` | count | threads |
+//! Node and process metrics. [`describe`] documents each, and `docs/metrics.md` is generated from it.
 
 use guideway_consensus::Consensus;
 use guideway_model::State;
@@ -182,7 +139,7 @@ impl NodeMetrics {
         reporter(consensus, "bind report", counters)
     }
 
-    /// Reports of what DNS names of endpoints stand for.
+    /// Reports of DNS results.
     pub(crate) fn name_reports(&self, consensus: &Consensus) -> Reporter {
         let counters = (&self.name_reports_committed, &self.name_reports_failed);
         reporter(consensus, "DNS report", counters)
@@ -194,14 +151,14 @@ impl NodeMetrics {
         self.history_bytes.set(count(history.bytes()));
     }
 
-    /// Names of endpoints that are looked up, those without an answer, and those that there is no room for.
+    /// The numbers of tracked names, failing names, and names over the limit.
     pub(crate) fn names(&self, [all, failing, beyond]: [usize; 3]) {
         self.names.set(count(all));
         self.names_failing.set(count(failing));
         self.names_beyond.set(count(beyond));
     }
 
-    /// Reports of likely causes of trouble.
+    /// Reports of diagnoses.
     pub(crate) fn finding_reports(&self, consensus: &Consensus) -> Reporter {
         let counters = (&self.finding_reports_committed, &self.finding_reports_failed);
         reporter(consensus, "diagnosis report", counters)
@@ -213,17 +170,17 @@ impl NodeMetrics {
         reporter(consensus, "health report", counters)
     }
 
-    /// Listeners that the applied state has no place for.
+    /// Listeners beyond their Gateway's limit.
     pub(crate) fn listeners_refused(&self, refused: usize) {
         self.listeners_refused.set(count(refused));
     }
 
-    /// Endpoints that this node leads nobody to, since they are its own sockets.
+    /// Endpoints rejected because they are this node's management sockets.
     pub(crate) fn endpoints_refused(&self, refused: usize) {
         self.endpoints_refused.set(count(refused));
     }
 
-    /// Checks that this node does not make, since they would ask its own sockets.
+    /// Health checks skipped because they target this node's management sockets.
     pub(crate) fn checks_refused(&self, refused: usize) {
         self.checks_refused.set(count(refused));
     }
@@ -233,25 +190,25 @@ impl NodeMetrics {
         self.endpoints_down.set(count(down));
     }
 
-    /// Causes that are named now.
+    /// The number of active diagnoses.
     pub(crate) fn findings(&self, named: usize) {
         self.findings.set(count(named));
     }
 
-    /// Pins that are needed here, that are held here, and all there are.
+    /// The pins that this node needs and holds, and the cluster's total.
     pub(crate) fn pins(&self, needed: usize, held: usize, all: usize) {
         self.pins_needed.set(count(needed));
         self.pins_held.set(count(held));
         self.pins.set(count(all));
     }
 
-    /// What the cluster gave up so far for want of room: holds of pins, and graces.
-    pub(crate) fn given_up(&self, holds: u64, graces: u64) {
+    /// Totals of pin references and failover grace periods that were evicted at their limits.
+    pub(crate) fn evictions(&self, holds: u64, graces: u64) {
         self.pins_shed.absolute(holds);
         self.graces_dropped.absolute(graces);
     }
 
-    /// What the cluster keeps a bounded number of.
+    /// The sizes of the state's bounded collections.
     pub(crate) fn kept(&self, state: &State) {
         self.events.set(count(state.events().count()));
         self.join_tokens.set(count(state.join_tokens().count()));
@@ -259,7 +216,7 @@ impl NodeMetrics {
         self.endpoints_departed.set(count(departed.sum()));
     }
 
-    /// A pin batch or `Prepared` has its answer.
+    /// Counts the result of a pin batch or `Prepared` proposal.
     pub(crate) fn pin_proposal(&self, committed: bool) {
         let counter = if committed {
             &self.pin_batches_committed
@@ -269,16 +226,16 @@ impl NodeMetrics {
         counter.increment(1);
     }
 
-    /// Reads the process's own figures; called before each scrape.
-    pub(crate) fn refresh(&self) -> Option<process::Figures> {
-        let figures = process::Figures::read().ok()?;
-        self.start_time.set(figures.start_time_seconds);
-        self.cpu_seconds.set(figures.cpu_seconds);
-        self.resident.set(figures.resident_bytes);
-        self.open_fds.set(figures.open_fds);
-        self.max_fds.set(figures.max_fds);
-        self.threads.set(figures.threads);
-        Some(figures)
+    /// Reads the process's own stats; called before each scrape.
+    pub(crate) fn refresh(&self) -> Option<process::ProcessStats> {
+        let stats = process::ProcessStats::read().ok()?;
+        self.start_time.set(stats.start_time_seconds);
+        self.cpu_seconds.set(stats.cpu_seconds);
+        self.resident.set(stats.resident_bytes);
+        self.open_fds.set(stats.open_fds);
+        self.max_fds.set(stats.max_fds);
+        self.threads.set(stats.threads);
+        Some(stats)
     }
 }
 
@@ -291,11 +248,11 @@ fn count(count: usize) -> f64 {
     count as f64
 }
 
-/// Says what each metric means.
+/// Registers the metric descriptions.
 pub(crate) fn describe() {
     describe_pins();
     describe_health();
-    describe_kept();
+    describe_retained();
     describe_names();
     describe_process();
     metrics::describe_gauge!(
@@ -428,7 +385,7 @@ fn describe_names() {
     );
 }
 
-fn describe_kept() {
+fn describe_retained() {
     metrics::describe_gauge!(
         "guideway_node_events",
         Unit::Count,

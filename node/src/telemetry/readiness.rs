@@ -1,4 +1,4 @@
-//! Whether this node should get traffic, and what is still missing.
+//! The readiness checks behind `/readyz`.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use guideway_api::ports::ReadinessCheck;
 use metrics::Gauge;
 
-/// What must hold before the node is ready. Clones share it.
+/// The conditions for readiness. Clones share them.
 #[derive(Clone)]
 pub(crate) struct Readiness {
     inner: Arc<Inner>,
@@ -16,16 +16,16 @@ struct Inner {
     caught_up: AtomicBool,
     data_plane: AtomicBool,
     draining: AtomicBool,
-    cut_off: AtomicBool,
-    /// Which checks of endpoints fail; empty if none does.
+    isolated: AtomicBool,
+    /// A summary of the failing health checks; empty if none fails.
     failing: Mutex<String>,
     stopping: AtomicBool,
-    /// Locked from a change until it shows, so that of two at once the later one does.
+    /// Locked across each update, so that the gauge reflects the last of concurrent changes.
     gauge: Mutex<Gauge>,
 }
 
 impl Readiness {
-    /// Nothing holds yet; `gauge` follows the conjunction.
+    /// Starts not ready. `gauge` is 1 while all checks pass.
     pub(crate) fn new(gauge: Gauge) -> Readiness {
         gauge.set(0.0);
         Readiness {
@@ -33,7 +33,7 @@ impl Readiness {
                 caught_up: AtomicBool::new(false),
                 data_plane: AtomicBool::new(false),
                 draining: AtomicBool::new(false),
-                cut_off: AtomicBool::new(false),
+                isolated: AtomicBool::new(false),
                 failing: Mutex::default(),
                 stopping: AtomicBool::new(false),
                 gauge: Mutex::new(gauge),
@@ -41,7 +41,7 @@ impl Readiness {
         }
     }
 
-    /// The node has applied the commit index that a leader named when it started.
+    /// Records that the node has applied the leader's commit index since it started.
     pub(crate) fn caught_up(&self) {
         self.set(&self.inner.caught_up, true);
     }
@@ -56,17 +56,17 @@ impl Readiness {
         self.set(&self.inner.data_plane, true);
     }
 
-    /// Whether a Drain empties this node.
+    /// Whether this node is draining.
     pub(crate) fn draining(&self, draining: bool) {
         self.set(&self.inner.draining, draining);
     }
 
-    /// Whether this node reaches none of the endpoints that it checks, and it is not agreed that they are down.
-    pub(crate) fn cut_off(&self, cut_off: bool) {
-        self.set(&self.inner.cut_off, cut_off);
+    /// Sets whether every health check fails locally although the cluster considers some endpoint up.
+    pub(crate) fn isolated(&self, isolated: bool) {
+        self.set(&self.inner.isolated, isolated);
     }
 
-    /// Which checks of endpoints fail here. It is told to anyone who asks, and keeps no node from being ready.
+    /// Sets the summary of failing health checks. It is public, and does not affect readiness.
     pub(crate) fn failing(&self, failing: String) {
         *self.inner.failing.lock().unwrap_or_else(PoisonError::into_inner) = failing;
     }
@@ -122,7 +122,7 @@ impl Readiness {
             .lock()
             .unwrap_or_else(PoisonError::into_inner)
             .clone();
-        if !self.inner.cut_off.load(Ordering::Acquire) {
+        if !self.inner.isolated.load(Ordering::Acquire) {
             return Ok(failing);
         }
         Err(format!(
@@ -152,7 +152,7 @@ mod tests {
     }
 
     #[test]
-    fn ready_is_caught_up_and_carrying_traffic_and_neither_draining_nor_cut_off_nor_stopping() {
+    fn readiness_requires_every_check() {
         let readiness = Readiness::new(Gauge::noop());
         assert_eq!(failing(&readiness), ["caught-up", "data-plane"]);
         readiness.data_plane_runs();
@@ -167,10 +167,10 @@ mod tests {
         assert_eq!(failing(&readiness), [""; 0]);
         let told = |readiness: &Readiness| readiness.checks()[3].result.clone();
         assert_eq!(told(&readiness), Ok("TCP: 1 of 2".to_owned()));
-        readiness.cut_off(true);
+        readiness.isolated(true);
         assert_eq!(failing(&readiness), ["reaches-endpoints"]);
         assert!(told(&readiness).is_err_and(|told| told.ends_with("TCP: 1 of 2")));
-        readiness.cut_off(false);
+        readiness.isolated(false);
         readiness.stopping();
         assert_eq!(failing(&readiness), ["not-stopping"]);
     }

@@ -1,4 +1,4 @@
-//! The page of all metrics, from what each component says of its own.
+//! Generates the metrics reference from each component's descriptions.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, PoisonError};
@@ -77,7 +77,7 @@ impl Described {
     }
 }
 
-/// As the exposition format calls it.
+/// The metric type's name in the exposition format.
 struct Kind(&'static str);
 
 impl From<guideway_dataplane::metrics::MetricKind> for Kind {
@@ -136,7 +136,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_page_has_every_component_and_keeps_the_convention() {
+    fn page_covers_components_and_naming_convention() {
         let page = metrics_page();
         for section in ["api", "consensus", "dataplane", "health", "node", "process"] {
             assert!(page.contains(&format!("\n## {section}\n")), "{section}:\n{page}");

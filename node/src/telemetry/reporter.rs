@@ -1,7 +1,6 @@
 //! Proposes this node's observations to the cluster, with retries.
 //!
-//! How what this node finds becomes part of the state: proposed, waited for, and tried again where it was not committed. Who
-//! reports is level-triggered: it compares anew after each of these.
+//! Callers are level-triggered: after each attempt they compare with the state again.
 
 use std::time::Duration;
 
@@ -15,13 +14,13 @@ const MIN_BACKOFF: Duration = Duration::from_millis(100);
 /// Longest wait between two tries.
 const MAX_BACKOFF: Duration = Duration::from_secs(5);
 
-/// How long a committed report may take to be applied here before the comparison is made anew.
+/// How long a committed report may take to be applied here before the caller compares again.
 const APPLY_WAIT: Duration = Duration::from_secs(2);
 
 /// Reports of one kind.
 pub(crate) struct Reporter {
     consensus: Consensus,
-    /// As a log line names one.
+    /// The report's name in log lines.
     what: &'static str,
     committed: Counter,
     failed: Counter,
@@ -29,7 +28,7 @@ pub(crate) struct Reporter {
 }
 
 impl Reporter {
-    /// `what` is a report as a log line names it; the counters tell those that were committed from those that were not.
+    /// `what` names the report in log lines.
     pub(crate) fn new(consensus: Consensus, what: &'static str, committed: Counter, failed: Counter) -> Reporter {
         Reporter {
             consensus,
@@ -40,12 +39,12 @@ impl Reporter {
         }
     }
 
-    /// There is nothing to report.
+    /// Resets the backoff.
     pub(crate) fn settled(&mut self) {
         self.backoff = MIN_BACKOFF;
     }
 
-    /// Has a report committed and waits until it is applied here; if it is not committed, waits a while.
+    /// Proposes a report and waits until it is applied locally. Backs off on failure.
     pub(crate) async fn report(&mut self, command: Command) {
         let Some(index) = self.propose(command).await else {
             tokio::time::sleep(self.backoff).await;
@@ -62,7 +61,7 @@ impl Reporter {
             what = self.what,
             "committed report is not yet applied on this node"
         );
-        // Until it is, the comparison finds the same again.
+        // Back off, or the caller would propose the same difference again.
         tokio::time::sleep(self.backoff).await;
         self.backoff = (self.backoff * 2).min(MAX_BACKOFF);
     }

@@ -8,39 +8,39 @@ use metrics::Gauge;
 
 use crate::system::clock::now;
 
-/// Metric of how many are kept.
+/// The gauge of retained events.
 pub(crate) const GAUGE: &str = "guideway_node_deeds";
 
-/// Clones share it.
+/// Recent user actions. Clones share the log.
 #[derive(Clone)]
 pub(crate) struct UserEventLog {
-    deeds: Arc<Mutex<Deeds>>,
+    events: Arc<Mutex<Deeds>>,
     kept: Gauge,
 }
 
 impl UserEventLog {
-    /// Of this start of a node.
+    /// An empty log for this incarnation.
     pub(crate) fn new(incarnation: Incarnation) -> UserEventLog {
         UserEventLog {
-            deeds: Arc::new(Mutex::new(Deeds::new(format!("{:x}", incarnation.0)))),
+            events: Arc::new(Mutex::new(Deeds::new(format!("{:x}", incarnation.0)))),
             kept: metrics::gauge!(GAUGE),
         }
     }
 
-    /// Keeps what was done just now.
+    /// Records a user action at the current time.
     pub(crate) fn note(&self, about: About, act: Act, by: &str) {
-        let mut deeds = self.deeds();
-        deeds.note(about, act, by, now());
-        self.kept.set(deeds.kept().count() as f64);
+        let mut events = self.events();
+        events.note(about, act, by, now());
+        self.kept.set(events.kept().count() as f64);
     }
 
-    /// What is kept, oldest first.
+    /// The retained events, oldest first.
     pub(crate) fn kept(&self) -> Vec<Deed> {
-        self.deeds().kept().cloned().collect()
+        self.events().kept().cloned().collect()
     }
 
-    /// They are whole at every moment, so a panic elsewhere leaves nothing half done.
-    fn deeds(&self) -> MutexGuard<'_, Deeds> {
-        self.deeds.lock().unwrap_or_else(PoisonError::into_inner)
+    /// Ignores poisoning, because the log is never left half updated.
+    fn events(&self) -> MutexGuard<'_, Deeds> {
+        self.events.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -32,7 +32,7 @@ mod tests {
     use super::aligned;
 
     #[test]
-    fn columns_line_up_and_lines_end_clean() {
+    fn columns_align_without_trailing_spaces() {
         let rows = [["NAME", "ROLE"], ["node-1", "leader"], ["é", ""]].map(|row| row.map(str::to_owned));
         assert_eq!(aligned(&rows, "> "), "> NAME    ROLE\n> node-1  leader\n> é\n");
     }

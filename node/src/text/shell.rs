@@ -1,4 +1,4 @@
-//! Text that a shell reads back unchanged.
+//! Shell quoting.
 
 /// One word of a POSIX shell command: quoted if it has to be.
 pub(crate) fn word(text: &str) -> String {
@@ -14,7 +14,7 @@ mod tests {
     use super::word;
 
     #[test]
-    fn only_what_must_be_is_quoted() {
+    fn quotes_only_when_needed() {
         assert_eq!(word("/tmp/guideway-demo.x/node-1"), "/tmp/guideway-demo.x/node-1");
         assert_eq!(word("/tmp/a b"), "'/tmp/a b'");
         assert_eq!(word("it's"), r"'it'\''s'");

@@ -4,7 +4,7 @@ use std::io::{self, Write};
 
 use crate::text::terminal;
 
-/// Writes all of `text`, at once, with control characters escaped; `false` if whoever read it has gone away, and wants no more.
+/// Writes and flushes `text` with control characters escaped. Returns `false` on a broken pipe.
 ///
 /// # Errors
 /// It cannot be written for another reason, such as a full disk.
@@ -12,7 +12,7 @@ pub(crate) fn write(text: &str) -> io::Result<bool> {
     write_raw(&terminal::lines(text))
 }
 
-/// [`write()`], in place of what the terminal shows.
+/// Clears the terminal, then acts like [`write()`].
 pub(crate) fn replace_screen(text: &str) -> io::Result<bool> {
     // Home, and clear from there to the end (ECMA-48).
     write_raw(&format!("\x1b[H\x1b[J{}", terminal::lines(text)))

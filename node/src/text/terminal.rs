@@ -40,7 +40,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn control_characters_are_shown_and_json_keeps_its_meaning() {
+    fn escaping_preserves_json_meaning() {
         let text = "a\u{1b}[2J\r\n\u{9b}\u{202e}é";
         assert_eq!(field(text), r"a\u001b[2J\u000d\u000a\u009b\u202eé");
         assert_eq!(lines(text), "a\\u001b[2J\\u000d\n\\u009b\\u202eé");

@@ -20,7 +20,7 @@ impl Block {
         loop {
             number = number.wrapping_add(1 + CALLS.fetch_add(1, Ordering::Relaxed));
             let [third, second, ..] = number.to_le_bytes();
-            // Low blocks are where people and distributions put things of their own.
+            // Avoid the low blocks, which users and distributions occupy.
             let second = 64 + second % 190;
             if let Ok(claim) = UdpSocket::bind((Ipv4Addr::new(127, second, third, 254), CLAIM_PORT)) {
                 return Block {

@@ -1,4 +1,4 @@
-//! `guideway apply`: a folder of manifests carries traffic after one command, and a broken one changes nothing.
+//! `guideway apply`: a directory of manifests carries traffic after one command, and a broken one changes nothing.
 
 use serde_json::json;
 
@@ -7,13 +7,13 @@ use crate::node::{TestNode, echo};
 use crate::process::{argument, expect, guideway};
 
 #[tokio::test]
-async fn a_folder_is_applied_whole_or_not_at_all() {
+async fn directory_is_applied_atomically() {
     let block = Block::claim();
     let node = TestNode::new("solo", block.host(1), "shutdown.deadline = \"0s\"");
     expect(0, ["init", "--config", &node.config()]).await;
     let _process = node.run().await;
-    let folder = tempfile::tempdir().expect("a folder");
-    let write = |name: &str, text: &str| std::fs::write(folder.path().join(name), text).expect("written");
+    let directory = tempfile::tempdir().expect("a directory");
+    let write = |name: &str, text: &str| std::fs::write(directory.path().join(name), text).expect("written");
     let endpoint = echo().await;
     let backend = json!({
         "apiVersion": "guideway.dev/v1alpha1", "kind": "Backend", "metadata": {"name": "db", "namespace": "shop"},
@@ -46,7 +46,7 @@ spec:
         ),
     );
     write("notes.txt", "no manifest");
-    let (config, path) = (node.config(), argument(folder.path()));
+    let (config, path) = (node.config(), argument(directory.path()));
     let apply = ["apply", "--config", &config, "-n", "shop", "-f", &path];
 
     let tried = expect(0, apply.iter().copied().chain(["--dry-run"])).await.0;
@@ -56,13 +56,13 @@ spec:
         "apiVersion: v1\nkind: Service\nmetadata: {name: web}\nspec: {ports: [{port: 0}]}\n",
     );
     let refused = guideway(apply).await;
-    let told = String::from_utf8_lossy(&refused.stderr).into_owned();
-    assert_eq!(refused.status.code(), Some(6), "{told}");
+    let stderr = String::from_utf8_lossy(&refused.stderr).into_owned();
+    assert_eq!(refused.status.code(), Some(6), "{stderr}");
     assert!(
-        told.contains("4-broken.yaml, Service web: ") && told.contains("Nothing was applied"),
-        "{told}"
+        stderr.contains("4-broken.yaml, Service web: ") && stderr.contains("Nothing was applied"),
+        "{stderr}"
     );
-    std::fs::remove_file(folder.path().join("4-broken.yaml")).expect("removed");
+    std::fs::remove_file(directory.path().join("4-broken.yaml")).expect("removed");
 
     let (done, _) = expect(0, apply).await;
     let created = "namespace/shop created

@@ -24,7 +24,7 @@ impl Parts for PanicsWithoutListeners {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_api_is_served_without_a_plan_and_a_change_brings_one() {
+async fn api_can_repair_an_uncompilable_configuration() {
     let block = Block::claim();
     let solo = TestNode::new("solo", block.host(1), "");
     expect(0, ["init", "--config", &solo.config()]).await;

@@ -1,4 +1,4 @@
-//! Commands that end by themselves: what they print and with which code they exit.
+//! Output and exit codes of one-shot commands.
 
 use std::os::unix::fs::PermissionsExt;
 use std::path::PathBuf;
@@ -11,27 +11,27 @@ use tempfile::TempDir;
 use crate::addresses::Block;
 use crate::process::{argument, expect};
 
-/// A configuration file in a folder of its own, on addresses of its own.
-struct Setting {
-    folder: TempDir,
+/// A configuration file in a directory of its own, on addresses of its own.
+struct Fixture {
+    directory: TempDir,
     block: Block,
 }
 
-impl Setting {
-    fn new() -> Setting {
-        Setting {
-            folder: tempfile::tempdir().expect("a temporary folder can be made"),
+impl Fixture {
+    fn new() -> Fixture {
+        Fixture {
+            directory: tempfile::tempdir().expect("a temporary directory"),
             block: Block::claim(),
         }
     }
 
     fn data_dir(&self) -> PathBuf {
-        self.folder.path().join("data")
+        self.directory.path().join("data")
     }
 
     fn write(&self, text: &str) -> String {
-        let path = self.folder.path().join("guideway.toml");
-        std::fs::write(&path, text).expect("the folder is writable");
+        let path = self.directory.path().join("guideway.toml");
+        std::fs::write(&path, text).expect("the directory is writable");
         argument(&path)
     }
 
@@ -59,9 +59,9 @@ async fn version_and_usage() {
 }
 
 #[tokio::test]
-async fn every_fault_of_a_configuration_is_printed_and_nothing_starts() {
-    let setting = Setting::new();
-    let file = setting.write("name = \"Node\"\ncolour = 1\n[api]\nlisten = \"0.0.0.0\"\n");
+async fn invalid_configuration_prints_every_error() {
+    let fixture = Fixture::new();
+    let file = fixture.write("name = \"Node\"\ncolour = 1\n[api]\nlisten = \"0.0.0.0\"\n");
     for command in [["check-config", "--config"], ["run", "--config"], ["init", "--config"]] {
         let (out, err) = expect(3, [command[0], command[1], &file]).await;
         assert_eq!(out, "");
@@ -74,22 +74,22 @@ async fn every_fault_of_a_configuration_is_printed_and_nothing_starts() {
         );
         assert!(lines[3].starts_with("3 errors; nothing was started."), "{err}");
     }
-    assert!(!setting.data_dir().exists());
+    assert!(!fixture.data_dir().exists());
 }
 
 #[tokio::test]
-async fn the_explained_and_the_effective_configuration_are_valid_files() {
-    let setting = Setting::new();
+async fn printed_configurations_are_valid() {
+    let fixture = Fixture::new();
     let (explained, _) = expect(0, ["check-config", "--explain"]).await;
-    let file = setting.write(&explained);
+    let file = fixture.write(&explained);
     let (effective, _) = expect(0, ["check-config", "--config", &file]).await;
     assert!(effective.starts_with(&format!("# {file} is valid.")), "{effective}");
-    let file = setting.write(&effective);
+    let file = fixture.write(&effective);
     expect(0, ["check-config", "--config", &file]).await;
 }
 
 #[tokio::test]
-async fn completions_know_the_commands() {
+async fn completions_list_the_commands() {
     for shell in ["bash", "zsh", "fish"] {
         let (out, _) = expect(0, ["completions", shell]).await;
         assert!(
@@ -100,9 +100,9 @@ async fn completions_know_the_commands() {
 }
 
 #[tokio::test]
-async fn status_of_nobody_says_whom_it_asked() {
-    let setting = Setting::new();
-    let file = setting.valid();
+async fn failed_status_names_the_server() {
+    let fixture = Fixture::new();
+    let file = fixture.valid();
     let (_, err) = expect(3, ["status", "--config", &file]).await;
     assert!(
         err.contains("admin.kubeconfig") && err.contains("--kubeconfig"),
@@ -110,28 +110,28 @@ async fn status_of_nobody_says_whom_it_asked() {
     );
     expect(0, ["init", "--config", &file]).await;
     let (_, err) = expect(6, ["status", "--config", &file]).await;
-    let url = format!("https://{}:7443", setting.block.host(1));
+    let url = format!("https://{}:7443", fixture.block.host(1));
     assert!(err.contains(&url) && err.contains("request to "), "{err}");
     assert!(err.contains("--server URL"), "{err}");
-    let kubeconfig = argument(&setting.data_dir().join("admin.kubeconfig"));
+    let kubeconfig = argument(&fixture.data_dir().join("admin.kubeconfig"));
     let (_, err) = expect(6, ["status", "--server", "not a url", "--kubeconfig", &kubeconfig]).await;
     assert!(err.contains("https://127.0.0.1:7443"), "{err}");
 }
 
 #[tokio::test]
-async fn a_node_without_a_place_says_how_to_get_one() {
-    let setting = Setting::new();
-    let file = setting.valid();
+async fn uninitialized_node_suggests_init_or_join() {
+    let fixture = Fixture::new();
+    let file = fixture.valid();
     let (_, err) = expect(4, ["run", "--config", &file]).await;
-    assert!(err.contains(&argument(&setting.data_dir())), "{err}");
+    assert!(err.contains(&argument(&fixture.data_dir())), "{err}");
     assert!(err.contains("init") && err.contains("join"), "{err}");
 }
 
 #[tokio::test]
-async fn joining_names_the_member_that_was_asked() {
-    let setting = Setting::new();
-    let file = setting.valid();
-    let member = format!("{}:7444", setting.block.host(9));
+async fn failed_join_names_the_member() {
+    let fixture = Fixture::new();
+    let file = fixture.valid();
+    let member = format!("{}:7444", fixture.block.host(9));
     let (_, err) = expect(6, ["join", "--config", &file, "--token", &token(), "--member", &member]).await;
     assert!(err.contains(&format!("join through {member}")), "{err}");
     let (_, err) = expect(6, ["join", "--config", &file, "--token", &token()]).await;
@@ -143,7 +143,7 @@ async fn joining_names_the_member_that_was_asked() {
     );
 }
 
-/// A token that asks no member of its own accord.
+/// A token without member addresses.
 fn token() -> String {
     let expires = UnixTime::since_unix_epoch(Duration::from_secs(4_000_000_000));
     let token = JoinToken::create(Digest::of(b"some authority"), Vec::new(), expires);
@@ -151,31 +151,31 @@ fn token() -> String {
 }
 
 #[tokio::test]
-async fn init_makes_a_kubeconfig_for_its_owner_alone() {
-    let setting = Setting::new();
-    let file = setting.valid();
+async fn init_writes_owner_only_kubeconfig() {
+    let fixture = Fixture::new();
+    let file = fixture.valid();
     let (out, _) = expect(0, ["init", "--config", &file]).await;
-    let path = setting.data_dir().join("admin.kubeconfig");
+    let path = fixture.data_dir().join("admin.kubeconfig");
     assert!(out.contains(&argument(&path)), "{out}");
-    let mode = path.metadata().expect("it is there").permissions().mode();
+    let mode = path.metadata().expect("exists").permissions().mode();
     assert_eq!(mode & 0o777, 0o600);
     let text = std::fs::read_to_string(&path).expect("text");
     assert!(
-        text.contains(&format!("server: \"https://{}:7443\"", setting.block.host(1))),
+        text.contains(&format!("server: \"https://{}:7443\"", fixture.block.host(1))),
         "{text}"
     );
 }
 
 #[tokio::test]
-async fn what_runs_beside_a_node_says_when_there_is_none() {
-    let setting = Setting::new();
-    let file = setting.valid();
+async fn local_commands_report_missing_node() {
+    let fixture = Fixture::new();
+    let file = fixture.valid();
     for command in [
         &["invite", "--config", &file][..],
         &["certs", "rotate", "--config", &file],
     ] {
         let (_, err) = expect(4, command).await;
-        assert!(err.contains(&argument(&setting.data_dir())), "{err}");
+        assert!(err.contains(&argument(&fixture.data_dir())), "{err}");
     }
     expect(0, ["init", "--config", &file]).await;
     let (_, err) = expect(6, ["invite", "--config", &file]).await;
@@ -183,26 +183,26 @@ async fn what_runs_beside_a_node_says_when_there_is_none() {
 }
 
 #[tokio::test]
-async fn a_cluster_is_made_once() {
-    let setting = Setting::new();
-    let file = setting.valid();
+async fn initialized_directory_rejects_init_and_join() {
+    let fixture = Fixture::new();
+    let file = fixture.valid();
     let (out, _) = expect(0, ["init", "--config", &file]).await;
     assert!(out.contains("node-1 is node 1"), "{out}");
     assert!(out.contains(&format!("guideway run --config {file}")), "{out}");
     let (_, err) = expect(4, ["init", "--config", &file]).await;
-    assert!(err.contains(&argument(&setting.data_dir())), "{err}");
-    let member = format!("{}:7444", setting.block.host(9));
+    assert!(err.contains(&argument(&fixture.data_dir())), "{err}");
+    let member = format!("{}:7444", fixture.block.host(9));
     let (_, err) = expect(4, ["join", "--config", &file, "--token", &token(), "--member", &member]).await;
-    assert!(err.contains(&argument(&setting.data_dir())), "{err}");
+    assert!(err.contains(&argument(&fixture.data_dir())), "{err}");
 }
 
 #[tokio::test]
-async fn a_port_in_use_is_named_with_its_key() {
-    let setting = Setting::new();
-    let file = setting.valid();
+async fn bind_error_names_configuration_key() {
+    let fixture = Fixture::new();
+    let file = fixture.valid();
     expect(0, ["init", "--config", &file]).await;
     for (key, port) in [("metrics.listen", 7445), ("peer", 7444), ("api.listen", 7443)] {
-        let taken = std::net::TcpListener::bind((setting.block.host(1), port)).expect("the block is ours");
+        let taken = std::net::TcpListener::bind((fixture.block.host(1), port)).expect("the address is free");
         let (_, err) = expect(5, ["run", "--config", &file]).await;
         let address = taken.local_addr().expect("it is bound").to_string();
         let line = err.lines().last().unwrap_or_default();
@@ -220,49 +220,49 @@ async fn check_host(descriptors: u32, arguments: &[&str]) -> (i32, String) {
         .output();
     let output = tokio::time::timeout(crate::wait::DEADLINE, command).await;
     let output = output.expect("in time").expect("started");
-    let code = output.status.code().expect("it ends by itself");
+    let code = output.status.code().expect("finishes before the timeout");
     (code, String::from_utf8(output.stdout).expect("text"))
 }
 
 #[tokio::test]
-async fn a_machine_that_lacks_something_is_told_what_to_set() {
-    let setting = Setting::new();
-    let file = setting.valid();
+async fn check_host_reports_remedies() {
+    let fixture = Fixture::new();
+    let file = fixture.valid();
     let (code, text) = check_host(256, &["--config", &file]).await;
     assert_eq!(code, 1, "{text}");
     let lines: Vec<&str> = text.lines().collect();
-    let place = lines
+    let index = lines
         .iter()
         .position(|line| line.starts_with("CHANGE  file descriptor limit"));
-    let place = place.unwrap_or_else(|| panic!("256 descriptors are few: {text}"));
-    assert!(lines[place].ends_with(": 256"), "{text}");
+    let index = index.unwrap_or_else(|| panic!("256 descriptors are few: {text}"));
+    assert!(lines[index].ends_with(": 256"), "{text}");
     for (offset, beginning) in [
         (1, "        wanted  "),
         (2, "        why     "),
         (3, "        set     "),
     ] {
-        assert!(lines[place + offset].starts_with(beginning), "{text}");
+        assert!(lines[index + offset].starts_with(beginning), "{text}");
     }
     assert!(
         text.contains("ok      data directory permissions: ") && text.contains(" does not exist yet\n"),
         "{text}"
     );
-    // Others could look into it.
-    let data = setting.data_dir();
-    std::fs::create_dir(&data).expect("made");
+    // A world-readable data directory.
+    let data = fixture.data_dir();
+    std::fs::create_dir(&data).expect("created");
     std::fs::set_permissions(&data, std::fs::Permissions::from_mode(0o755)).expect("set");
     let (code, text) = check_host(256, &["--config", &file, "--json"]).await;
     assert_eq!(code, 1, "{text}");
     let report: serde_json::Value = serde_json::from_str(&text).expect("JSON");
     let items = report["items"].as_array().expect("items").iter();
-    let folder = items
+    let directory = items
         .clone()
         .find(|item| item["name"] == "data folder")
-        .expect("it is looked at");
-    assert_eq!(folder["verdict"], "change");
+        .expect("the check is listed");
+    assert_eq!(directory["verdict"], "change");
     assert!(
-        folder["found"].as_str().expect("text").ends_with(" has mode 0755"),
-        "{folder}"
+        directory["found"].as_str().expect("text").ends_with(" has mode 0755"),
+        "{directory}"
     );
     assert!(
         items
@@ -278,12 +278,12 @@ async fn a_machine_that_lacks_something_is_told_what_to_set() {
 }
 
 #[tokio::test]
-async fn the_data_folder_is_closed_to_others() {
-    let setting = Setting::new();
-    let file = setting.valid();
+async fn data_directory_is_owner_only() {
+    let fixture = Fixture::new();
+    let file = fixture.valid();
     expect(0, ["init", "--config", &file]).await;
-    let mode = |path: &std::path::Path| std::fs::metadata(path).expect("it is there").permissions().mode() & 0o777;
-    let data = setting.data_dir();
+    let mode = |path: &std::path::Path| std::fs::metadata(path).expect("exists").permissions().mode() & 0o777;
+    let data = fixture.data_dir();
     assert_eq!(mode(&data), 0o700);
     assert_eq!(mode(&data.join("admin.kubeconfig")), 0o600);
     let (_, text) = check_host(256, &["--config", &file]).await;

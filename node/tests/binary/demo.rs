@@ -19,10 +19,10 @@ use crate::wait::until;
 /// The demo's listener.
 const LISTENER_PORT: u16 = 7400;
 
-/// The promise of the contract.
+/// The documented shutdown deadline.
 const GONE_WITHIN: Duration = Duration::from_secs(8);
 
-/// A running demo whose temporary files are in a folder of the test.
+/// A running demo whose temporary files are in a directory of the test.
 struct Demo {
     process: Process,
     ready: Ready,
@@ -47,7 +47,7 @@ struct Node {
     address: std::net::IpAddr,
     api: String,
     metrics: String,
-    /// That of the demo.
+    /// The demo's kubeconfig.
     #[serde(skip)]
     kubeconfig: PathBuf,
 }
@@ -58,7 +58,7 @@ impl Demo {
     }
 
     async fn start_on(block: Block, options: &[&str]) -> Demo {
-        let temporary = tempfile::tempdir().expect("a temporary folder can be made");
+        let temporary = tempfile::tempdir().expect("a temporary directory");
         let ready_file = temporary.path().join("ready.json");
         let mut command = Command::new(GUIDEWAY);
         command
@@ -73,7 +73,7 @@ impl Demo {
                 panic!("the demo ended with {status}:\n{}", process.output());
             }
             let text = std::fs::read(&ready_file).map_err(|error| error.to_string())?;
-            Ok(serde_json::from_slice::<Ready>(&text).expect("it is written whole"))
+            Ok(serde_json::from_slice::<Ready>(&text).expect("the file is written atomically"))
         })
         .await;
         for node in &mut ready.nodes {
@@ -88,7 +88,7 @@ impl Demo {
         }
     }
 
-    /// SIGTERM, and everything that must then be gone is gone in time.
+    /// Sends SIGTERM, and asserts that all processes and files are gone in time.
     async fn end(mut self, also: &[u32]) {
         let asked = Instant::now();
         self.process.signal(Signal::TERM);
@@ -100,7 +100,7 @@ impl Demo {
             assert!(!process::runs(pid), "{pid} runs on");
         }
         let left: Vec<_> = std::fs::read_dir(self.temporary.path())
-            .expect("the test's folder")
+            .expect("the test's directory")
             .collect();
         assert!(left.is_empty(), "{left:?}");
         assert!(!self.ready_file.exists());
@@ -155,13 +155,13 @@ async fn ask(listener: SocketAddr) -> Result<String, String> {
 }
 
 #[tokio::test]
-async fn three_nodes_survive_the_loss_of_one_and_leave_nothing_behind() {
+async fn demo_survives_node_loss_and_cleans_up() {
     let demo = Demo::start(&[]).await;
     let nodes = &demo.ready.nodes;
     let names: Vec<&str> = nodes.iter().map(|node| node.name.as_str()).collect();
     assert_eq!(names, ["node-1", "node-2", "node-3"]);
     let last = nodes.last().expect("three nodes");
-    // A binary that was built without it has none.
+    // Absent if the binary was built without the dashboard.
     if let Some(dashboard) = &demo.ready.dashboard {
         assert_eq!(*dashboard, format!("{}/ui/", last.api));
     }
@@ -210,7 +210,7 @@ fn check_kubeconfig(path: &Path, nodes: &[Node]) {
 }
 
 #[tokio::test]
-async fn nodes_do_not_outlive_a_demo_that_is_killed() {
+async fn nodes_exit_when_demo_is_killed() {
     let mut demo = Demo::start(&["--no-endpoints", "--nodes", "1"]).await;
     let list = demo.ready.nodes[0]
         .client()
@@ -230,9 +230,9 @@ async fn nodes_do_not_outlive_a_demo_that_is_killed() {
 }
 
 #[tokio::test]
-async fn kept_data_is_gone_on_with() {
-    let folder = tempfile::tempdir().expect("a temporary folder can be made");
-    let data = argument(&folder.path().join("kept"));
+async fn demo_resumes_from_data_directory() {
+    let directory = tempfile::tempdir().expect("a temporary directory");
+    let data = argument(&directory.path().join("kept"));
     let options = ["--nodes", "2", "--data-dir", &data];
     let block = Block::claim();
     let base = block.host(1).to_string();
@@ -264,12 +264,12 @@ async fn kept_data_is_gone_on_with() {
 }
 
 #[tokio::test]
-async fn addresses_in_use_are_named_before_anything_starts() {
+async fn busy_addresses_are_reported_before_startup() {
     let block = Block::claim();
     let taken = [(block.host(2), 7443), (block.host(3), LISTENER_PORT)];
     let mut held = Vec::new();
     for address in taken {
-        held.push(TcpListener::bind(address).await.expect("the block is ours"));
+        held.push(TcpListener::bind(address).await.expect("the address is free"));
     }
     let (_, err) = expect(5, ["demo", "--base-address", &block.host(1).to_string()]).await;
     for (address, what) in held.iter().zip(["API of node-2", "demo listener of node-3"]) {

@@ -1,11 +1,11 @@
-//! Drains as an operator meets them: sessions are closed at the deadline, and a node that is emptied says so.
+//! Endpoint and node drains, through the API.
 
 use rustix::process::Signal;
 use serde_json::{Value, json};
 use tokio::net::TcpStream;
 
 use crate::addresses::Block;
-use crate::node::{TestNode, by_address, echo, pair, say};
+use crate::node::{TestNode, by_address, echo, pair, round_trip};
 use crate::process::expect;
 use crate::wait::until;
 
@@ -20,15 +20,11 @@ async fn create(node: &TestNode, name: &str, spec: Value) {
 }
 
 async fn status(node: &TestNode, name: &str) -> Value {
-    let drain = node
-        .client()
-        .get(&format!("{DRAINS}/{name}"))
-        .await
-        .expect("it is there");
+    let drain = node.client().get(&format!("{DRAINS}/{name}")).await.expect("exists");
     drain["status"].clone()
 }
 
-/// Where the session of a client goes.
+/// The endpoint of a client's session.
 async fn endpoint_of(node: &TestNode, stream: &TcpStream) -> String {
     let client = stream.local_addr().expect("connected");
     let path = format!("/apis/guideway.dev/v1alpha1/sessions?fieldSelector=client%3D{client}");
@@ -41,7 +37,7 @@ async fn endpoint_of(node: &TestNode, stream: &TcpStream) -> String {
 
 #[tokio::test]
 #[expect(clippy::too_many_lines, reason = "one test scenario")]
-async fn sessions_of_a_drained_endpoint_are_closed_at_the_deadline_and_others_live() {
+async fn deadline_closes_only_drained_sessions() {
     let block = Block::claim();
     let node = TestNode::new("solo", block.host(1), "shutdown.deadline = \"0s\"");
     expect(0, ["init", "--config", &node.config()]).await;
@@ -78,7 +74,7 @@ async fn sessions_of_a_drained_endpoint_are_closed_at_the_deadline_and_others_li
         json!({"target": target, "deadline": "1h", "atDeadline": "Close"}),
     )
     .await;
-    until("what is left is reported", async || {
+    until("the remaining sessions are reported", async || {
         let status = status(&node, "one").await;
         let left = status["remaining"][0]["sessions"].as_u64().unwrap_or_default();
         if left >= 8 && status["phase"] == "Draining" {
@@ -89,7 +85,9 @@ async fn sessions_of_a_drained_endpoint_are_closed_at_the_deadline_and_others_li
     })
     .await;
     for stream in &mut at_drained {
-        say(stream, "before the deadline").await.expect("the session lives");
+        round_trip(stream, "before the deadline")
+            .await
+            .expect("the session is open");
     }
     node.client().delete(&format!("{DRAINS}/one")).await.expect("cancelled");
 
@@ -109,11 +107,13 @@ async fn sessions_of_a_drained_endpoint_are_closed_at_the_deadline_and_others_li
     })
     .await;
     for stream in &mut at_drained {
-        say(stream, "after the deadline")
+        round_trip(stream, "after the deadline")
             .await
             .expect_err("the session was closed");
     }
-    say(&mut at_kept, "not drained").await.expect("the session lives");
+    round_trip(&mut at_kept, "not drained")
+        .await
+        .expect("the session is open");
     let metrics = node.metrics().await;
     assert!(metrics.contains("reason=\"drained\""), "{metrics}");
     process.signal(Signal::TERM);
@@ -121,7 +121,7 @@ async fn sessions_of_a_drained_endpoint_are_closed_at_the_deadline_and_others_li
 }
 
 #[tokio::test]
-async fn a_node_that_is_emptied_is_not_ready_and_does_not_lead_until_its_drain_is_deleted() {
+async fn draining_node_gives_up_readiness_and_leadership() {
     let block = Block::claim();
     let [(one, mut first), (two, mut second)] = pair(&block).await;
     let role = async |name: &str| {
@@ -146,7 +146,7 @@ async fn a_node_that_is_emptied_is_not_ready_and_does_not_lead_until_its_drain_i
         role => Err(role.to_owned()),
     })
     .await;
-    until("/readyz says no", async || match one.probe("/readyz").await? {
+    until("/readyz fails", async || match one.probe("/readyz").await? {
         (503, text) if text.contains("[-]not-draining failed") => Ok(()),
         (_, text) => Err(text),
     })
@@ -170,7 +170,7 @@ async fn a_node_that_is_emptied_is_not_ready_and_does_not_lead_until_its_drain_i
         .delete(&format!("{DRAINS}/replace-one"))
         .await
         .expect("cancelled");
-    until("/readyz says yes", async || match one.probe("/readyz").await? {
+    until("/readyz succeeds", async || match one.probe("/readyz").await? {
         (200, _) => Ok(()),
         (_, text) => Err(text),
     })

@@ -1,4 +1,4 @@
-//! The `guideway` binary as its users meet it: real processes, real files, real sockets.
+//! End-to-end tests of the `guideway` binary, with real processes, files and sockets.
 #![forbid(unsafe_code)]
 
 mod addresses;

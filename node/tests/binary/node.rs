@@ -1,4 +1,4 @@
-//! A node started by hand, with a route for it to carry and clients of that route.
+//! Test fixtures: a node, a route, and clients of that route.
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
@@ -19,10 +19,10 @@ const LISTENER_PORT: u16 = 5432;
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// A configuration and a folder; the process is started by [`TestNode::run`].
+/// A configuration and a directory; the process is started by [`TestNode::run`].
 pub(crate) struct TestNode {
     host: Ipv4Addr,
-    folder: TempDir,
+    directory: TempDir,
 }
 
 impl TestNode {
@@ -30,36 +30,35 @@ impl TestNode {
     pub(crate) fn new(name: &str, host: Ipv4Addr, more: &str) -> TestNode {
         let node = TestNode {
             host,
-            folder: tempfile::tempdir().expect("a temporary folder can be made"),
+            directory: tempfile::tempdir().expect("a temporary directory"),
         };
         let text = format!(
             "name = \"{name}\"\ndata_dir = \"{}\"\n\
              peer.listen = \"{}\"\napi.listen = \"{host}:7443\"\nmetrics.listen = \"{host}:7445\"\n\
              data.address = \"{host}\"\ndata.threads = 2\n{more}\n",
-            node.folder.path().join("data").display(),
+            node.directory.path().join("data").display(),
             node.peer(),
         );
-        std::fs::write(node.folder.path().join("guideway.toml"), text).expect("the folder is writable");
+        std::fs::write(node.directory.path().join("guideway.toml"), text).expect("the directory is writable");
         node
     }
 
     /// The configuration file, as an argument.
     pub(crate) fn config(&self) -> String {
-        let path: PathBuf = self.folder.path().join("guideway.toml");
+        let path: PathBuf = self.directory.path().join("guideway.toml");
         argument(&path)
     }
 
     /// The kubeconfig of its administrator, as an argument.
     pub(crate) fn kubeconfig(&self) -> String {
-        argument(&self.folder.path().join("data/admin.kubeconfig"))
+        argument(&self.directory.path().join("data/admin.kubeconfig"))
     }
 
-    /// Where other nodes reach it.
+    /// The node's peer address.
     pub(crate) fn peer(&self) -> String {
         format!("{}:7444", self.host)
     }
 
-    /// Starts it.
     pub(crate) fn start(&self) -> Process {
         Process::guideway(["run", "--config", &self.config()])
     }
@@ -67,7 +66,7 @@ impl TestNode {
     /// Starts it and waits until it is ready.
     pub(crate) async fn run(&self) -> Process {
         let mut process = self.start();
-        until("/readyz says yes", async || {
+        until("/readyz succeeds", async || {
             if let Some(status) = process.ended() {
                 panic!("the node ended with {status}:\n{}", process.output());
             }
@@ -84,7 +83,7 @@ impl TestNode {
     pub(crate) fn client(&self) -> Client {
         let server = format!("https://{}:7443", self.host);
         let access = Access::from_kubeconfig(Path::new(&self.kubeconfig()), Some(&server));
-        Client::new(access.expect("the node has its place"), REQUEST_TIMEOUT)
+        Client::new(access.expect("the node is initialized"), REQUEST_TIMEOUT)
     }
 
     /// Status and text of a path of its API.
@@ -95,7 +94,6 @@ impl TestNode {
             .map_err(|error| error.to_string())
     }
 
-    /// Its metrics.
     pub(crate) async fn metrics(&self) -> String {
         let access = Access::plain(&format!("http://{}:7445", self.host));
         let client = Client::new(access, REQUEST_TIMEOUT);
@@ -142,19 +140,19 @@ impl TestNode {
         self.client().get(path).await.expect("the Gateway is there")
     }
 
-    /// A session through the listener over which bytes have come back.
+    /// Opens a session through the listener, and verifies it with an echo.
     pub(crate) async fn session(&self) -> TcpStream {
         until("bytes come back through the relay", async || {
             let stream = TcpStream::connect(self.listener()).await;
             let mut stream = stream.map_err(|error| error.to_string())?;
-            say(&mut stream, "hello").await?;
+            round_trip(&mut stream, "hello").await?;
             Ok(stream)
         })
         .await
     }
 }
 
-/// An endpoint that echoes until the client has nothing more to say.
+/// A TCP echo server.
 pub(crate) async fn echo() -> SocketAddr {
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
     let address = listener.local_addr().expect("it is bound");
@@ -175,7 +173,7 @@ pub(crate) fn by_address(endpoint: SocketAddr) -> Value {
 }
 
 /// Sends `text` and expects it back.
-pub(crate) async fn say(stream: &mut TcpStream, text: &str) -> Result<(), String> {
+pub(crate) async fn round_trip(stream: &mut TcpStream, text: &str) -> Result<(), String> {
     let exchange = async {
         stream.write_all(text.as_bytes()).await?;
         let mut answer = vec![0; text.len()];
@@ -190,7 +188,7 @@ pub(crate) async fn say(stream: &mut TcpStream, text: &str) -> Result<(), String
     }
 }
 
-/// Two running nodes of one cluster, which do not wait for sessions when they stop: the first has made it, the second has joined.
+/// A running two-node cluster with no shutdown drain. The first node created it.
 pub(crate) async fn pair(block: &Block) -> [(TestNode, Process); 2] {
     let more = "shutdown.deadline = \"0s\"";
     let one = TestNode::new("one", block.host(1), more);

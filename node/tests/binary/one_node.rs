@@ -1,4 +1,4 @@
-//! One node from nothing to traffic, through a restart, to its orderly end.
+//! A single node's lifecycle: init, traffic, restart and graceful shutdown.
 
 use std::net::SocketAddr;
 
@@ -8,11 +8,11 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 
 use crate::addresses::Block;
-use crate::node::{TestNode, by_address, echo, say};
+use crate::node::{TestNode, by_address, echo, round_trip};
 use crate::process::{Process, expect};
 use crate::wait::until;
 
-/// A cluster of one, and the process that is all of it.
+/// Starts a single-node cluster.
 async fn solo(deadline: &str) -> (Block, TestNode, Process) {
     let block = Block::claim();
     let more = format!("shutdown.deadline = \"{deadline}\"");
@@ -23,7 +23,7 @@ async fn solo(deadline: &str) -> (Block, TestNode, Process) {
 }
 
 #[tokio::test]
-async fn a_node_carries_traffic_and_ends_in_order() {
+async fn node_serves_and_shuts_down_gracefully() {
     let (_block, node, mut process) = solo("500ms").await;
     let config = node.config();
     node.apply_route(by_address(echo().await)).await;
@@ -60,12 +60,14 @@ async fn a_node_carries_traffic_and_ends_in_order() {
         assert!(page.contains(sample), "{sample} is missing:\n{page}");
     }
 
-    say(&mut stream, "still here").await.expect("the session lives");
+    round_trip(&mut stream, "still here")
+        .await
+        .expect("the session is open");
     process.signal(Signal::TERM);
     let status = process.wait().await;
     assert_eq!(status.code(), Some(0), "{}", process.output());
     assert!(process.output().contains("sessions_closed=1"), "{}", process.output());
-    say(&mut stream, "too late")
+    round_trip(&mut stream, "too late")
         .await
         .expect_err("the session was closed at the deadline");
 
@@ -76,12 +78,12 @@ async fn a_node_carries_traffic_and_ends_in_order() {
 }
 
 #[tokio::test]
-async fn while_sessions_drain_nothing_new_is_accepted_and_a_second_signal_ends_it() {
+async fn shutdown_drains_until_second_signal() {
     let (_block, node, mut process) = solo("10m").await;
     node.apply_route(by_address(echo().await)).await;
     let mut stream = node.session().await;
     process.signal(Signal::TERM);
-    until("/readyz says no", async || match node.probe("/readyz").await? {
+    until("/readyz fails", async || match node.probe("/readyz").await? {
         (200, text) => Err(text),
         _ => Ok(()),
     })
@@ -93,14 +95,14 @@ async fn while_sessions_drain_nothing_new_is_accepted_and_a_second_signal_ends_i
         }
     })
     .await;
-    say(&mut stream, "draining").await.expect("the session goes on");
+    round_trip(&mut stream, "draining").await.expect("the session goes on");
     process.signal(Signal::TERM);
     assert_eq!(process.wait().await.code(), Some(1), "{}", process.output());
     assert!(process.output().contains("a second SIGTERM"), "{}", process.output());
 }
 
 #[tokio::test]
-async fn nobody_is_led_to_what_a_node_is_managed_by() {
+async fn route_to_management_socket_is_rejected() {
     let (block, node, process) = solo("0s").await;
     let metrics = SocketAddr::from((block.host(1), 7445));
     node.apply_route(by_address(metrics)).await;
@@ -114,7 +116,7 @@ async fn nobody_is_led_to_what_a_node_is_managed_by() {
     let mut answer = Vec::new();
     let _reset = stream.read_to_end(&mut answer).await.is_err();
     assert!(answer.is_empty(), "{}", String::from_utf8_lossy(&answer));
-    until("the node says so", async || {
+    until("the rejection is logged and counted", async || {
         let is_counted = node.metrics().await.contains("guideway_node_endpoints_refused 1");
         match process.output() {
             log if is_counted && log.contains("this node's own metrics.listen") => Ok(()),
@@ -125,10 +127,10 @@ async fn nobody_is_led_to_what_a_node_is_managed_by() {
 }
 
 #[tokio::test]
-async fn a_listener_that_cannot_be_bound_is_named() {
+async fn bind_failure_appears_in_status() {
     let (_block, node, _process) = solo("0s").await;
     let config = node.config();
-    let taken = TcpListener::bind(node.listener()).await.expect("the block is ours");
+    let taken = TcpListener::bind(node.listener()).await.expect("the address is free");
     node.apply_route(by_address(echo().await)).await;
     let address = node.listener().to_string();
     until("status names node, address and errno", async || {
@@ -155,7 +157,7 @@ async fn a_listener_that_cannot_be_bound_is_named() {
 }
 
 #[tokio::test]
-async fn an_endpoint_by_name_is_resolved() {
+async fn endpoint_hostname_is_resolved() {
     let (_block, node, mut process) = solo("0s").await;
     let endpoint = echo().await;
     node.apply_route(json!({"hostname": "localhost", "port": endpoint.port()}))

@@ -1,4 +1,4 @@
-//! Pins of one node: a change of endpoints moves no living flow, and is over when every pin is held.
+//! Pins on one node: an endpoint change moves no active flow, and completes once every pin is held.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -78,7 +78,7 @@ async fn replace(node: &TestNode, endpoints: &[SocketAddr]) {
         .expect("the object is valid");
 }
 
-/// Who answers a flow.
+/// The endpoint that serves a flow.
 async fn ask(flow: &UdpSocket) -> String {
     until("an endpoint answers", async || {
         flow.send(b"who?").await.map_err(|error| error.to_string())?;
@@ -117,7 +117,7 @@ async fn settled(node: &TestNode, prepared: f64) -> f64 {
 }
 
 #[tokio::test]
-async fn a_change_of_endpoints_moves_no_living_flow_and_leaves_no_pin_that_is_not_needed() {
+async fn endpoint_change_pins_active_flows() {
     let block = Block::claim();
     let node = TestNode::new("solo", block.host(1), "shutdown.deadline = \"0s\"");
     expect(0, ["init", "--config", &node.config()]).await;
@@ -136,14 +136,14 @@ async fn a_change_of_endpoints_moves_no_living_flow_and_leaves_no_pin_that_is_no
 
     replace(&node, &endpoints).await;
     let held = settled(&node, 1.0).await;
-    // The third endpoint takes a third of the rows; chance does not go as far as these.
+    // The third endpoint takes a third of the rows; the bounds are far outside random variation.
     assert!((5.0..=70.0).contains(&held), "{held} of {FLOWS} pinned");
     for (flow, first) in &flows {
         assert_eq!(ask(flow).await, *first);
     }
 
     replace(&node, &endpoints[..2]).await;
-    // Those that were needed before are held until the flows have been looked at with the new tables.
+    // The old pins are held until the flows have been scanned against the new tables.
     until("the tables agree again, and nothing is pinned", async || {
         let held = settled(&node, 2.0).await;
         if held < 0.5 { Ok(()) } else { Err(held.to_string()) }

@@ -19,7 +19,7 @@ pub(crate) struct Process {
     child: Child,
     pid: u32,
     output: PathBuf,
-    _folder: TempDir,
+    _directory: TempDir,
 }
 
 impl Process {
@@ -32,12 +32,12 @@ impl Process {
 
     /// Starts any command; both its streams go to one file.
     pub(crate) fn start(mut command: Command) -> Process {
-        let folder = tempfile::tempdir().expect("a temporary folder can be made");
-        let output = folder.path().join("output");
+        let directory = tempfile::tempdir().expect("a temporary directory");
+        let output = directory.path().join("output");
         let file = std::fs::File::create(&output).expect("a file can be made there");
         let child = command
             .stdin(Stdio::null())
-            .stdout(file.try_clone().expect("a descriptor can be had"))
+            .stdout(file.try_clone().expect("a duplicate descriptor"))
             .stderr(file)
             .kill_on_drop(true)
             .spawn()
@@ -46,7 +46,7 @@ impl Process {
             pid: child.id().expect("it has just started"),
             child,
             output,
-            _folder: folder,
+            _directory: directory,
         }
     }
 
@@ -59,7 +59,7 @@ impl Process {
         String::from_utf8_lossy(&std::fs::read(&self.output).expect("the file is there")).into_owned()
     }
 
-    /// How it ended, if it has.
+    /// The exit status, if the process has exited.
     pub(crate) fn ended(&mut self) -> Option<ExitStatus> {
         self.child.try_wait().expect("a child can be waited for")
     }
@@ -85,7 +85,7 @@ pub(crate) fn signal(pid: u32, signal: Signal) {
     kill_process(pid, signal).expect("the process is there");
 }
 
-/// Whether there is such a process and it is not only waiting to be reaped.
+/// Whether the process exists and is not a zombie.
 pub(crate) fn runs(pid: u32) -> bool {
     let stat = std::fs::read_to_string(format!("/proc/{pid}/stat")).unwrap_or_default();
     stat.rsplit_once(") ")
@@ -109,8 +109,8 @@ pub(crate) async fn expect<A: AsRef<OsStr>>(code: i32, arguments: impl IntoItera
     (out, err)
 }
 
-/// Has the node with the configuration `joining` join through the one with the configuration `member`, which runs, and
-/// expects an exit code; gives standard output and standard error.
+/// Joins the node configured in `joining` through the running `member`. Asserts the exit code, and returns standard
+/// output and standard error.
 pub(crate) async fn join(code: i32, joining: &str, member: &str) -> (String, String) {
     let (token, _) = expect(0, ["invite", "--config", member]).await;
     let token = token.lines().find(|line| !line.starts_with('#')).expect("a token");

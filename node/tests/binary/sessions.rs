@@ -1,11 +1,11 @@
-//! Live sessions through `guideway sessions`, on two nodes of which only one is asked.
+//! `guideway sessions` across a two-node cluster.
 
 use rustix::process::Signal;
 use serde_json::Value;
 use tokio::net::TcpStream;
 
 use crate::addresses::Block;
-use crate::node::{TestNode, by_address, echo, pair, say};
+use crate::node::{TestNode, by_address, echo, pair, round_trip};
 use crate::process::{Process, expect};
 use crate::wait::until;
 
@@ -27,8 +27,8 @@ async fn listed(node: &TestNode, filter: &[&str]) -> Vec<Value> {
 
 async fn ended(stream: &mut TcpStream) {
     until("the session is closed", async || {
-        match say(stream, "still there?").await {
-            Ok(()) => Err("it lives".to_owned()),
+        match round_trip(stream, "still there?").await {
+            Ok(()) => Err("it is still open".to_owned()),
             Err(_) => Ok(()),
         }
     })
@@ -41,16 +41,18 @@ async fn end(mut process: Process) {
 }
 
 #[tokio::test]
-async fn sessions_of_all_nodes_are_listed_ranked_and_closed_through_one() {
+async fn session_commands_cover_all_nodes() {
     let block = Block::claim();
     let [(one, first), (two, second)] = pair(&block).await;
     one.apply_route(by_address(echo().await)).await;
     let mut quiet = one.session().await;
     let mut busy = two.session().await;
     let mut other = two.session().await;
-    say(&mut busy, &"x".repeat(5000)).await.expect("the session lives");
+    round_trip(&mut busy, &"x".repeat(5000))
+        .await
+        .expect("the session is open");
 
-    let all = until("both nodes tell of their sessions", async || {
+    let all = until("both nodes list their sessions", async || {
         let all = listed(&one, &[]).await;
         if all.len() == 3 {
             Ok(all)
@@ -86,7 +88,9 @@ async fn sessions_of_all_nodes_are_listed_ranked_and_closed_through_one() {
 
     let (dry, _) = sessions(&["kill", "--node", "two", "--dry-run"], &one).await;
     assert!(dry.contains("default: 2 sessions on 1 node would be closed"), "{dry}");
-    say(&mut busy, "after a dry run").await.expect("the session lives");
+    round_trip(&mut busy, "after a dry run")
+        .await
+        .expect("the session is open");
     let name = listed(&one, &["--client", &local(&busy)]).await[0]["metadata"]["name"].to_string();
     let name = name.trim_matches('"');
     let (killed, _) = sessions(&["kill", name], &one).await;
@@ -99,8 +103,8 @@ async fn sessions_of_all_nodes_are_listed_ranked_and_closed_through_one() {
     assert!(err.contains(&format!("no such session: {name}")), "{err}");
     let (_, err) = expect(2, ["sessions", "kill"].into_iter().chain(at)).await;
     assert!(err.contains("--all"), "{err}");
-    say(&mut quiet, "untouched").await.expect("the session lives");
-    say(&mut other, "untouched").await.expect("the session lives");
+    round_trip(&mut quiet, "untouched").await.expect("the session is open");
+    round_trip(&mut other, "untouched").await.expect("the session is open");
     let (killed, _) = sessions(&["kill", "--all"], &two).await;
     assert!(killed.contains("default: 2 sessions on 2 nodes closed"), "{killed}");
     ended(&mut quiet).await;

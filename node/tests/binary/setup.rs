@@ -15,7 +15,7 @@ async fn init(code: i32, directory: &Path, name: &str, address: &str) -> String 
 }
 
 #[tokio::test]
-async fn init_writes_a_configuration_that_other_users_can_read() {
+async fn init_writes_world_readable_configuration() {
     let directory = tempfile::tempdir().expect("a directory");
     let output = init(0, directory.path(), "box-1", "127.0.0.9").await;
     assert!(
@@ -33,7 +33,7 @@ async fn init_writes_a_configuration_that_other_users_can_read() {
 }
 
 #[tokio::test]
-async fn an_existing_configuration_is_never_changed() {
+async fn existing_configuration_is_never_changed() {
     let directory = tempfile::tempdir().expect("a directory");
     init(0, directory.path(), "box-1", "127.0.0.9").await;
     let read = || std::fs::read_to_string(directory.path().join("etc/guideway.toml")).expect("the file exists");

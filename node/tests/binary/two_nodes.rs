@@ -1,11 +1,11 @@
-//! Two nodes: joining by hand, and starting when the other is away.
+//! Two nodes: joining, removal, and starting without quorum.
 
 use rustix::process::Signal;
 use serde_json::Value;
 use tokio::net::TcpStream;
 
 use crate::addresses::Block;
-use crate::node::{TestNode, by_address, echo, pair, say};
+use crate::node::{TestNode, by_address, echo, pair, round_trip};
 use crate::process::{Process, expect, join};
 use crate::wait::until;
 
@@ -30,7 +30,7 @@ async fn end(mut process: Process) -> String {
 }
 
 #[tokio::test]
-async fn a_node_without_a_leader_serves_what_it_knows_and_says_so() {
+async fn stale_start_serves_but_is_not_ready() {
     let block = Block::claim();
     let more = "start.wait = \"300ms\"\nshutdown.deadline = \"0s\"";
     let (one, two) = (
@@ -52,7 +52,9 @@ async fn a_node_without_a_leader_serves_what_it_knows_and_says_so() {
 
     let second = two.start();
     let mut stream = two.session().await;
-    say(&mut stream, "without a leader").await.expect("the session lives");
+    round_trip(&mut stream, "without a leader")
+        .await
+        .expect("the session is open");
     let (status, text) = two.probe("/readyz").await.expect("the API answers");
     assert_eq!(status, 503, "{text}");
     assert!(text.contains("[-]caught-up failed"), "{text}");
@@ -69,7 +71,7 @@ async fn a_node_without_a_leader_serves_what_it_knows_and_says_so() {
     })
     .await;
     assert!(second.output().contains("no longer stale"), "{}", second.output());
-    say(&mut stream, "with one")
+    round_trip(&mut stream, "with one")
         .await
         .expect("the session lived through it");
     end(second).await;
@@ -77,7 +79,7 @@ async fn a_node_without_a_leader_serves_what_it_knows_and_says_so() {
 }
 
 #[tokio::test]
-async fn a_node_is_removed_by_name() {
+async fn node_is_removed_by_name() {
     let block = Block::claim();
     let [(one, first), (_two, _second)] = pair(&block).await;
     voters(&one).await;
@@ -98,7 +100,7 @@ async fn a_node_is_removed_by_name() {
 }
 
 #[tokio::test]
-async fn a_name_that_is_taken_is_refused() {
+async fn duplicate_node_name_is_rejected() {
     let block = Block::claim();
     let (one, other) = (
         TestNode::new("same", block.host(1), ""),
@@ -113,7 +115,7 @@ async fn a_name_that_is_taken_is_refused() {
 }
 
 #[tokio::test]
-async fn while_a_node_waits_for_a_leader_nothing_listens_and_it_can_be_stopped() {
+async fn catch_up_blocks_listeners_but_not_signals() {
     let block = Block::claim();
     let (one, two) = (
         TestNode::new("one", block.host(1), "shutdown.deadline = \"0s\""),

@@ -35,7 +35,8 @@ pub(super) fn selector(text: &str) -> Result<(String, String), String> {
     }
 }
 
-/// Every value from the command line is quoted, or YAML would read `no` or `123` as another type. The parsers above admit no quote.
+/// Every value from the command line is quoted, or YAML would read `no` or `123` as another type. The parsers above
+/// admit no quote.
 pub(super) fn text(sources: &Sources, arguments: &PolicyArgs) -> String {
     let mut text = "# Allows traffic from the Guideway nodes to pods: kubectl apply -f FILE\n".to_owned();
     text += &sources.remark();
@@ -75,7 +76,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn it_says_the_same_as_yaml() {
+    fn renders_expected_network_policy() {
         let words = [
             "--format",
             "networkpolicy",

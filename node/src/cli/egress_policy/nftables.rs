@@ -32,8 +32,7 @@ pub(super) fn chain(text: &str) -> Result<Chain, String> {
     }
 }
 
-/// A rule for each family and protocol. They are inserted before the others of the chain: behind one that drops they would
-/// mean nothing.
+/// One rule per family and protocol, inserted at the top of the chain so that no drop rule precedes it.
 pub(super) fn text(sources: &Sources, arguments: &PolicyArgs) -> String {
     let Chain { family, table, chain } = &arguments.chain;
     let mut text =
@@ -79,7 +78,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_family_and_protocol_has_a_rule() {
+    fn each_family_and_protocol_has_rule() {
         let all = arguments(&["--format", "nftables"]);
         let text = text(&nodes(), &all);
         let rules: Vec<&str> = text.lines().filter(|line| !line.starts_with('#')).collect();

@@ -1,4 +1,4 @@
-//! A port of an endpoint, as the command line names it.
+//! The `--port` argument.
 
 /// A port and its protocol.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

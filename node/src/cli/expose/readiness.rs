@@ -1,4 +1,5 @@
-//! Decides when an exposed service serves: its listener is bound, its table is active, and an endpoint has passed a probe.
+//! Decides when an exposed service serves: its listener is bound, its table is active, and an endpoint has passed a
+//! probe.
 
 use std::net::{IpAddr, SocketAddr};
 use std::time::{Duration, Instant};
@@ -12,13 +13,14 @@ use crate::client::addresses::GROUP;
 use crate::client::list::matching;
 use crate::client::{Client, RequestError};
 
-/// Endpoints whose last probe is read in one poll; each read queries every node. The others count once they are marked down.
+/// Endpoints whose last probe is read in one poll; each read queries every node. The others count once they are marked
+/// down.
 const PROBES_READ: usize = 16;
 
 /// How long to wait for the first probe of every endpoint, so that a mistyped one gets a warning.
 const FIRST_PROBES: Duration = Duration::from_secs(3);
 
-/// A service that serves.
+/// The result for a service that is ready.
 pub(super) struct Serving {
     /// Where clients connect.
     pub(super) addresses: Vec<String>,
@@ -40,7 +42,7 @@ pub(super) fn reference(object: &Value) -> String {
     format!("{kind}/{}", object["metadata"]["name"].as_str().unwrap_or_default())
 }
 
-/// A condition of an object that waiting does not change.
+/// The message of a failed condition that waiting will not fix.
 pub(super) fn rejection(object: &Value) -> Option<String> {
     let status = &object["status"];
     // A listener's message is more specific than its Gateway's.

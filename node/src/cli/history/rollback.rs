@@ -49,7 +49,8 @@ pub(super) async fn execute(args: &RollbackArgs) -> Result<(), Failure> {
     if !args.yes {
         confirm(to)?;
     }
-    // A change after the preview must not be undone unseen, unless the user asked for this revision whatever came after it.
+    // A change after the preview must not be undone unseen, unless the user asked for this revision whatever came after
+    // it.
     let from = (!args.yes || args.to.is_none()).then(|| &preview["fromRevision"]);
     let (done, _) = send(&client, "", json!({ "toRevision": to, "fromRevision": from })).await?;
     print(&format!("{}Rolled back to revision {to}.\n", lines(&done)))

@@ -1,4 +1,4 @@
-//! Which sessions are meant, and how the API is asked for them.
+//! Session filter flags, and their API query parameters.
 
 use std::net::{IpAddr, SocketAddr};
 
@@ -6,7 +6,7 @@ use clap::{Args, ValueEnum};
 
 use crate::text::percent::encoded;
 
-/// Sessions that meet all of these.
+/// Filters, all of which must match.
 #[derive(Clone, Debug, Default, Args)]
 #[command(next_help_heading = "Filters")]
 pub(super) struct Filter {
@@ -61,18 +61,18 @@ enum Protocol {
 }
 
 impl Filter {
-    /// Whether every session is meant.
+    /// Whether the filter matches every session.
     pub(super) fn is_empty(&self) -> bool {
         self.parameters().is_empty() && self.namespace.is_none()
     }
 
-    /// Sets the longest silence, unless it is set.
+    /// Sets `max_idle` unless the user has.
     pub(super) fn with_max_idle(mut self, longest: String) -> Filter {
         self.max_idle.get_or_insert(longest);
         self
     }
 
-    /// What is asked for at `collection`, with further parameters.
+    /// The request path for `collection`, with the filter and further parameters.
     pub(super) fn query(&self, collection: &str, more: &[(&str, &str)]) -> String {
         let own = self.parameters();
         let own = own.iter().map(|(name, value)| (*name, value.as_str()));
@@ -128,7 +128,7 @@ struct Client {
     network: Option<String>,
 }
 
-/// An address and port is a field, all else a network; what is neither the API explains best.
+/// `IP:PORT` becomes a field selector. Anything else is sent as a CIDR, which the API validates.
 fn client(text: &str) -> Client {
     if text.parse::<SocketAddr>().is_ok() {
         return Client {
@@ -150,8 +150,8 @@ fn client(text: &str) -> Client {
 /// A path with a query.
 pub(super) fn path<'a>(collection: &str, parameters: impl Iterator<Item = (&'a str, &'a str)>) -> String {
     let mut path = collection.to_owned();
-    for (place, (name, value)) in parameters.enumerate() {
-        path.push(if place == 0 { '?' } else { '&' });
+    for (index, (name, value)) in parameters.enumerate() {
+        path.push(if index == 0 { '?' } else { '&' });
         path.push_str(name);
         path.push('=');
         path.push_str(&encoded(value));
@@ -181,7 +181,7 @@ mod tests {
     }
 
     #[test]
-    fn a_client_is_an_address_with_or_without_port_or_a_network() {
+    fn client_accepts_socket_ip_or_cidr() {
         for (given, expected) in [
             ("10.0.0.1:5000", "/s?fieldSelector=spec.client%3D10.0.0.1%3A5000"),
             ("10.0.0.1", "/s?clientCIDR=10.0.0.1%2F32"),

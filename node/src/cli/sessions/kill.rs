@@ -11,7 +11,7 @@ use crate::text::percent::encoded;
 
 const NAMESPACES: &str = "/api/v1/namespaces";
 
-/// What to close.
+/// Arguments of `guideway sessions kill`.
 #[derive(Debug, Args)]
 pub(crate) struct Arguments {
     /// Session names, as shown by `guideway sessions list`
@@ -32,11 +32,11 @@ pub(super) async fn run(client: &Client, arguments: &Arguments) -> Result<(), Se
     match (arguments.names.is_empty(), selects) {
         (false, false) => close_named(client, arguments).await,
         (true, true) => close_selected(client, arguments).await,
-        (false, true) | (true, false) => Err(SessionsError::Unclear),
+        (false, true) | (true, false) => Err(SessionsError::AmbiguousSelection),
     }
 }
 
-/// Closes one after the other; those that are gone are told at the end.
+/// Closes the sessions one by one, and reports missing ones at the end.
 async fn close_named(client: &Client, arguments: &Arguments) -> Result<(), SessionsError> {
     let mut gone = Vec::new();
     for name in &arguments.names {
@@ -69,7 +69,7 @@ async fn close_named(client: &Client, arguments: &Arguments) -> Result<(), Sessi
     }
 }
 
-/// Closes what is selected. A collection is deleted in one namespace, as in Kubernetes.
+/// Closes the matching sessions. As in Kubernetes, a collection delete covers one namespace.
 async fn close_selected(client: &Client, arguments: &Arguments) -> Result<(), SessionsError> {
     let namespaces = match &arguments.filter.namespace {
         Some(namespace) => vec![namespace.clone()],
@@ -78,9 +78,9 @@ async fn close_selected(client: &Client, arguments: &Arguments) -> Result<(), Se
     let dry_run: &[(&str, &str)] = if arguments.dry_run { &[("dryRun", "All")] } else { &[] };
     for namespace in namespaces {
         let query = arguments.filter.query(&collection(Some(&namespace)), dry_run);
-        let (answer, warnings) = client.delete(&query).await?;
-        let message = text(&answer["message"]);
-        // A dry run says the same twice, for kubectl, which shows warnings only.
+        let (response, warnings) = client.delete(&query).await?;
+        let message = text(&response["message"]);
+        // A dry run repeats its message as a warning for kubectl, which shows only warnings.
         let others: Vec<String> = warnings.into_iter().filter(|warning| *warning != message).collect();
         warn(&others);
         write(&format!("{namespace}: {message}\n"))?;

@@ -8,7 +8,7 @@ use super::live::{Listed, Session, fetch, table};
 use super::{SessionsError, warn, write};
 use crate::client::Client;
 
-/// What to list, and how.
+/// Arguments of `guideway sessions list`.
 #[derive(Debug, Args)]
 pub(crate) struct Arguments {
     #[command(flatten)]

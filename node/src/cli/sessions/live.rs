@@ -1,4 +1,4 @@
-//! A session as the API shows it, and pages of them.
+//! Fetches sessions from the API and formats them.
 
 use serde_json::Value;
 
@@ -10,10 +10,10 @@ use crate::text::percent::encoded;
 
 const GROUP: &str = "/apis/guideway.dev/v1alpha1";
 
-/// Sessions in one page at most; the API takes no more.
+/// The API's maximum page size.
 pub(super) const PAGE: usize = 10_000;
 
-/// What is shown of one session.
+/// The displayed fields of a session.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Session {
     pub(super) name: String,
@@ -38,7 +38,7 @@ pub(super) struct Session {
 /// Sessions of a list.
 #[derive(Debug, Default)]
 pub(super) struct Listed {
-    /// As the API sent them.
+    /// The raw API objects.
     pub(super) items: Vec<Value>,
     /// Whether there are more.
     pub(super) more: bool,
@@ -63,12 +63,12 @@ pub(super) async fn fetch(client: &Client, filter: &Filter, sort: &str, most: us
         if !token.is_empty() {
             page.push(("continue", token.as_str()));
         }
-        let (mut answer, warnings) = client.get_warned(&filter.query(&collection, &page)).await?;
+        let (mut response, warnings) = client.get_warned(&filter.query(&collection, &page)).await?;
         warn(&warnings);
-        if let Value::Array(items) = answer["items"].take() {
+        if let Value::Array(items) = response["items"].take() {
             listed.items.extend(items);
         }
-        token = text(&answer["metadata"]["continue"]);
+        token = text(&response["metadata"]["continue"]);
         listed.more = !token.is_empty();
         if !listed.more || listed.items.len() >= most {
             return Ok(listed);
@@ -77,7 +77,7 @@ pub(super) async fn fetch(client: &Client, filter: &Filter, sort: &str, most: us
 }
 
 impl Session {
-    /// Reads what the API sent.
+    /// Parses an API object.
     pub(super) fn of(object: &Value) -> Session {
         let (metadata, spec, status) = (&object["metadata"], &object["spec"], &object["status"]);
         let number = |value: &Value| value.as_u64().unwrap_or_default();
@@ -143,7 +143,7 @@ impl Session {
         ]
     }
 
-    /// What `top` shows, with the bytes in a second each way.
+    /// The columns of `top`; `rates` is bytes per second in each direction.
     pub(super) fn busy_cells(&self, rates: Option<[u64; 2]>) -> [String; 8] {
         let rate = |side: usize| rates.map_or_else(|| "-".to_owned(), |rates| size::bytes(rates[side]));
         [
@@ -159,7 +159,7 @@ impl Session {
     }
 }
 
-/// The sessions for people.
+/// Renders sessions as a table.
 pub(super) fn table(sessions: &[Session], wide: bool) -> String {
     if wide {
         let head = [
@@ -209,7 +209,7 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn unknown_reply_bytes_are_a_dash_and_not_zero() {
+    fn unknown_reply_bytes_show_as_dash() {
         let direct = Session::of(&json!({"status": {"bytesFromClient": 7}}));
         assert_eq!(direct.cells()[6..], ["7", "-"]);
         assert_eq!(direct.busy_cells(Some([1, 0]))[..4], ["1", "-", "7", "-"]);
@@ -217,7 +217,7 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn a_list_fits_into_120_columns_and_a_wide_one_says_more() {
+    fn default_table_fits_120_columns() {
         let sessions = [session("12-5be8a1c05be8a1c0-t1f-1a2b-1a", [1536, 20_000_000])];
         let list = table(&sessions, false);
         assert!(list.lines().all(|line| line.len() <= 120), "{list}");

@@ -1,4 +1,4 @@
-//! Numbers in few characters.
+//! Compact formatting of sizes and ages.
 
 const UNITS: [&str; 6] = ["Ki", "Mi", "Gi", "Ti", "Pi", "Ei"];
 
@@ -21,7 +21,7 @@ pub(crate) fn bytes(bytes: u64) -> String {
     format!("{whole}{unit}")
 }
 
-/// Seconds as the two greatest units that count, as kubectl shows ages.
+/// Formats an age like kubectl.
 pub(super) fn seconds(seconds: u64) -> String {
     let (minutes, hours, days) = (seconds / 60, seconds / 3600, seconds / 86_400);
     match seconds {
@@ -38,7 +38,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn numbers_are_short() {
+    fn sizes_and_ages_format_compactly() {
         for (number, expected) in [
             (0, "0"),
             (1023, "1023"),

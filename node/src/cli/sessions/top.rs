@@ -12,7 +12,7 @@ use super::{SessionsError, warn, write};
 use crate::client::Client;
 use crate::text::{columns, stdout};
 
-/// Which sessions are the busiest, and how often they are shown.
+/// Arguments of `guideway sessions top`.
 #[derive(Debug, Args)]
 pub(crate) struct Arguments {
     #[command(flatten)]
@@ -39,54 +39,54 @@ enum By {
     Bytes,
 }
 
-/// Bytes of each session at one look.
+/// The byte counters of each session at one refresh.
 #[derive(Debug, Default)]
-struct Look {
+struct Sample {
     bytes: BTreeMap<String, [u64; 2]>,
 }
 
-/// A session with its bytes in a second each way; `None` if it was not there at the last look.
+/// A session and its bytes per second in each direction; `None` without a previous sample.
 type Busy = (Session, Option<[u64; 2]>);
 
 pub(super) async fn run(client: &Client, arguments: &Arguments) -> Result<(), SessionsError> {
     let interval = Duration::from_secs(arguments.interval.into());
     let mut ticks = tokio::time::interval(interval);
     ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
-    let mut before: Option<(Look, Instant)> = None;
+    let mut before: Option<(Sample, Instant)> = None;
     loop {
         ticks.tick().await;
-        let sessions = look(client, arguments).await?;
+        let sessions = fetch_candidates(client, arguments).await?;
         let now = Instant::now();
-        let seen = Look::at(&sessions);
+        let seen = Sample::at(&sessions);
         let first = before.is_none();
-        let passed = before
+        let elapsed = before
             .as_ref()
             .map_or(interval, |(_, at)| now.saturating_duration_since(*at));
-        let rates = before.as_ref().map(|(look, _)| look).unwrap_or(&seen);
-        let busy = busiest(sessions, (!first).then_some(rates), passed, arguments);
+        let rates = before.as_ref().map(|(sample, _)| sample).unwrap_or(&seen);
+        let busy = busiest(sessions, (!first).then_some(rates), elapsed, arguments);
         before = Some((seen, now));
         if first && arguments.by == By::Rate {
-            // One look knows no rates.
+            // Rates need two samples.
             continue;
         }
-        let goes_on = if !arguments.once && std::io::stdout().is_terminal() {
+        let is_open = if !arguments.once && std::io::stdout().is_terminal() {
             stdout::replace_screen(&page(&busy))?
         } else {
             write(&(page(&busy) + "\n"))?
         };
-        if arguments.once || !goes_on {
+        if arguments.once || !is_open {
             return Ok(());
         }
     }
 }
 
-/// The sessions that can be the busiest: a session that was silent since the last look has no rate.
-async fn look(client: &Client, arguments: &Arguments) -> Result<Vec<Session>, SessionsError> {
+/// Fetches the candidates. Ranking by rate skips sessions that have been idle since the last sample.
+async fn fetch_candidates(client: &Client, arguments: &Arguments) -> Result<Vec<Session>, SessionsError> {
     let (filter, most) = match arguments.by {
         By::Bytes => (arguments.filter.clone(), arguments.limit as usize),
         By::Rate => {
-            let silence = format!("{}s", 2 * arguments.interval + 1);
-            (arguments.filter.clone().with_max_idle(silence), PAGE)
+            let max_idle = format!("{}s", 2 * arguments.interval + 1);
+            (arguments.filter.clone().with_max_idle(max_idle), PAGE)
         }
     };
     let listed = fetch(client, &filter, "-bytes", most).await?;
@@ -98,15 +98,15 @@ async fn look(client: &Client, arguments: &Arguments) -> Result<Vec<Session>, Se
     Ok(listed.items.iter().map(Session::of).collect())
 }
 
-impl Look {
-    fn at(sessions: &[Session]) -> Look {
+impl Sample {
+    fn at(sessions: &[Session]) -> Sample {
         let bytes = sessions.iter().map(|session| (session.name.clone(), session.bytes));
-        Look { bytes: bytes.collect() }
+        Sample { bytes: bytes.collect() }
     }
 
-    /// Bytes in a second since this look. A session that has begun since has had all of its bytes in its own time.
-    fn rates(&self, session: &Session, passed: Duration) -> Option<[u64; 2]> {
-        let millis = u64::try_from(passed.as_millis()).unwrap_or(u64::MAX).max(1);
+    /// Bytes per second since this sample. A session that began later counts from zero.
+    fn rates(&self, session: &Session, elapsed: Duration) -> Option<[u64; 2]> {
+        let millis = u64::try_from(elapsed.as_millis()).unwrap_or(u64::MAX).max(1);
         let is_new = session.age_seconds.saturating_mul(1000) <= millis;
         let before = self.bytes.get(&session.name).copied().or(is_new.then_some([0; 2]))?;
         let rate = |side: usize| session.bytes[side].saturating_sub(before[side]).saturating_mul(1000) / millis;
@@ -114,12 +114,12 @@ impl Look {
     }
 }
 
-/// The first of the order that is wanted.
-fn busiest(sessions: Vec<Session>, before: Option<&Look>, passed: Duration, arguments: &Arguments) -> Vec<Busy> {
+/// The top sessions in the requested order.
+fn busiest(sessions: Vec<Session>, before: Option<&Sample>, elapsed: Duration, arguments: &Arguments) -> Vec<Busy> {
     let mut busy: Vec<Busy> = sessions
         .into_iter()
         .map(|session| {
-            let rates = before.and_then(|look| look.rates(&session, passed));
+            let rates = before.and_then(|sample| sample.rates(&session, elapsed));
             (session, rates)
         })
         .collect();
@@ -135,7 +135,7 @@ fn busiest(sessions: Vec<Session>, before: Option<&Look>, passed: Duration, argu
     busy
 }
 
-/// One look for people.
+/// Renders one refresh.
 fn page(busy: &[Busy]) -> String {
     let head = ["IN/S", "OUT/S", "IN", "OUT", "AGE", "NAME", "CLIENT", "ENDPOINT"];
     let mut rows = vec![head.map(str::to_owned)];
@@ -167,16 +167,16 @@ mod tests {
     }
 
     #[test]
-    fn rates_are_what_came_since_the_last_look() {
-        let before = Look::at(&[session("steady", [1000, 5000]), session("heavy", [0, 9_000_000])]);
+    fn rates_are_deltas_between_samples() {
+        let before = Sample::at(&[session("steady", [1000, 5000]), session("heavy", [0, 9_000_000])]);
         let now = vec![
             session("heavy", [0, 9_000_100]),
             session("steady", [3000, 9000]),
             session("unseen", [70, 70]),
         ];
-        let passed = Duration::from_secs(2);
+        let elapsed = Duration::from_secs(2);
         let order = |by, limit| -> Vec<(String, Option<[u64; 2]>)> {
-            let busy = busiest(now.clone(), Some(&before), passed, &arguments(by, limit));
+            let busy = busiest(now.clone(), Some(&before), elapsed, &arguments(by, limit));
             busy.into_iter().map(|(session, rates)| (session.name, rates)).collect()
         };
         let (heavy, steady) = (
@@ -189,14 +189,14 @@ mod tests {
     }
 
     #[test]
-    fn a_session_that_began_since_has_all_its_bytes_in_that_time() {
+    fn new_session_counts_from_zero() {
         let mut young = session("young", [4000, 0]);
         young.age_seconds = 1;
-        assert_eq!(Look::default().rates(&young, Duration::from_secs(2)), Some([2000, 0]));
+        assert_eq!(Sample::default().rates(&young, Duration::from_secs(2)), Some([2000, 0]));
     }
 
     #[test]
-    fn a_look_fits_into_120_columns() {
+    fn top_table_fits_120_columns() {
         let busy = [(
             session("12-5be8a1c05be8a1c0-t1f-1a2b-1a", [1 << 40, 1 << 41]),
             Some([1 << 20, 1 << 21]),

@@ -1,7 +1,7 @@
 //! The role binding of `guideway token create --role`.
 //!
-//! Its subject is a group that only this token is in. A binding to the user would outlive the token, and would also raise the
-//! permissions of the user's other tokens.
+//! Its subject is a group that only this token is in. A binding to the user would outlive the token, and would also
+//! raise the permissions of the user's other tokens.
 
 use hyper::StatusCode;
 use serde_json::{Value, json};

@@ -208,7 +208,7 @@ mod tests {
     }
 
     #[test]
-    fn configuration_changes_are_logged_and_status_updates_are_not() {
+    fn only_configuration_changes_are_logged() {
         let mut state = cluster();
         let mut tracker = Tracker::new(Arc::new(state.clone()));
         // Attaching the route also updates the status of the Gateway.
@@ -225,7 +225,7 @@ mod tests {
     }
 
     #[test]
-    fn a_large_change_is_summarized() {
+    fn large_change_is_summarized() {
         let mut state = cluster();
         let mut tracker = Tracker::new(Arc::new(state.clone()));
         let spec = json!({"endpoints": [{"ip": "10.0.0.1", "port": 80}]});
@@ -237,7 +237,7 @@ mod tests {
     }
 
     #[test]
-    fn endpoints_and_routes_are_logged_when_they_go_down_and_up() {
+    fn availability_transitions_are_logged() {
         let mut state = cluster();
         configure(&mut state);
         let mut tracker = Tracker::new(Arc::new(state.clone()));

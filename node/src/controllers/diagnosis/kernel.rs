@@ -1,10 +1,9 @@
-//! What the kernel counts that no socket shows.
+//! Reads the kernel's UDP SNMP counters.
 
 use std::fs;
 
-/// Datagrams that came to ports of this network namespace at which no socket takes them (RFC 1213, `udpNoPorts`). A reply
-/// from another address than was asked is one of them: the socket that asked takes none but those of its endpoint. 0 where
-/// the kernel does not tell.
+/// Datagrams in this network namespace that matched no socket (RFC 1213, `udpNoPorts`); 0 if unavailable. This includes
+/// replies from the wrong address, because upstream sockets are connected to their endpoint.
 pub(super) fn datagrams_without_socket() -> u64 {
     let read = |path| fs::read_to_string(path).unwrap_or_default();
     no_ports(&read("/proc/net/snmp")) + no_ports_v6(&read("/proc/net/snmp6"))
@@ -33,7 +32,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_two_forms_are_read() {
+    fn parses_snmp_and_snmp6() {
         let four = "Tcp: RtoAlgorithm\nTcp: 1\nUdp: InDatagrams NoPorts InErrors\nUdp: 17 4 0\nUdpLite: InDatagrams NoPorts\nUdpLite: 0 9\n";
         assert_eq!(no_ports(four), 4);
         assert_eq!(no_ports("Udp: InDatagrams\nUdp: 17\n"), 0);
@@ -45,7 +44,7 @@ mod tests {
     }
 
     #[test]
-    fn this_kernel_tells() {
+    fn kernel_exposes_no_ports_counter() {
         assert!(fs::read_to_string("/proc/net/snmp").is_ok_and(|text| text.contains("NoPorts")));
     }
 }

@@ -1,5 +1,5 @@
-//! Closing the sessions that a drain's deadline has found alive, one by one at a pace, so that their clients do not all
-//! come back at once. Pure: time and randomness are handed in.
+//! Paces the closing of sessions after a drain's deadline, to avoid a reconnect storm. Pure: time and seed are passed
+//! in.
 
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
@@ -8,49 +8,47 @@ use guideway_model::session::LocalSessionId;
 
 use super::random::Random;
 
-/// Pause before it is looked again for sessions, once all that were found are closed: some may have come meanwhile by
-/// their pin.
-const LOOK_PAUSE: Duration = Duration::from_secs(1);
+/// Minimum interval between scans. Pins can bring new sessions after a scan.
+const SCAN_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Shortest time between two closings; what is due within it is closed together.
+/// Minimum interval between batches of closes.
 const STEP: Duration = Duration::from_millis(10);
 
-/// Sessions closed in one step at most, without a pace.
-const MOST: usize = 1000;
+/// Maximum sessions per batch.
+const MAX_BATCH: usize = 1000;
 
 /// Progress of one drain on this node.
 #[derive(Debug)]
 pub(super) struct Closing {
     random: Random,
     queue: VecDeque<LocalSessionId>,
-    /// The next place of the grid on which sessions are closed, and when its session is, which jitter puts off or brings
-    /// forward.
+    /// The next close's nominal time, and its time with jitter.
     next: Option<(Instant, Instant)>,
-    look_at: Instant,
+    next_scan: Instant,
 }
 
 /// How quickly this node closes sessions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Pace {
-    /// From one to the next.
+    /// The nominal interval between closes.
     pub(super) interval: Duration,
-    /// By how much of it each is put off or brought forward at most, in percent.
+    /// Maximum jitter in either direction, in percent of the interval.
     pub(super) jitter_percent: u8,
 }
 
-/// What is to be done.
+/// The next action.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Step {
     /// Find the sessions; see [`Closing::found`].
-    Look,
+    Scan,
     /// Close these.
     Close(Vec<LocalSessionId>),
-    /// Nothing before then.
+    /// Sleep until this time.
     Wait(Instant),
 }
 
 impl Pace {
-    /// This node's part of a pace that some nodes keep together.
+    /// This node's share of a rate that is split among `nodes`.
     pub(super) fn shared(sessions_per_second: u32, jitter_percent: u8, nodes: usize) -> Pace {
         let nodes = u32::try_from(nodes).unwrap_or(u32::MAX).max(1);
         Pace {
@@ -66,17 +64,17 @@ impl Closing {
             random: Random::new(seed),
             queue: VecDeque::new(),
             next: None,
-            look_at: now,
+            next_scan: now,
         }
     }
 
-    /// What to do now.
+    /// The next action.
     pub(super) fn next_step(&mut self, pace: Pace, now: Instant) -> Step {
         if self.queue.is_empty() {
-            return if now < self.look_at {
-                Step::Wait(self.look_at)
+            return if now < self.next_scan {
+                Step::Wait(self.next_scan)
             } else {
-                Step::Look
+                Step::Scan
             };
         }
         let due = self.due(pace, now);
@@ -87,45 +85,47 @@ impl Closing {
         Step::Close(self.queue.drain(..due).collect())
     }
 
-    /// The sessions that are left.
+    /// Queues the result of a scan.
     pub(super) fn found(&mut self, mut sessions: Vec<LocalSessionId>, now: Instant) {
-        self.look_at = now + LOOK_PAUSE;
-        // Those of one client are next to each other where they are kept.
+        self.next_scan = now + SCAN_INTERVAL;
+        // Shuffle, because one client's sessions are adjacent in the table.
         self.random.shuffle(&mut sessions);
         self.queue = sessions.into();
     }
 
-    /// Sessions that may be closed now. Jitter moves each about its place on a grid, and the grid keeps the pace: so jitters do
-    /// not add up. Where the grid begins is random, so that nodes do not fall into step. After a stall nothing is made up
-    /// for.
+    /// The number of closes due now. Jitter is relative to a fixed schedule, so it does not accumulate. The schedule
+    /// has a random phase, so that nodes do not synchronize. There is no catch-up burst after a stall.
     fn due(&mut self, pace: Pace, now: Instant) -> usize {
         let interval = pace.interval.max(Duration::from_nanos(1));
-        let (mut place, mut at) = match self.next {
+        let (mut nominal, mut at) = match self.next {
             None => {
-                let place = now + self.part_of(interval);
-                (place, place)
+                let nominal = now + self.random_fraction(interval);
+                (nominal, nominal)
             }
             Some(next) => next,
         };
-        if let Some(oldest) = now.checked_sub(interval.max(2 * STEP)).filter(|oldest| place < *oldest) {
-            (place, at) = (oldest, oldest);
+        if let Some(oldest) = now
+            .checked_sub(interval.max(2 * STEP))
+            .filter(|oldest| nominal < *oldest)
+        {
+            (nominal, at) = (oldest, oldest);
         }
         let mut due = 0;
-        while at <= now && due < MOST {
+        while at <= now && due < MAX_BATCH {
             due += 1;
-            place += interval;
-            at = self.jittered(place, interval * u32::from(pace.jitter_percent) / 100);
+            nominal += interval;
+            at = self.jittered(nominal, interval * u32::from(pace.jitter_percent) / 100);
         }
-        self.next = Some((place, at));
+        self.next = Some((nominal, at));
         due
     }
 
-    fn jittered(&mut self, place: Instant, jitter: Duration) -> Instant {
-        let shift = self.part_of(2 * jitter);
-        (place + shift).checked_sub(jitter).unwrap_or(place)
+    fn jittered(&mut self, nominal: Instant, jitter: Duration) -> Instant {
+        let shift = self.random_fraction(2 * jitter);
+        (nominal + shift).checked_sub(jitter).unwrap_or(nominal)
     }
 
-    fn part_of(&mut self, length: Duration) -> Duration {
+    fn random_fraction(&mut self, length: Duration) -> Duration {
         Duration::from_nanos(self.random.below(u64::try_from(length.as_nanos()).unwrap_or(u64::MAX)))
     }
 }
@@ -153,10 +153,10 @@ mod tests {
         let mut left: BTreeSet<LocalSessionId> = (0..sessions).map(session).collect();
         let mut closed = Vec::new();
         loop {
-            let millis = u64::try_from(now.duration_since(start).as_millis()).expect("soon");
+            let millis = u64::try_from(now.duration_since(start).as_millis()).expect("fits");
             match closing.next_step(pace, now) {
                 _ if millis >= until => return closed,
-                Step::Look => closing.found(left.iter().copied().collect(), now),
+                Step::Scan => closing.found(left.iter().copied().collect(), now),
                 Step::Close(some) => {
                     assert!(some.iter().all(|session| left.remove(session)), "closed twice");
                     closed.extend(some.into_iter().map(|session| (millis, session)));
@@ -170,7 +170,7 @@ mod tests {
     }
 
     #[test]
-    fn the_pace_is_kept_in_every_window_whatever_the_jitter() {
+    fn rate_holds_under_any_jitter() {
         for (per_second, nodes, part) in [(100, 1, 100_usize), (30, 3, 10), (1, 2, 0), (5000, 2, 2500)] {
             for jitter in [0, 20, 100] {
                 let closed = run(30_000, Pace::shared(per_second, jitter, nodes), 10_000);
@@ -183,7 +183,7 @@ mod tests {
                         .iter()
                         .filter(|(at, _)| (*begin..begin + 1000).contains(at))
                         .count();
-                    // The ends of the window, and what is due within one step.
+                    // Allow for the window's edges and one batch.
                     assert!(window <= part + 3 + part / 50, "{window} of {part} with {jitter} %");
                 }
             }
@@ -191,7 +191,7 @@ mod tests {
     }
 
     #[test]
-    fn every_session_is_closed_once_in_no_order_that_shows() {
+    fn sessions_close_once_in_random_order() {
         let closed = run(500, Pace::shared(1000, 20, 1), 5_000);
         let mut sessions: Vec<u32> = closed.iter().map(|(_, session)| session.index).collect();
         assert!(sessions.windows(2).any(|pair| pair[0] > pair[1]));
@@ -200,22 +200,22 @@ mod tests {
     }
 
     #[test]
-    fn it_looks_again_for_those_that_came_later() {
+    fn rescan_finds_late_sessions() {
         let start = Instant::now();
         let pace = Pace::shared(1_000_000, 0, 1);
         let mut closing = Closing::new(1, start);
-        assert_eq!(closing.next_step(pace, start), Step::Look);
+        assert_eq!(closing.next_step(pace, start), Step::Scan);
         closing.found(Vec::new(), start);
-        let later = start + LOOK_PAUSE;
+        let later = start + SCAN_INTERVAL;
         assert_eq!(closing.next_step(pace, start), Step::Wait(later));
-        assert_eq!(closing.next_step(pace, later), Step::Look);
+        assert_eq!(closing.next_step(pace, later), Step::Scan);
         closing.found(vec![session(1)], later);
         closing.next_step(pace, later);
         assert_eq!(closing.next_step(pace, later + STEP), Step::Close(vec![session(1)]));
     }
 
     #[test]
-    fn a_stall_is_not_made_up_for() {
+    fn stall_causes_no_burst() {
         let start = Instant::now();
         let mut closing = Closing::new(1, start);
         let pace = Pace::shared(10, 0, 1);

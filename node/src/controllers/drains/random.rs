@@ -1,4 +1,4 @@
-//! Numbers without a pattern, for jitter: nobody's secret depends on them.
+//! A non-cryptographic random number generator for jitter.
 
 /// SplitMix64 (Steele, Lea and Flood, 2014).
 #[derive(Clone, Debug)]

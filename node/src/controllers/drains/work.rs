@@ -1,4 +1,4 @@
-//! What the Drains in the state ask of one node. Pure.
+//! Derives one node's work from the Drains in the state. Pure.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -16,35 +16,35 @@ pub(super) struct Work {
     /// The Drain.
     pub(super) uid: Uid,
     pub(super) name: String,
-    pub(super) which: Which,
+    pub(super) selector: Selector,
     pub(super) pace: Pace,
 }
 
 /// Which sessions are closed.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Which {
-    /// All proxied connections of this node. Not its flows: the next datagram would open each anew, and elsewhere if it was pinned. They are
-    /// there until they end, or others take them over when the node stops.
+pub(super) enum Selector {
+    /// All proxied connections of this node. UDP flows stay until they end or the node stops: the next datagram would
+    /// reopen a closed flow, on another endpoint if it was pinned.
     Connections,
-    /// Those to these endpoints.
+    /// Sessions to these endpoints.
     To(BTreeSet<SocketAddr>),
 }
 
-impl Which {
-    /// Whether this session to this endpoint is meant.
-    pub(super) fn means(&self, id: LocalSessionId, endpoint: Option<SocketAddr>) -> bool {
+impl Selector {
+    /// Whether a session is selected.
+    pub(super) fn matches(&self, id: LocalSessionId, endpoint: Option<SocketAddr>) -> bool {
         match self {
-            Which::Connections => id.is_proxied_connection(),
-            Which::To(endpoints) => endpoint.is_some_and(|endpoint| endpoints.contains(&endpoint)),
+            Selector::Connections => id.is_proxied_connection(),
+            Selector::To(endpoints) => endpoint.is_some_and(|endpoint| endpoints.contains(&endpoint)),
         }
     }
 }
 
-/// The work of `node`. What a Drain of a node closes it closes alone; the pace of others is shared by the nodes that have
-/// sessions left.
+/// The Drains that `node` must act on. A node drain gets the whole rate; other drains split it among the nodes that
+/// still have sessions.
 ///
-/// Deadlines pass by the state's time, so for all nodes at once: the leader moves it when one is due, and a node's own clock may
-/// be wrong.
+/// Deadlines use the state's time, which the leader advances, so they expire on all nodes together regardless of local
+/// clocks.
 pub(super) fn works(state: &State, node: NodeId) -> Vec<Work> {
     let name = state.node(node).map(|record| record.facts.name.as_str());
     let works = state.drains().filter_map(|drain| {
@@ -52,26 +52,26 @@ pub(super) fn works(state: &State, node: NodeId) -> Vec<Work> {
         if !passed || drain.spec.at_deadline != AtDeadline::Close {
             return None;
         }
-        let (which, sharing) = match drain.spec.target.drained()? {
-            Drained::Node(drained) if Some(drained) == name => (Which::Connections, 1),
+        let (selector, sharing) = match drain.spec.target.drained()? {
+            Drained::Node(drained) if Some(drained) == name => (Selector::Connections, 1),
             Drained::Node(_) => return None,
             Drained::Endpoint(_) | Drained::Backend { .. } => {
-                let which = Which::To(state.endpoints_of_drain(&drain.metadata.name));
-                (which, sharing(state, drain))
+                let selector = Selector::To(state.endpoints_of_drain(&drain.metadata.name));
+                (selector, sharing(state, drain))
             }
         };
         let pace = &drain.spec.pace;
         Some(Work {
             uid: drain.metadata.uid.clone(),
             name: drain.metadata.name.clone(),
-            which,
+            selector,
             pace: Pace::shared(pace.sessions_per_second, pace.jitter_percent, sharing),
         })
     });
     works.collect()
 }
 
-/// Live nodes but for those that have no session left, as far as has been counted.
+/// The number of live nodes, less those that have reported no remaining session.
 fn sharing(state: &State, drain: &Drain) -> usize {
     let is_empty = |name: &str| {
         let mut counted = drain.status.remaining.iter();
@@ -81,7 +81,7 @@ fn sharing(state: &State, drain: &Drain) -> usize {
     live.filter(|(_, record)| !is_empty(&record.facts.name)).count()
 }
 
-/// Whether a Drain empties this node.
+/// Whether this node is draining.
 pub(super) fn is_drained(state: &State, node: NodeId) -> bool {
     state.draining_nodes().any(|(drained, _)| drained == node)
 }
@@ -104,9 +104,9 @@ mod tests {
     }
 
     #[test]
-    fn sessions_are_closed_when_the_deadline_has_passed_by_the_time_of_the_state() {
+    fn deadline_follows_state_time() {
         let mut state = state(json!({"node": {"name": "a"}}));
-        // Counted from the end of the second in which it was created. The clock of this machine says that it is long over.
+        // The deadline counts from the end of the creation second. By the wall clock it passed long ago.
         for (time, due) in [(1_000_000, 0), (1_010_998, 0), (1_010_999, 1)] {
             let before = UnixMillis(time);
             apply(&mut state, before, Command::Expire { before });
@@ -116,7 +116,7 @@ mod tests {
     }
 
     #[test]
-    fn nodes_that_have_sessions_left_share_the_pace() {
+    fn nodes_with_sessions_share_the_rate() {
         let mut state = state(json!({"endpoint": {"ip": "10.0.0.1", "port": 80}}));
         let late = UnixMillis(1_020_000);
         fixture::bring_up(&mut state, late, &["a", "b", "c"]);

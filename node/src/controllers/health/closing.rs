@@ -1,4 +1,4 @@
-//! Closes TCP sessions whose endpoint is agreed to be down, where a policy says so.
+//! Closes TCP sessions to endpoints that the cluster has marked down, where a policy requests it.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -14,12 +14,11 @@ use tokio::time::{Instant, sleep_until};
 
 use crate::data_path::DataPath;
 
-/// Pause between two looks at all sessions while some are to be closed: those that were being dialed at the first look are
-/// found by the next.
-const LOOK_INTERVAL: Duration = Duration::from_secs(1);
+/// Interval between scans. A later scan finds the sessions that were still connecting.
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Looks after the last change; new sessions do not go there any more.
-const LOOKS: u32 = 10;
+/// Scans after the last change. New sessions already avoid the endpoint.
+const SCANS: u32 = 10;
 
 /// Closes sessions of this node.
 pub(super) struct Closer {
@@ -32,29 +31,29 @@ impl Closer {
         Closer { applied, data_path }
     }
 
-    /// Follows the state for as long as there is one. Only what differs is looked for at once.
+    /// Follows the state until its channel closes. A newly down endpoint triggers an immediate scan.
     pub(super) async fn run(mut self) {
         let mut before = Arc::new(State::default());
         let mut closing = BTreeSet::new();
-        let (mut looks, mut next) = (0, Instant::now());
+        let (mut scans, mut next) = (0, Instant::now());
         loop {
             let state = self.applied.borrow_and_update().state.clone();
             if !state.has_pools_of(&before) {
                 let now = state.closing_endpoints();
                 if !now.is_subset(&closing) {
-                    (looks, next) = (LOOKS, Instant::now());
+                    (scans, next) = (SCANS, Instant::now());
                 }
                 closing = now;
             }
             before = state;
-            if looks > 0 && !closing.is_empty() && next <= Instant::now() {
+            if scans > 0 && !closing.is_empty() && next <= Instant::now() {
                 self.close(closing.clone()).await;
-                looks -= 1;
-                next = Instant::now() + LOOK_INTERVAL;
+                scans -= 1;
+                next = Instant::now() + POLL_INTERVAL;
             }
             tokio::select! {
                 changed = self.applied.changed() => if changed.is_err() { return },
-                () = sleep_until(next), if looks > 0 && !closing.is_empty() => {}
+                () = sleep_until(next), if scans > 0 && !closing.is_empty() => {}
             }
         }
     }
@@ -63,10 +62,10 @@ impl Closer {
         let close = move |data_plane: &DataPlane| {
             let mut found = Vec::new();
             data_plane.visit_sessions(|row| {
-                let place = row.endpoint.map(|endpoint| (row.route.to_string(), endpoint));
-                let is_meant = place.is_some_and(|place| closing.contains(&place));
-                // Flows are chosen anew by themselves.
-                if is_meant && row.id.protocol == Protocol::Tcp {
+                let target = row.endpoint.map(|endpoint| (row.route.to_string(), endpoint));
+                let is_selected = target.is_some_and(|target| closing.contains(&target));
+                // UDP flows reselect their endpoint by themselves.
+                if is_selected && row.id.protocol == Protocol::Tcp {
                     found.push(row.id);
                 }
             });

@@ -9,15 +9,15 @@ use guideway_model::state::DueFailback;
 
 use super::HealthTask;
 
-/// From one look at the sessions of standby endpoints to the next.
-const LOOK_INTERVAL: Duration = Duration::from_secs(2);
+/// Interval between scans for sessions on standby endpoints.
+const POLL_INTERVAL: Duration = Duration::from_secs(2);
 
 impl HealthTask {
     /// Level-triggered, because an outage that is too short for a verdict also leaves sessions on standby endpoints.
     pub(super) async fn fail_back(&self) {
         let applied = self.consensus.watch();
         loop {
-            tokio::time::sleep(LOOK_INTERVAL).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
             let state = applied.borrow().state.clone();
             let mut due = state.due_failbacks();
             // The sessions could go nowhere else if this node does not reach a primary endpoint.
@@ -42,7 +42,8 @@ impl HealthTask {
     }
 }
 
-/// Returns how many sessions were closed. They are counted first, which is cheaper than listing them and usually finds none.
+/// Returns how many sessions were closed. They are counted first, which is cheaper than listing them and usually finds
+/// none.
 fn close(data_plane: &DataPlane, due: &[DueFailback]) -> usize {
     let standby: Vec<SocketAddr> = due.iter().flat_map(|failback| &failback.standby).copied().collect();
     if data_plane.count_at(&standby).found.values().all(|count| *count == 0) {

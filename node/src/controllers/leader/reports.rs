@@ -1,4 +1,4 @@
-//! What the leader reports of Drains: pure, from the state and what nodes counted.
+//! Computes Drain progress reports from the state and the nodes' session counts. Pure.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -6,17 +6,17 @@ use std::net::SocketAddr;
 use guideway_model::resource::{Drain, Drained};
 use guideway_model::{Command, NodeId, State};
 
-/// What one node counted.
+/// One node's session counts.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Counted {
     /// All of its sessions.
     pub(super) all: u64,
-    /// Those to each endpoint that was asked about.
+    /// Sessions per requested endpoint.
     pub(super) at: BTreeMap<SocketAddr, u64>,
 }
 
-/// The endpoints to ask about; `None` if there is no Drain.
-pub(super) fn asked_about(state: &State) -> Option<Vec<SocketAddr>> {
+/// The endpoints whose sessions must be counted; `None` if there is no Drain.
+pub(super) fn endpoints_to_count(state: &State) -> Option<Vec<SocketAddr>> {
     let mut any = false;
     let mut endpoints = BTreeSet::new();
     for drain in state.drains() {
@@ -26,7 +26,7 @@ pub(super) fn asked_about(state: &State) -> Option<Vec<SocketAddr>> {
     any.then(|| endpoints.into_iter().collect())
 }
 
-/// A report for each Drain whose figures differ from those that the state has.
+/// A report for each Drain whose counts have changed.
 pub(super) fn reports(state: &State, counted: &BTreeMap<NodeId, Counted>) -> Vec<Command> {
     let differing = state.drains().filter_map(|drain| {
         let remaining = with_pinned(state, drain, remaining(state, drain, counted)?)?;
@@ -40,8 +40,8 @@ pub(super) fn reports(state: &State, counted: &BTreeMap<NodeId, Counted>) -> Vec
     differing.collect()
 }
 
-/// Sessions left on each live node; of one that did not answer, those that were known before. `None` while nothing is known of one,
-/// and where there is none, since the node that is emptied is not there or not live: a sum without it could say that the drain is over.
+/// Remaining sessions per live node, using the recorded count for a node that did not respond. `None` if a count is
+/// unknown, or the drained node is absent or down: an incomplete sum could end the drain early.
 fn remaining(state: &State, drain: &Drain, counted: &BTreeMap<NodeId, Counted>) -> Option<BTreeMap<NodeId, u64>> {
     let endpoints = state.endpoints_of_drain(&drain.metadata.name);
     let target = drain.spec.target.drained();
@@ -60,7 +60,7 @@ fn remaining(state: &State, drain: &Drain, counted: &BTreeMap<NodeId, Counted>) 
             }
             (Some(counted), Some(Drained::Node(_))) => counted.all,
             (Some(counted), _) => {
-                // What was not asked about is not known: the Drain, or an endpoint of it, is newer than the question.
+                // A Drain or endpoint that is newer than the request has no count yet.
                 let at = endpoints.iter().map(|endpoint| counted.at.get(endpoint).copied());
                 at.sum::<Option<u64>>()?
             }
@@ -72,8 +72,8 @@ fn remaining(state: &State, drain: &Drain, counted: &BTreeMap<NodeId, Counted>) 
     left.filter(|left| !left.is_empty())
 }
 
-/// Adds the flows that may still come over from a lost node. Pins of live nodes are a floor too, since a flow may have come over
-/// after its new node has counted. `None` if only nodes that are no members any more have some: no report can name those.
+/// Adds the flows that may still fail over from a lost node. Pins of live nodes are a lower bound too, because a flow
+/// may have moved after its new node counted. `None` if only removed nodes have pins, which a report cannot name.
 fn with_pinned(state: &State, drain: &Drain, mut left: BTreeMap<NodeId, u64>) -> Option<BTreeMap<NodeId, u64>> {
     let pinned = state.flows_pinned_to_drain(&drain.metadata.name);
     for (node, flows) in pinned.iter().filter(|(node, _)| state.node(**node).is_some()) {
@@ -83,7 +83,7 @@ fn with_pinned(state: &State, drain: &Drain, mut left: BTreeMap<NodeId, u64>) ->
     (pinned.is_empty() || left.values().any(|sessions| *sessions > 0)).then_some(left)
 }
 
-/// What the state has of a Drain, by number.
+/// A Drain's recorded counts, by node ID.
 fn recorded(state: &State, drain: &Drain) -> BTreeMap<NodeId, u64> {
     let remaining = &drain.status.remaining;
     let nodes = state.nodes().filter_map(|(node, record)| {
@@ -102,7 +102,8 @@ mod tests {
     use super::*;
     use crate::fixture;
 
-    /// Nodes `a`, `b` and `c`, of which `c` is not live; a Backend with two endpoints, and Drains of one, of both, of a node.
+    /// Nodes `a`, `b` and `c`, of which `c` is not live; a Backend with two endpoints, and Drains of one, of both, of a
+    /// node.
     fn state() -> State {
         let mut state = fixture::founded_by(fixture::facts("a"));
         fixture::bring_up(&mut state, fixture::NOW, &["a", "b", "c"]);
@@ -133,7 +134,7 @@ mod tests {
         }
     }
 
-    /// What is reported of each Drain, by name.
+    /// The reported counts, by Drain name.
     fn reported(state: &State, counted: &BTreeMap<NodeId, Counted>) -> BTreeMap<String, Vec<(u64, u64)>> {
         let reports = reports(state, counted).into_iter().map(|command| match command {
             Command::ReportDrain { name, uid, remaining } => {
@@ -146,19 +147,19 @@ mod tests {
     }
 
     #[test]
-    fn nothing_is_asked_without_a_drain() {
-        assert_eq!(asked_about(&State::default()), None);
-        assert_eq!(asked_about(&state()), Some(vec![endpoint(1), endpoint(2)]));
+    fn no_drain_needs_no_count() {
+        assert_eq!(endpoints_to_count(&State::default()), None);
+        assert_eq!(endpoints_to_count(&state()), Some(vec![endpoint(1), endpoint(2)]));
     }
 
     #[test]
-    fn each_drain_has_its_own_sessions_on_each_live_node() {
+    fn drains_are_counted_per_live_node() {
         let answers = |list: &[(u64, Counted)]| -> BTreeMap<NodeId, Counted> {
             list.iter()
                 .map(|(node, counted)| (NodeId(*node), counted.clone()))
                 .collect()
         };
-        // What nodes counted, and what is said of `one`, `both` and `node`.
+        // The nodes' counts, and the expected reports for `one`, `both` and `node`.
         let table = [
             ("no one answered", answers(&[]), [None, None, None]),
             (
@@ -195,7 +196,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_known_is_not_reported_again_and_a_silent_node_stays_as_it_was() {
+    fn unchanged_and_missing_counts_are_kept() {
         let mut state = state();
         let both: BTreeMap<NodeId, Counted> = [(NodeId(1), counted(9, [2, 3])), (NodeId(2), counted(8, [1, 0]))]
             .into_iter()
@@ -211,7 +212,7 @@ mod tests {
             ("both".to_owned(), vec![(1, 4), (2, 1)]),
         ];
         assert_eq!(reported(&state, &one), expected.into_iter().collect());
-        // A node that is lost takes its sessions with it; of its own drain nobody can say anything.
+        // A lost node's sessions no longer count, and its own drain gets no report.
         let (node, incarnation) = (NodeId(2), Incarnation(1));
         fixture::apply(&mut state, fixture::NOW, Command::NodeDown { node, incarnation });
         let expected = [("one".to_owned(), vec![(1, 2)]), ("both".to_owned(), vec![(1, 5)])];

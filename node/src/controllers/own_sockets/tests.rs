@@ -1,4 +1,4 @@
-//! Which endpoints lead to this node itself, and what becomes of the plan.
+//! Tests of rejecting endpoints that are management sockets.
 
 use std::path::Path;
 
@@ -20,7 +20,7 @@ fn address(text: &str) -> SocketAddr {
 }
 
 #[test]
-fn a_connection_to_itself_is_known_by_any_of_its_addresses() {
+fn local_socket_is_recognized_by_any_address() {
     for (endpoint, listen, expected) in [
         ("127.0.0.1:7445", "127.0.0.1:7445", true),
         ("[::ffff:127.0.0.1]:7445", "127.0.0.1:7445", true),
@@ -72,7 +72,7 @@ fn plan_to(config: &Config, endpoints: &[&str]) -> Arc<Plan> {
 }
 
 #[test]
-fn nobody_is_led_to_them_and_others_keep_their_share() {
+fn management_endpoints_are_rejected_without_moving_shares() {
     let config = config("");
     let own = OwnSockets::of(&config);
     let plan = plan_to(&config, &["10.0.0.1:80", "127.0.0.1:7445", "127.0.0.1:7446"]);
@@ -98,7 +98,7 @@ fn nobody_is_led_to_them_and_others_keep_their_share() {
 }
 
 #[test]
-fn a_plan_without_them_is_the_same() {
+fn unaffected_plan_is_not_copied() {
     let config = config("");
     let plan = plan_to(&config, &["10.0.0.1:7443", "127.0.0.1:80"]);
     let (served, refused) = OwnSockets::of(&config).refuse(Arc::clone(&plan));
@@ -106,7 +106,7 @@ fn a_plan_without_them_is_the_same() {
 }
 
 #[test]
-fn their_ports_are_found_in_what_a_change_brings() {
+fn precheck_covers_changed_listeners() {
     let config = config("");
     let own = OwnSockets::of(&config);
     let clear = plan_to(&config, &["127.0.0.1:80"]);
@@ -117,7 +117,7 @@ fn their_ports_are_found_in_what_a_change_brings() {
 }
 
 #[test]
-fn no_check_asks_them() {
+fn probes_of_management_sockets_are_detected() {
     let own = OwnSockets::of(&config(""));
     let watched = |endpoint: &str, port: Option<u16>, probe: Probe| Watched {
         endpoint: address(endpoint),
@@ -136,6 +136,6 @@ fn no_check_asks_them() {
         (watched("10.0.0.1:7445", None, tcp()), None),
         (watched("127.0.0.1:7445", None, Probe::Udp(Exchange::default())), None),
     ] {
-        assert_eq!(own.asked_by(&watched), expected, "{watched:?}");
+        assert_eq!(own.probed_by(&watched), expected, "{watched:?}");
     }
 }

@@ -1,9 +1,9 @@
-//! Promise: 50 000 new entries of client-IP affinity a second, all replicated, get their pins; and when there is room for no
-//! more, the oldest go and are counted.
+//! Load test: 50 000 new client-IP affinity entries per second are all replicated as pins. When the table is full, the
+//! oldest are evicted and counted.
 //!
-//! Three real nodes in one process: real stores, real connections on loopback, and the real task. Only the data plane is left out,
-//! since no test machine opens so many sessions in a second. The long form (`GUIDEWAY_SOAK=1`, part of `make soak`) keeps
-//! the pace for a minute, bounds what waits when that is over, and prints how long entries waited; the short one makes none of time.
+//! Three nodes run in one process, with real stores, loopback connections and pin tasks. The data plane is faked,
+//! because a test machine cannot open sessions that fast. The long version (`GUIDEWAY_SOAK=1`, part of `make soak`)
+//! sustains the rate for a minute, bounds the backlog and prints latencies. The short version asserts no timing.
 
 use std::collections::VecDeque;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
@@ -22,31 +22,30 @@ use guideway_model::{Command, Kind, State};
 use serde_json::{Value, json};
 use tokio::sync::watch;
 
-use super::{PinOutlet, PinTask, Pinning};
+use super::{PinPublisher, PinTask, Pinning};
 use crate::telemetry::metrics::NodeMetrics;
 
 /// New entries a second, of all nodes together.
 const PACE: u32 = 50_000;
 const NODES: u32 = 3;
-/// Time between two portions.
+/// Interval between batches.
 const TICK: Duration = Duration::from_millis(5);
-/// Entries that may lack their pin when the minute is over: what comes in five seconds. Who kept a pace of less than eleven twelfths
-/// would have more.
+/// Maximum backlog after the minute: five seconds of entries, which requires eleven twelfths of the target rate.
 const BACKLOG: u64 = 5 * PACE as u64;
 /// Entries of one node in the short form.
 const FEW: u32 = 20_000;
 /// Longer than a busy machine takes.
-const PATIENCE: Duration = Duration::from_secs(120);
+const TIMEOUT: Duration = Duration::from_secs(120);
 
-/// Stands for a data plane: entries that a test makes, and when the last of each portion had its pin.
+/// A fake data plane. It queues entries, and measures the pin latency of each batch's last entry.
 #[derive(Default)]
-struct Feeder {
+struct FakeDataPlane {
     made: Mutex<VecDeque<(PinKey, Option<SocketAddr>)>>,
     probes: Mutex<VecDeque<(PinKey, Instant)>>,
     waited: Mutex<Vec<Duration>>,
 }
 
-impl Pinning for Feeder {
+impl Pinning for FakeDataPlane {
     fn pin_changes(&self, most: usize) -> Vec<(PinKey, Option<SocketAddr>)> {
         let mut made = self.made.lock().expect("lock");
         let taken = made.len().min(most);
@@ -73,7 +72,7 @@ impl Pinning for Feeder {
 /// A node with its task.
 struct Member {
     consensus: Consensus,
-    feeder: Arc<Feeder>,
+    data_plane: Arc<FakeDataPlane>,
     wake: watch::Sender<u64>,
     stop: watch::Sender<bool>,
 }
@@ -83,12 +82,12 @@ impl Member {
     fn make(&self, pool: PoolNumber, clients: std::ops::Range<u32>) {
         let Some(last) = clients.clone().last() else { return };
         let entries = clients.map(|client| (key(pool, client), Some(endpoint())));
-        self.feeder
+        self.data_plane
             .probes
             .lock()
             .expect("lock")
             .push_back((key(pool, last), Instant::now()));
-        self.feeder.made.lock().expect("lock").extend(entries);
+        self.data_plane.made.lock().expect("lock").extend(entries);
         self.wake.send_modify(|count| *count += 1);
     }
 
@@ -100,7 +99,7 @@ impl Member {
     async fn settled(&self, what: &str, done: impl Fn(&Pins) -> bool) {
         let mut applied = self.consensus.watch();
         let reached = applied.wait_for(|applied| done(applied.state.pins()));
-        let reached = tokio::time::timeout(PATIENCE, reached).await;
+        let reached = tokio::time::timeout(TIMEOUT, reached).await;
         assert!(
             matches!(reached, Ok(Ok(_))),
             "not in time: {what}: {:?}",
@@ -110,9 +109,9 @@ impl Member {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn every_new_entry_gets_its_pin_and_the_oldest_go_when_there_are_too_many() {
-    let folder = tempfile::tempdir().expect("a folder");
-    let members = start(folder.path()).await;
+async fn pins_keep_up_and_evict_oldest() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let members = start(directory.path()).await;
     let pool = make_pool(&members[0].consensus).await;
     let long = std::env::var_os("GUIDEWAY_SOAK").is_some();
     let each = if long {
@@ -128,7 +127,7 @@ async fn every_new_entry_gets_its_pin_and_the_oldest_go_when_there_are_too_many(
         let all = |pins: &Pins| pins.shed() >= shed && pins.holds() as u64 + pins.shed() >= made;
         member.settled("every entry has, or had, its pin", all).await;
         let pins = member.pins();
-        // What was shed is not asked for again: that would only shed another one.
+        // An evicted pin is not requested again, which would only evict another.
         assert_eq!((pins.holds() as u64, pins.shed()), (made - shed, shed));
         for node in 0..NODES {
             let newest = first_of(node) + each - 1;
@@ -149,7 +148,7 @@ async fn every_new_entry_gets_its_pin_and_the_oldest_go_when_there_are_too_many(
     }
 }
 
-/// Entries as fast as they can be handed in; gives how many each node has made.
+/// Queues all entries at once; returns the count per node.
 fn burst(members: &[Member], pool: PoolNumber) -> u32 {
     for (member, node) in members.iter().zip(0..) {
         member.make(pool, first_of(node)..first_of(node) + FEW);
@@ -157,7 +156,7 @@ fn burst(members: &[Member], pool: PoolNumber) -> u32 {
     FEW
 }
 
-/// Entries at the pace, for a minute; gives how many each node has made.
+/// Queues entries at the target rate for a minute; returns the count per node.
 async fn flood(members: &[Member], pool: PoolNumber) -> u32 {
     let began = Instant::now();
     let mut made = 0;
@@ -188,7 +187,7 @@ async fn flood(members: &[Member], pool: PoolNumber) -> u32 {
 fn report(members: &[Member]) {
     let mut waited: Vec<Duration> = Vec::new();
     for member in members {
-        waited.append(&mut member.feeder.waited.lock().expect("lock"));
+        waited.append(&mut member.data_plane.waited.lock().expect("lock"));
     }
     waited.sort();
     let at = |share: usize| waited[(waited.len() - 1) * share / 100];
@@ -219,9 +218,9 @@ fn endpoint() -> SocketAddr {
     SocketAddr::from(([192, 0, 2, 1], 80))
 }
 
-async fn start(folder: &Path) -> Vec<Member> {
+async fn start(directory: &Path) -> Vec<Member> {
     let facts: Vec<NodeFacts> = (1..=NODES).map(facts).collect();
-    let dirs: Vec<_> = facts.iter().map(|facts| folder.join(&facts.name)).collect();
+    let dirs: Vec<_> = facts.iter().map(|facts| directory.join(&facts.name)).collect();
     let init = Command::InitCluster {
         cluster: Uid("cluster".to_owned()),
         hash_seed: [7; 16],
@@ -238,7 +237,7 @@ async fn start(folder: &Path) -> Vec<Member> {
     let mut members = vec![member(&dirs[0], &facts[0]).await];
     for (facts, dir) in facts.iter().zip(&dirs).skip(1) {
         let first = &members[0].consensus;
-        let token = first.invite(&first.peer_address().to_string(), PATIENCE).await;
+        let token = first.invite(&first.peer_address().to_string(), TIMEOUT).await;
         let joining = Joining {
             token: token.expect("a token"),
             member: None,
@@ -246,12 +245,12 @@ async fn start(folder: &Path) -> Vec<Member> {
             names: Names::default(),
         };
         let place = guideway_consensus::join(dir, joining).await;
-        place.expect("a place");
+        place.expect("joined");
         members.push(member(dir, facts).await);
     }
     let mut applied = members[0].consensus.watch();
     let live = applied.wait_for(|applied| applied.state.nodes().filter(|(_, record)| record.live).count() == 3);
-    let live = tokio::time::timeout(PATIENCE, live).await;
+    let live = tokio::time::timeout(TIMEOUT, live).await;
     assert!(matches!(live, Ok(Ok(_))), "three live nodes");
     members
 }
@@ -266,13 +265,13 @@ async fn member(dir: &Path, facts: &NodeFacts) -> Member {
         names: Names::default(),
         incarnation,
         figures: Arc::new(NodeFigures::default),
-        answers: Arc::new(|question| Box::pin(async move { question })),
+        answers: Arc::new(|request| Box::pin(async move { request })),
         ledger: guideway_consensus::no_ledger(),
         entries: guideway_consensus::as_written(),
         tuning: Tuning::default(),
     };
     let consensus = Consensus::start(config).await.expect("a node");
-    let feeder = Arc::new(Feeder::default());
+    let data_plane = Arc::new(FakeDataPlane::default());
     let (wake, woken) = watch::channel(0);
     let (stop, stopped) = watch::channel(false);
     let task = PinTask {
@@ -281,14 +280,14 @@ async fn member(dir: &Path, facts: &NodeFacts) -> Member {
             node: consensus.node_id(),
             incarnation,
         },
-        outlet: PinOutlet::new(Arc::clone(&feeder) as Arc<dyn Pinning>),
+        publisher: PinPublisher::new(Arc::clone(&data_plane) as Arc<dyn Pinning>),
         wake: woken,
         metrics: NodeMetrics::register(),
     };
     tokio::spawn(task.run(stopped));
     Member {
         consensus,
-        feeder,
+        data_plane,
         wake,
         stop,
     }
@@ -297,7 +296,7 @@ async fn member(dir: &Path, facts: &NodeFacts) -> Member {
 fn facts(number: u32) -> NodeFacts {
     // An address range for this process, so that a port that was free stays free.
     let [_, _, high, low] = std::process::id().to_be_bytes();
-    let number = u8::try_from(number).expect("few");
+    let number = u8::try_from(number).expect("fits");
     let ip = Ipv4Addr::new(127, high | 0x80, low, number);
     let free = std::net::TcpListener::bind((ip, 0)).and_then(|listener| listener.local_addr());
     NodeFacts {
@@ -311,7 +310,7 @@ fn facts(number: u32) -> NodeFacts {
     }
 }
 
-/// A route to one endpoint, and what pins call its pool.
+/// Creates a route to one endpoint, and returns its pool number.
 async fn make_pool(consensus: &Consensus) -> PoolNumber {
     let listeners = json!([{"name": "main", "protocol": "TCP", "port": 80}]);
     let parent = json!([{"name": "flood", "sectionName": "main"}]);
@@ -339,7 +338,7 @@ async fn make_pool(consensus: &Consensus) -> PoolNumber {
     let mut applied = consensus.watch();
     let pool_of = |state: &State| (0..10).map(PoolNumber).find(|pool| state.pool_route(*pool).is_some());
     let found = applied.wait_for(|applied| pool_of(&applied.state).is_some());
-    let found = tokio::time::timeout(PATIENCE, found)
+    let found = tokio::time::timeout(TIMEOUT, found)
         .await
         .expect("in time")
         .expect("running");

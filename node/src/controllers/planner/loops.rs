@@ -1,9 +1,9 @@
 //! Finds forwarding loops in a plan, and breaks them.
 //!
-//! An endpoint may be a listener of this cluster: chains of listeners are allowed. Routes and such endpoints form a directed graph, and
-//! every edge within one of its strongly connected components is part of a loop. In a loop, one datagram or connection would open
-//! sessions until the nodes run out of file descriptors. Those endpoints are marked down in the plan that this node serves, so their
-//! share goes to the route's other endpoints.
+//! An endpoint may be a listener of this cluster: chains of listeners are allowed. Routes and such endpoints form a
+//! directed graph, and every edge within one of its strongly connected components is part of a loop. In a loop, one
+//! datagram or connection would open sessions until the nodes run out of file descriptors. Those endpoints are marked
+//! down in the plan that this node serves, so their share goes to the route's other endpoints.
 
 mod components;
 mod reachability;
@@ -33,7 +33,7 @@ pub(crate) struct Loops {
     is_possible: bool,
 }
 
-/// Of one route at one listener.
+/// The looping endpoints of one route at one listener.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Looping {
     endpoints: BTreeSet<SocketAddr>,
@@ -109,11 +109,11 @@ impl Loops {
     pub(super) fn break_in(&self, mut plan: Arc<Plan>) -> Arc<Plan> {
         for ((socket, subject), looping) in &self.routes {
             let listeners = &mut Arc::make_mut(&mut plan).listeners;
-            let Ok(place) = listeners.binary_search_by_key(socket, |listener| listener.socket) else {
+            let Ok(index) = listeners.binary_search_by_key(socket, |listener| listener.socket) else {
                 continue;
             };
             let name = subject.route.split_once('/');
-            let routes = Arc::make_mut(&mut listeners[place]).service.routes_mut().into_iter();
+            let routes = Arc::make_mut(&mut listeners[index]).service.routes_mut().into_iter();
             for route in routes.filter(|route| name == Some((&route.namespace, &route.name))) {
                 for entry in &mut Arc::make_mut(&mut route.pool).entries {
                     if let Entry::Endpoint { address, standing, .. } = entry
@@ -156,7 +156,7 @@ impl Hop<'_> {
         }
     }
 
-    /// Where its sessions go on that it sends to `listener`. On a TLS port that depends on the server name that they have then.
+    /// The vertex reached by the sessions that this hop sends to `listener`. On a TLS port it depends on their SNI.
     fn next(&self, upstream: &Upstream, listener: &Listener) -> Option<Vertex> {
         let ListenerService::Tls(port) = &listener.service else {
             return Some(Vertex::Socket(listener.socket));
@@ -202,7 +202,7 @@ fn hops(listener: &Listener) -> impl Iterator<Item = Hop<'_>> {
     opaque.into_iter().chain(tls)
 }
 
-/// Those that are down count too: health checks of an endpoint in a loop depend on whether the loop is broken.
+/// Includes down endpoints: health checks of an endpoint in a loop depend on whether the loop is broken.
 fn endpoints(route: &Route) -> impl Iterator<Item = (SocketAddr, &Upstream)> {
     route.pool.entries.iter().filter_map(|entry| match entry {
         Entry::Endpoint {

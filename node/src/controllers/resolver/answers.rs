@@ -1,5 +1,5 @@
-//! What this node's resolvers have said of each name, when it is to be asked again, and which agreed addresses have been missing
-//! for long enough. Pure: it is given answers and the time.
+//! Tracks DNS results, refresh times, and agreed addresses that have been absent long enough to remove. Pure: results
+//! and time are passed in.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -7,70 +7,70 @@ use std::time::{Duration, Instant};
 
 use guideway_model::naming::Answer;
 
-/// Names that are looked up at most; of more the first in order are.
-const MOST_NAMES: usize = 4096;
+/// Maximum number of names. Beyond it, only the first in sort order are resolved.
+const MAX_NAMES: usize = 4096;
 
-/// Shortest time that an answer is used, whatever its TTL.
-const SHORTEST: Duration = Duration::from_secs(1);
+/// Minimum TTL.
+const MIN_TTL: Duration = Duration::from_secs(1);
 
-/// Longest time that an answer is used, whatever its TTL: endpoints are to be found within minutes.
-const LONGEST: Duration = Duration::from_secs(300);
+/// Maximum TTL, so that new endpoints are found within minutes.
+const MAX_TTL: Duration = Duration::from_secs(300);
 
-/// How soon a name is asked for again that has no answer.
+/// Retry interval after a failed lookup.
 const RETRY: Duration = Duration::from_secs(5);
 
-/// Failures in a row from which on a name that had an answer counts as failing: one lost datagram is no news.
+/// Consecutive failures before a previously resolved name counts as failing, so that one lost datagram is ignored.
 const FAILURES: u32 = 2;
 
-/// Answers on end that must lack an address where each is a part of the set, for each part that there is: chance leaves it out of so many
-/// once in some ten thousand times.
+/// For servers that return a random 1/N of the addresses, an address must be absent from N times this many consecutive
+/// answers. That happens by chance about once in tens of thousands.
 const PARTIAL: usize = 10;
 
-/// Addresses of a name of which it is remembered when they were last seen.
+/// Maximum addresses per name whose last appearance is tracked.
 const SEEN: usize = 256;
 
-/// What a resolver has said.
+/// The result of a successful lookup.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Resolved {
-    /// At least one.
+    /// Never empty.
     pub(super) addresses: BTreeSet<IpAddr>,
-    /// How long it may be used.
+    /// The remaining TTL.
     pub(super) ttl: Duration,
-    /// Whether IPv4 and IPv6 were both answered for. If not, the addresses are of one, and say nothing of the other.
-    pub(super) is_whole: bool,
+    /// Whether both the A and the AAAA query were answered. If not, the other family is unknown.
+    pub(super) is_complete: bool,
 }
 
 impl Resolved {
     fn lacks(&self, address: IpAddr) -> bool {
         let mut found = self.addresses.iter();
-        let is_answered = self.is_whole || found.any(|found| found.is_ipv4() == address.is_ipv4());
+        let is_answered = self.is_complete || found.any(|found| found.is_ipv4() == address.is_ipv4());
         is_answered && !self.addresses.contains(&address)
     }
 }
 
-/// Of all names.
+/// The lookup state of all names.
 pub(super) struct Answers {
     keep: Duration,
-    asked: BTreeMap<String, Asked>,
+    tracked: BTreeMap<String, NameState>,
     answers: BTreeMap<String, Answer>,
     beyond: usize,
 }
 
-/// Of one name.
+/// The lookup state of one name.
 #[derive(Default)]
-struct Asked {
-    /// When it is to be asked for; `None` for at once.
+struct NameState {
+    /// When the next lookup is due; `None` means now.
     due: Option<Instant>,
-    under_way: bool,
+    in_flight: bool,
     failures: u32,
     missing: BTreeMap<IpAddr, Missing>,
-    /// Answers there were.
+    /// The number of answers so far.
     answers: usize,
-    /// The last answer that had each address; of [`SEEN`] at most.
+    /// The index of the last answer that contained each address, for up to [`SEEN`] addresses.
     seen: BTreeMap<IpAddr, usize>,
-    /// Which of them last had an address that others before had lacked, and which the time before that.
+    /// The indexes of the last two answers in which an absent address reappeared.
     returned: [usize; 2],
-    /// Addresses in the last one.
+    /// The number of addresses in the last answer.
     found: usize,
 }
 
@@ -79,7 +79,7 @@ struct Missing {
     since: Instant,
     /// The longest TTL of those answers: a resolver that caches counts it down.
     ttl: Duration,
-    /// How many answers have lacked it on end.
+    /// Consecutive answers without the address.
     answers: usize,
 }
 
@@ -88,74 +88,77 @@ impl Answers {
     pub(super) fn new(keep: Duration) -> Answers {
         Answers {
             keep,
-            asked: BTreeMap::new(),
+            tracked: BTreeMap::new(),
             answers: BTreeMap::new(),
             beyond: 0,
         }
     }
 
-    /// These names are to be looked up, and no others.
+    /// Sets the names to resolve.
     pub(super) fn follow<'a>(&mut self, names: impl Iterator<Item = &'a str>) {
         let mut wanted: BTreeSet<&str> = names.collect();
-        self.beyond = wanted.len().saturating_sub(MOST_NAMES);
-        while wanted.len() > MOST_NAMES {
+        self.beyond = wanted.len().saturating_sub(MAX_NAMES);
+        while wanted.len() > MAX_NAMES {
             wanted.pop_last();
         }
-        self.asked.retain(|name, _| wanted.contains(name.as_str()));
+        self.tracked.retain(|name, _| wanted.contains(name.as_str()));
         self.answers.retain(|name, _| wanted.contains(name.as_str()));
         for name in wanted {
-            if !self.asked.contains_key(name) {
-                self.asked.insert(name.to_owned(), Asked::default());
+            if !self.tracked.contains_key(name) {
+                self.tracked.insert(name.to_owned(), NameState::default());
             }
         }
     }
 
-    /// Names to ask for; each that is taken counts as under way until its answer is taken.
+    /// Yields the names that are due, and marks each as in flight until its result is recorded.
     pub(super) fn due(&mut self, now: Instant) -> impl Iterator<Item = String> {
-        let due = self.asked.iter_mut();
-        let due = due.filter(move |(_, asked)| !asked.under_way && asked.due.is_none_or(|due| due <= now));
-        due.map(|(name, asked)| {
-            asked.under_way = true;
+        let due = self.tracked.iter_mut();
+        let due = due.filter(move |(_, tracked)| !tracked.in_flight && tracked.due.is_none_or(|due| due <= now));
+        due.map(|(name, tracked)| {
+            tracked.in_flight = true;
             name.clone()
         })
     }
 
-    /// When the next name is to be asked for.
+    /// When the next lookup is due.
     pub(super) fn next(&self) -> Option<Instant> {
-        let waiting = self.asked.values().filter(|asked| !asked.under_way);
-        waiting.filter_map(|asked| asked.due).min()
+        let waiting = self.tracked.values().filter(|tracked| !tracked.in_flight);
+        waiting.filter_map(|tracked| tracked.due).min()
     }
 
-    /// Takes up what came of a lookup; `known` is what the name stands for by agreement.
+    /// Records a lookup's result; `known` holds the cluster's agreed addresses.
     pub(super) fn take(&mut self, name: &str, answer: Result<Resolved, String>, known: &[IpAddr], now: Instant) {
-        // Nobody asks any more.
-        let Some(asked) = self.asked.get_mut(name) else { return };
-        asked.under_way = false;
-        let said = self.answers.entry(name.to_owned()).or_default();
+        // The name is no longer in use.
+        let Some(tracked) = self.tracked.get_mut(name) else {
+            return;
+        };
+        tracked.in_flight = false;
+        let result = self.answers.entry(name.to_owned()).or_default();
         match answer {
             Ok(resolved) => {
                 let resolved = Resolved {
-                    ttl: resolved.ttl.clamp(SHORTEST, LONGEST),
+                    ttl: resolved.ttl.clamp(MIN_TTL, MAX_TTL),
                     ..resolved
                 };
-                asked.due = Some(now + resolved.ttl);
-                asked.failures = 0;
-                asked.miss(&resolved, known, now);
+                tracked.due = Some(now + resolved.ttl);
+                tracked.failures = 0;
+                tracked.track_absences(&resolved, known, now);
                 let keep = self.keep;
-                let enough = asked.enough(known.len());
-                let missing = asked.missing.iter();
+                let required_absences = tracked.required_absences(known.len());
+                let missing = tracked.missing.iter();
                 let missed = missing.filter(|(_, missing)| {
-                    missing.answers >= enough && now.duration_since(missing.since) >= keep.max(3 * missing.ttl)
+                    missing.answers >= required_absences
+                        && now.duration_since(missing.since) >= keep.max(3 * missing.ttl)
                 });
-                said.missed = missed.map(|(address, _)| *address).collect();
-                said.found = resolved.addresses;
-                said.problem = None;
+                result.missed = missed.map(|(address, _)| *address).collect();
+                result.found = resolved.addresses;
+                result.problem = None;
             }
             Err(problem) => {
-                asked.due = Some(now + RETRY);
-                asked.failures = asked.failures.saturating_add(1);
-                if asked.failures >= FAILURES || said.found.is_empty() {
-                    *said = Answer {
+                tracked.due = Some(now + RETRY);
+                tracked.failures = tracked.failures.saturating_add(1);
+                if tracked.failures >= FAILURES || result.found.is_empty() {
+                    *result = Answer {
                         problem: Some(problem),
                         ..Answer::default()
                     };
@@ -164,22 +167,22 @@ impl Answers {
         }
     }
 
-    /// What was found of each name that has been looked up.
+    /// The latest result of each name.
     pub(super) fn all(&self) -> &BTreeMap<String, Answer> {
         &self.answers
     }
 
-    /// Names that are looked up, those without an answer, and those that there is no room for.
+    /// The numbers of tracked names, failing names, and names over the limit.
     pub(super) fn counts(&self) -> [usize; 3] {
         let failing = self.answers.values().filter(|answer| answer.problem.is_some());
-        [self.asked.len(), failing.count(), self.beyond]
+        [self.tracked.len(), failing.count(), self.beyond]
     }
 }
 
-impl Asked {
-    /// How many answers on end must lack an address that is gone. Where each answer is another part of a large set, so that addresses go
-    /// and come back, chance leaves one out again and again.
-    fn enough(&self, known: usize) -> usize {
+impl NameState {
+    /// Consecutive absences needed to remove an address. Higher if addresses keep reappearing, which indicates that the
+    /// server returns random subsets.
+    fn required_absences(&self, known: usize) -> usize {
         let many = PARTIAL * known.div_ceil(self.found.max(1));
         let [_, before] = self.returned;
         if before > 0 && self.answers - before <= many {
@@ -189,7 +192,7 @@ impl Asked {
         }
     }
 
-    fn miss(&mut self, resolved: &Resolved, known: &[IpAddr], now: Instant) {
+    fn track_absences(&mut self, resolved: &Resolved, known: &[IpAddr], now: Instant) {
         self.answers += 1;
         self.found = resolved.addresses.len();
         let is_back = |address: &IpAddr| self.seen.get(address).is_some_and(|last| last + 1 < self.answers);

@@ -23,34 +23,33 @@ use super::answers::Resolved;
 const TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The caps that resolv.conf(5) puts on its options `timeout` and `attempts`.
-const MOST_TIMEOUT: Duration = Duration::from_secs(30);
-const MOST_ATTEMPTS: usize = 5;
+const MAX_TIMEOUT: Duration = Duration::from_secs(30);
+const MAX_ATTEMPTS: usize = 5;
 
 /// How long the second address family is waited for once the first has addresses; after that the first counts alone.
-const PATIENCE: Duration = Duration::from_millis(2500);
+const SECOND_FAMILY_TIMEOUT: Duration = Duration::from_millis(2500);
 
-/// How long what `/etc/hosts` says is used until it is read again.
+/// TTL of entries from `/etc/hosts`.
 const HOSTS_TTL: Duration = Duration::from_secs(10);
 
-/// Asks name servers.
+/// A DNS stub resolver.
 pub(super) struct Client {
     servers: Vec<SocketAddr>,
     timeout: Duration,
-    patience: Duration,
+    second_family_timeout: Duration,
 }
 
 impl Client {
-    /// `servers` are asked; if there are none, those of `/etc/resolv.conf`.
+    /// Queries `servers`, or those of `/etc/resolv.conf` if it is empty.
     pub(super) fn new(servers: Vec<SocketAddr>) -> Client {
         Client {
             servers,
             timeout: TIMEOUT,
-            patience: PATIENCE,
+            second_family_timeout: SECOND_FAMILY_TIMEOUT,
         }
     }
 
-    /// What a name stands for, or why that is not known. Without any address it is not: no one takes his endpoints away by
-    /// emptying a zone.
+    /// Resolves a name. An empty result is an error, so that an emptied zone does not remove the endpoints.
     pub(super) async fn look_up(&self, name: String) -> (String, Result<Resolved, String>) {
         let answer = self.resolve(&name).await.map_err(|error| explain(&error));
         let answer = answer.and_then(|resolved| match resolved.addresses.is_empty() {
@@ -65,13 +64,14 @@ impl Client {
             return Ok(found);
         }
         let (config, options) = self.configuration()?;
-        // One with a dot is whole. With the search list each family could find another name, and a failure of one would be an answer
-        // for a stranger.
-        let whole = format!("{}.", name.trim_end_matches('.'));
-        let name = if name.contains('.') { &whole } else { name };
-        // As in resolv.conf(5): the next server is asked only after a timeout or a failure. That a name has no address is final.
+        // Treat a dotted name as fully qualified. With the search list, A and AAAA could resolve different names, and a
+        // failed query could fall through to an unrelated host.
+        let qualified = format!("{}.", name.trim_end_matches('.'));
+        let name = if name.contains('.') { &qualified } else { name };
+        // As in resolv.conf(5): the next server is asked only after a timeout or a failure. That a name has no address
+        // is final.
         let mut failure = NetError::NoConnections;
-        for _ in 0..options.attempts.clamp(1, MOST_ATTEMPTS) {
+        for _ in 0..options.attempts.clamp(1, MAX_ATTEMPTS) {
             for server in config.name_servers() {
                 match self.ask(&resolver(server, &config, &options)?, name).await {
                     Err(error) if !error.is_no_records_found() => failure = error,
@@ -89,10 +89,10 @@ impl Client {
         let (first, other) = select(v4, v6).await.into_inner();
         let second = match first {
             // Some name servers never answer for a family that a name has no address of.
-            Ok(_) => within(self.patience, other).await,
+            Ok(_) => within(self.second_family_timeout, other).await,
             Err(_) => other.await,
         };
-        together(first, second)
+        merge(first, second)
     }
 
     /// Read for each lookup, so that a change of `/etc/resolv.conf` counts.
@@ -122,7 +122,7 @@ fn resolver(
 ) -> Result<TokioResolver, NetError> {
     let config = ResolverConfig::from_parts(config.domain().cloned(), config.search().to_vec(), vec![server.clone()]);
     let mut options = options.clone();
-    options.timeout = options.timeout.clamp(Duration::from_millis(1), MOST_TIMEOUT);
+    options.timeout = options.timeout.clamp(Duration::from_millis(1), MAX_TIMEOUT);
     options.attempts = 0;
     options.use_hosts_file = ResolveHosts::Never;
     TokioResolver::builder_with_config(config, TokioRuntimeProvider::default())
@@ -136,55 +136,55 @@ async fn within(timeout: Duration, lookup: impl Future<Output = Result<Lookup, N
         .unwrap_or(Err(NetError::Timeout))
 }
 
-/// What `/etc/hosts` says of a name. As for other programs of the machine that counts alone: nobody is asked then.
+/// Looks a name up in `/etc/hosts`. As for other programs, a match there overrides DNS.
 fn in_hosts(hosts: &Hosts, name: &str) -> Option<Resolved> {
     let name = Name::from_str(name).ok()?;
     let families = [RecordType::A, RecordType::AAAA].into_iter();
     let found = families.filter_map(|family| hosts.lookup_static_host(&Query::query(name.clone(), family)));
     let found: Vec<LookupIp> = found.map(LookupIp::from).collect();
-    // Some block a name by an address that leads nowhere.
+    // A blocklist entry with an unusable address still counts as a match.
     (!found.is_empty()).then(|| Resolved {
         addresses: found.iter().flat_map(addresses).collect(),
         ttl: HOSTS_TTL,
-        is_whole: true,
+        is_complete: true,
     })
 }
 
-/// What is known of both families, if anything is. That there is no address is an answer; a refusal or a failure is none.
-fn together(first: Result<Lookup, NetError>, second: Result<Lookup, NetError>) -> Result<Resolved, NetError> {
+/// Merges the A and AAAA results. A negative answer counts as an answer; a refusal or a failure does not.
+fn merge(first: Result<Lookup, NetError>, second: Result<Lookup, NetError>) -> Result<Resolved, NetError> {
     let is_answered = |found: &Result<Lookup, NetError>| match found {
         Ok(_) => true,
         Err(error) => error.is_no_records_found(),
     };
-    let is_whole = is_answered(&first) && is_answered(&second);
+    let is_complete = is_answered(&first) && is_answered(&second);
     match (first, second) {
         (Ok(first), Ok(second)) => {
-            let [mut found, more] = [first, second].map(|family| resolved(&family.into(), is_whole));
+            let [mut found, more] = [first, second].map(|family| resolved(&family.into(), is_complete));
             found.addresses.extend(more.addresses);
             found.ttl = found.ttl.min(more.ttl);
             Ok(found)
         }
-        (Ok(one), Err(_)) | (Err(_), Ok(one)) => Ok(resolved(&one.into(), is_whole)),
-        // A failure tells more than that there is nothing.
+        (Ok(one), Err(_)) | (Err(_), Ok(one)) => Ok(resolved(&one.into(), is_complete)),
+        // Prefer the failure, which is more informative than a negative answer.
         (Err(first), Err(second)) => Err(if first.is_no_records_found() { second } else { first }),
     }
 }
 
-fn resolved(found: &LookupIp, is_whole: bool) -> Resolved {
+fn resolved(found: &LookupIp, is_complete: bool) -> Resolved {
     Resolved {
         addresses: addresses(found),
         ttl: found.valid_until().saturating_duration_since(Instant::now()),
-        is_whole,
+        is_complete,
     }
 }
 
-/// What a Backend could not name by address, no name may stand for.
+/// Drops addresses that a Backend could not list directly.
 fn addresses(found: &LookupIp) -> BTreeSet<IpAddr> {
     let found = found.iter().map(|address| address.to_canonical());
     found.filter(|address| can_be_endpoint(*address)).collect()
 }
 
-/// In words that stay the same from one failure to the next.
+/// An error message that is stable across repeated failures.
 fn explain(error: &NetError) -> String {
     match error {
         NetError::Timeout => "DNS query timed out".to_owned(),
@@ -200,7 +200,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_name_in_hosts_is_what_that_says_alone_and_for_a_short_time() {
+    fn hosts_entries_resolve_with_short_ttl() {
         let mut hosts = Hosts::default();
         let lines = "10.0.0.1 db.test other.test\n10.0.0.2 DB.test # and\n2001:db8::1 other.test\n";
         hosts.read_hosts_conf(lines.as_bytes()).expect("lines of text");
@@ -211,14 +211,14 @@ mod tests {
             let expected = Resolved {
                 addresses: expected.map(|text| text.parse().expect("an address")).into(),
                 ttl: HOSTS_TTL,
-                is_whole: true,
+                is_complete: true,
             };
             assert_eq!(in_hosts(&hosts, name), Some(expected), "{name}");
         }
         assert_eq!(in_hosts(&hosts, "test"), None);
     }
 
-    /// What a name server says when it is asked for anything but an IPv4 address.
+    /// How the test server responds to queries other than A.
     #[derive(Clone, Copy)]
     enum Otherwise {
         Silence,
@@ -226,18 +226,18 @@ mod tests {
         Code(u8),
     }
 
-    /// A name server that says 10.0.0.7 when it is asked for an IPv4 address (RFC 1035, section 4.1).
-    async fn half_a_server(otherwise: Otherwise) -> SocketAddr {
+    /// A name server that answers A queries with 10.0.0.7 (RFC 1035, section 4.1).
+    async fn ipv4_only_server(otherwise: Otherwise) -> SocketAddr {
         let socket = UdpSocket::bind("127.0.0.1:0").await.expect("a port");
         let address = socket.local_addr().expect("its address");
         tokio::spawn(async move {
             let mut asked = [0; 512];
             while let Ok((length, client)) = socket.recv_from(&mut asked).await {
                 let name = asked[12..length].iter().position(|byte| *byte == 0).expect("a name");
-                let question = &asked[..12 + name + 5];
-                let mut answer = question.to_vec();
+                let request = &asked[..12 + name + 5];
+                let mut answer = request.to_vec();
                 match otherwise {
-                    _ if question[12 + name + 1..] == [0, 1, 0, 1] => {
+                    _ if request[12 + name + 1..] == [0, 1, 0, 1] => {
                         answer[2..12].copy_from_slice(&[0x81, 0x80, 0, 1, 0, 1, 0, 0, 0, 0]);
                         answer.extend([0xc0, 12, 0, 1, 0, 1, 0, 0, 0, 60, 0, 4, 10, 0, 0, 7]);
                     }
@@ -253,26 +253,26 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn one_family_is_enough_if_the_other_is_not_answered_for() {
+    async fn one_family_suffices_after_timeout() {
         let client = Client {
-            patience: Duration::from_millis(10),
-            ..Client::new(vec![half_a_server(Otherwise::Silence).await])
+            second_family_timeout: Duration::from_millis(10),
+            ..Client::new(vec![ipv4_only_server(Otherwise::Silence).await])
         };
         let (_, found) = client.look_up("db.example.com".to_owned()).await;
-        let found = found.expect("half an answer");
+        let found = found.expect("the A records");
         assert_eq!(found.addresses, BTreeSet::from([IpAddr::from([10, 0, 0, 7])]));
-        assert!(!found.is_whole);
+        assert!(!found.is_complete);
     }
 
     #[tokio::test]
-    async fn that_there_is_no_address_is_an_answer_and_a_failure_is_none() {
+    async fn nodata_is_complete_but_failure_is_not() {
         // NOERROR, SERVFAIL and REFUSED.
-        for (code, is_whole) in [(0, true), (2, false), (5, false)] {
-            let client = Client::new(vec![half_a_server(Otherwise::Code(code)).await]);
+        for (code, is_complete) in [(0, true), (2, false), (5, false)] {
+            let client = Client::new(vec![ipv4_only_server(Otherwise::Code(code)).await]);
             let (_, found) = client.look_up("db.example.com".to_owned()).await;
-            let found = found.expect("half an answer");
+            let found = found.expect("the A records");
             assert_eq!(found.addresses, BTreeSet::from([IpAddr::from([10, 0, 0, 7])]));
-            assert_eq!(found.is_whole, is_whole, "response code {code}");
+            assert_eq!(found.is_complete, is_complete, "response code {code}");
         }
     }
 
@@ -296,8 +296,8 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn the_next_server_is_asked_only_after_a_failure_or_a_timeout() {
-        let second = half_a_server(Otherwise::Code(0)).await;
+    async fn failure_or_timeout_tries_next_server() {
+        let second = ipv4_only_server(Otherwise::Code(0)).await;
         let (slow, never) = (Duration::from_millis(20), Duration::from_secs(3600));
         // NOERROR and NXDOMAIN are final, however late; SERVFAIL, REFUSED and silence are not.
         for (code, delay, is_found) in [
@@ -321,7 +321,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_name_of_this_machine_resolves_and_nonsense_does_not() {
+    async fn localhost_resolves_and_invalid_name_fails() {
         let client = Client::new(Vec::new());
         let (_, found) = client.look_up("localhost".to_owned()).await;
         let found = found.expect("localhost is known everywhere");

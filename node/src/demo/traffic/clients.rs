@@ -1,5 +1,4 @@
-//! The clients of the traffic. Each has an address of its own in 127.20.0.0/16, goes through one node after another, and
-//! pauses when it meets none that serves.
+//! The sample clients. Each has its own address in 127.20.0.0/16, rotates through the nodes, and backs off on failure.
 
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -15,7 +14,7 @@ use tokio_rustls::TlsConnector;
 use super::secure::{NAMES, Secure};
 use super::{QUEUE_PORT, SECURE_PORT, TELEMETRY_PORT, WEB_PORT};
 
-/// How many clients of each kind there are, and how they are.
+/// The number of clients of each kind.
 const KINDS: [(Kind, usize); 5] = [
     (Kind::Request, 8),
     (Kind::Chat, 36),
@@ -24,21 +23,21 @@ const KINDS: [(Kind, usize); 5] = [
     (Kind::Secure, 12),
 ];
 
-/// Time after which a client gives up what does not go on.
-const PATIENCE: Duration = Duration::from_secs(5);
+/// Connect and read timeout.
+const TIMEOUT: Duration = Duration::from_secs(5);
 /// Pause after a failure, so that a node that is down is not asked all the time.
 const AFTER_FAILURE: Duration = Duration::from_millis(700);
 /// Bytes of a line of [`Kind::Bulk`].
 const BULK_BYTES: usize = 24 * 1024;
 
-/// What a client does.
+/// A traffic pattern.
 #[derive(Clone, Copy, Debug)]
 enum Kind {
     /// One short request by HTTP after another, each with a connection of its own.
     Request,
-    /// Short lines through a connection that stays.
+    /// Short lines on a long-lived connection.
     Chat,
-    /// Long lines through a connection that stays.
+    /// Long lines on a long-lived connection.
     Bulk,
     /// Datagrams from a port that changes now and then.
     Telemetry,
@@ -75,7 +74,7 @@ impl Client {
             let node = self.nodes[self.number.wrapping_add(round) % self.nodes.len()];
             let done = match self.kind {
                 Kind::Request => self.request(node).await,
-                Kind::Chat | Kind::Bulk => self.stay(node, round).await,
+                Kind::Chat | Kind::Bulk => self.long_session(node, round).await,
                 Kind::Telemetry => self.telemetry(node, round).await,
                 Kind::Secure => self.secure(node, round).await,
             };
@@ -91,26 +90,26 @@ impl Client {
             .write_all(b"GET / HTTP/1.1\r\nHost: shop.demo.test\r\n\r\n")
             .await?;
         let mut answer = Vec::new();
-        timeout(PATIENCE, stream.read_to_end(&mut answer)).await??;
+        timeout(TIMEOUT, stream.read_to_end(&mut answer)).await??;
         sleep(self.pause()).await;
         Ok(())
     }
 
-    async fn stay(&self, node: Ipv4Addr, round: usize) -> io::Result<()> {
+    async fn long_session(&self, node: Ipv4Addr, round: usize) -> io::Result<()> {
         let stream = self.connect(node, QUEUE_PORT).await?;
-        self.converse(stream, round).await
+        self.exchange_lines(stream, round).await
     }
 
     async fn secure(&self, node: Ipv4Addr, round: usize) -> io::Result<()> {
         let name = NAMES[self.number % NAMES.len()];
         let server = ServerName::try_from(name).map_err(io::Error::other)?;
         let stream = self.connect(node, SECURE_PORT).await?;
-        let stream = timeout(PATIENCE, self.tls.connect(server, stream)).await??;
-        self.converse(stream, round).await
+        let stream = timeout(TIMEOUT, self.tls.connect(server, stream)).await??;
+        self.exchange_lines(stream, round).await
     }
 
-    /// Sends a line, and takes it back, until the session has lasted long enough.
-    async fn converse(&self, stream: impl AsyncRead + AsyncWrite + Unpin, round: usize) -> io::Result<()> {
+    /// Exchanges echoed lines until the session's lifetime ends.
+    async fn exchange_lines(&self, stream: impl AsyncRead + AsyncWrite + Unpin, round: usize) -> io::Result<()> {
         let (read, mut write) = tokio::io::split(stream);
         let mut reader = BufReader::new(read);
         let length = match self.kind {
@@ -124,7 +123,7 @@ impl Client {
         while Instant::now() < end {
             write.write_all(&line).await?;
             answer.clear();
-            if timeout(PATIENCE, reader.read_until(b'\n', &mut answer)).await?? == 0 {
+            if timeout(TIMEOUT, reader.read_until(b'\n', &mut answer)).await?? == 0 {
                 return Err(io::ErrorKind::UnexpectedEof.into());
             }
             sleep(self.pause()).await;
@@ -140,7 +139,7 @@ impl Client {
         let end = Instant::now() + self.life(round);
         while Instant::now() < end {
             socket.send(&report).await?;
-            // A datagram may be lost; a node that is gone says so by an error.
+            // Tolerate a lost datagram. A stopped node causes a socket error instead.
             if let Ok(received) = timeout(Duration::from_secs(1), socket.recv(&mut answer)).await {
                 received?;
             }
@@ -152,7 +151,7 @@ impl Client {
     async fn connect(&self, node: Ipv4Addr, port: u16) -> io::Result<TcpStream> {
         let socket = TcpSocket::new_v4()?;
         socket.bind(SocketAddr::from((self.address(), 0)))?;
-        let stream = timeout(PATIENCE, socket.connect(SocketAddr::from((node, port)))).await??;
+        let stream = timeout(TIMEOUT, socket.connect(SocketAddr::from((node, port)))).await??;
         stream.set_nodelay(true)?;
         Ok(stream)
     }
@@ -181,7 +180,7 @@ impl Client {
         })
     }
 
-    /// How long a session of this client lasts: half a minute to four, and no two clients in step.
+    /// A session's lifetime: 30 to 230 seconds, staggered across clients.
     fn life(&self, round: usize) -> Duration {
         let spread = (self.number * 37 + round * 53) % 200;
         Duration::from_secs(u64::try_from(30 + spread).unwrap_or(30))
@@ -193,7 +192,7 @@ mod tests {
     use super::*;
     use crate::demo::traffic::servers::Servers;
 
-    /// A client of this kind that meets the endpoint as if it were the node's listener.
+    /// A client and endpoints, with no node between them.
     async fn client(kind: Kind) -> (Client, Servers, Secure) {
         let secure = Secure::new().expect("a certificate");
         let servers = Servers::start(Ipv4Addr::LOCALHOST, &secure).await.expect("free ports");
@@ -207,7 +206,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_name_of_the_demo_is_served_by_tls_and_no_other() {
+    async fn certificate_covers_only_demo_names() {
         let (client, servers, _secure) = client(Kind::Secure).await;
         let (_, addresses) = servers
             .backends
@@ -230,7 +229,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn clients_have_addresses_and_lives_of_their_own() {
+    async fn client_addresses_and_lifetimes_vary() {
         let (client, _servers, _secure) = client(Kind::Bulk).await;
         assert_eq!(client.address(), Ipv4Addr::new(127, 20, 3, 1));
         let lives: Vec<u64> = (0..50).map(|round| client.life(round).as_secs()).collect();

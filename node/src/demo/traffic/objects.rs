@@ -1,4 +1,4 @@
-//! What the traffic applies: a Gateway with four listeners, a route for each kind of traffic, and their Backends.
+//! The objects for `--traffic`: a Gateway with four listeners, a route per traffic pattern, and their Backends.
 
 use serde_json::{Value, json};
 
@@ -6,7 +6,6 @@ use super::secure::NAMES;
 use super::servers::Servers;
 use super::{QUEUE_PORT, SECURE_PORT, TELEMETRY_PORT, WEB_PORT};
 
-/// Where all of it is.
 const NAMESPACE: &str = "shop";
 /// Name of the Gateway.
 const GATEWAY: &str = "edge";

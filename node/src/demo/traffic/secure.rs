@@ -1,4 +1,4 @@
-//! TLS of the traffic: an authority that exists for this demo alone, and is not the cluster's.
+//! TLS for the demo traffic, with a throwaway CA that is separate from the cluster's.
 
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -11,37 +11,37 @@ use rustls::{ClientConfig, RootCertStore, ServerConfig};
 use rustls_pki_types::UnixTime;
 use tokio_rustls::{TlsAcceptor, TlsConnector};
 
-/// Names by which TLS services of the demo are told apart.
+/// The SNI names of the demo's TLS services.
 pub(super) const NAMES: [&str; 2] = ["orders.demo.test", "mail.demo.test"];
 
-/// How long the certificate is good for: longer than demos run.
+/// The certificate's lifetime, longer than any demo.
 const LIFE: Duration = Duration::from_secs(30 * 24 * 3600);
 
-/// Both sides of TLS.
+/// The TLS server and client configurations.
 pub(super) struct Secure {
     server: Arc<ServerConfig>,
     client: Arc<ClientConfig>,
 }
 
-/// Why the demo has no certificate.
+/// The certificate for the demo traffic could not be created.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum SecureError {
-    /// It was not issued.
+    /// Signing failed.
     #[error(transparent)]
     Authority(#[from] AuthorityError),
-    /// No key for it was made.
+    /// Key generation failed.
     #[error(transparent)]
     Key(#[from] KeyError),
-    /// It cannot be read again.
+    /// The issued certificate cannot be parsed.
     #[error(transparent)]
     Certificate(#[from] CertificateError),
-    /// It is not taken.
+    /// rustls rejected the configuration.
     #[error(transparent)]
     Tls(#[from] rustls::Error),
 }
 
 impl Secure {
-    /// With a new authority.
+    /// Generates a CA and a server certificate.
     pub(super) fn new() -> Result<Secure, SecureError> {
         let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
         let now = UnixTime::since_unix_epoch(since);
@@ -72,12 +72,10 @@ impl Secure {
         })
     }
 
-    /// For endpoints.
     pub(super) fn acceptor(&self) -> TlsAcceptor {
         TlsAcceptor::from(Arc::clone(&self.server))
     }
 
-    /// For clients.
     pub(super) fn connector(&self) -> TlsConnector {
         TlsConnector::from(Arc::clone(&self.client))
     }

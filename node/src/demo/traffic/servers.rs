@@ -1,4 +1,4 @@
-//! The endpoints of the traffic: each sends back what it gets.
+//! Echo servers for the demo traffic.
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::Path;
@@ -17,7 +17,7 @@ use crate::demo::directory::failed;
 use crate::demo::endpoints::serve;
 
 /// Connections of one endpoint at once; further ones wait in the listen queue.
-const MOST_CONNECTIONS: usize = 1024;
+const MAX_CONNECTIONS: usize = 1024;
 /// Longest datagram that is sent back whole.
 const MAX_DATAGRAM: usize = 2048;
 /// How long a TLS handshake may take.
@@ -30,35 +30,35 @@ pub(in crate::demo) struct Servers {
     _tasks: JoinSet<()>,
 }
 
-/// How an endpoint talks.
+/// An endpoint's protocol.
 #[derive(Clone, Copy)]
-enum Talk {
+enum Protocol {
     Tcp,
     Udp,
     Tls,
 }
 
-/// Name of each Backend, how its endpoints talk, and how many it has.
-const BACKENDS: [(&str, Talk, usize); 6] = [
-    ("web-stable", Talk::Tcp, 3),
-    ("web-canary", Talk::Tcp, 1),
-    ("queue", Talk::Tcp, 3),
-    ("telemetry", Talk::Udp, 2),
-    ("orders", Talk::Tls, 2),
-    ("mail", Talk::Tls, 1),
+/// Each Backend's name, protocol and endpoint count.
+const BACKENDS: [(&str, Protocol, usize); 6] = [
+    ("web-stable", Protocol::Tcp, 3),
+    ("web-canary", Protocol::Tcp, 1),
+    ("queue", Protocol::Tcp, 3),
+    ("telemetry", Protocol::Udp, 2),
+    ("orders", Protocol::Tls, 2),
+    ("mail", Protocol::Tls, 1),
 ];
 
 impl Servers {
     /// Serves each endpoint on a free port of `address`.
     pub(super) async fn start(address: Ipv4Addr, secure: &Secure) -> Result<Servers, DemoError> {
         let (mut backends, mut tasks) = (Vec::new(), JoinSet::new());
-        for (name, talk, count) in BACKENDS {
+        for (name, protocol, count) in BACKENDS {
             let mut addresses = Vec::new();
             for _ in 0..count {
-                let bound = match talk {
-                    Talk::Tcp => listen(address, name, None, &mut tasks).await,
-                    Talk::Tls => listen(address, name, Some(secure.acceptor()), &mut tasks).await,
-                    Talk::Udp => receive(address, &mut tasks).await,
+                let bound = match protocol {
+                    Protocol::Tcp => listen(address, name, None, &mut tasks).await,
+                    Protocol::Tls => listen(address, name, Some(secure.acceptor()), &mut tasks).await,
+                    Protocol::Udp => receive(address, &mut tasks).await,
                 };
                 addresses.push(bound.map_err(|source| failed(Path::new(&format!("{address}:0")), source))?);
             }
@@ -84,10 +84,10 @@ async fn listen(
 }
 
 async fn accept(name: &'static str, listener: TcpListener, tls: Option<TlsAcceptor>) {
-    let places = Arc::new(Semaphore::new(MOST_CONNECTIONS));
+    let permits = Arc::new(Semaphore::new(MAX_CONNECTIONS));
     let mut connections = JoinSet::new();
     loop {
-        let Ok(place) = Arc::clone(&places).acquire_owned().await else {
+        let Ok(permit) = Arc::clone(&permits).acquire_owned().await else {
             return;
         };
         while connections.try_join_next().is_some() {}
@@ -95,12 +95,12 @@ async fn accept(name: &'static str, listener: TcpListener, tls: Option<TlsAccept
             Ok((stream, _)) => {
                 let tls = tls.clone();
                 connections.spawn(async move {
-                    // A connection that breaks is its client's affair.
+                    // Connection errors affect only that client.
                     converse(name, stream, tls).await.ok();
-                    drop(place);
+                    drop(permit);
                 });
             }
-            // Descriptors may be short; the next connection waits a moment for one.
+            // Back off, because file descriptors may be exhausted.
             Err(_) => tokio::time::sleep(Duration::from_millis(100)).await,
         }
     }
@@ -120,7 +120,7 @@ async fn receive(address: Ipv4Addr, tasks: &mut JoinSet<()>) -> std::io::Result<
     tasks.spawn(async move {
         let mut datagram = [0; MAX_DATAGRAM];
         loop {
-            // An error is one of an earlier datagram whose sender has gone.
+            // Ignore ICMP errors caused by earlier replies.
             if let Ok((length, from)) = socket.recv_from(&mut datagram).await {
                 socket.send_to(&datagram[..length], from).await.ok();
             }

@@ -1,4 +1,4 @@
-//! Live sessions for the API: nodes are asked when someone looks.
+//! Live sessions for the API, fetched from the nodes on demand.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -16,26 +16,26 @@ use guideway_model::{Incarnation, NodeId, Plan};
 use super::ConsensusCluster;
 use crate::rpc::{RpcRequest, RpcResponse};
 
-/// Sessions in one question to close them; the bytes of a question are bounded.
-const CLOSED_AT_ONCE: usize = 8192;
+/// Sessions per close request, to stay within the request size limit.
+const CLOSE_BATCH: usize = 8192;
 
 impl Sessions for ConsensusCluster {
     fn sessions(&self, query: SessionQuery) -> BoxFuture<'_, FoundSessions> {
         async move {
             let wanted = self
-                .asker
+                .rpc
                 .live_nodes_where(|node, name| query.filter.wants_node(node, name));
-            let questions = wanted
+            let requests = wanted
                 .into_iter()
                 .map(|node| (node, RpcRequest::Sessions(query.clone())));
-            let answers = self.asker.ask_each(questions.collect(), |answer| match answer {
+            let results = self.rpc.call_each(requests.collect(), |response| match response {
                 RpcResponse::Sessions(page) => Some(page),
                 _ => None,
             });
-            let answers = answers.await;
+            let results = results.await;
             FoundSessions {
-                page: query.merge(answers.heard.into_iter().map(|(_, page)| page)),
-                silent: answers.silent,
+                page: query.merge(results.responses.into_iter().map(|(_, page)| page)),
+                silent: results.silent,
             }
         }
         .boxed()
@@ -43,28 +43,28 @@ impl Sessions for ConsensusCluster {
 
     fn session_events(&self, filter: SessionFilter, after: Marks) -> BoxFuture<'_, FoundEvents> {
         async move {
-            let wanted = self.asker.live_nodes_where(|node, name| filter.wants_node(node, name));
+            let wanted = self.rpc.live_nodes_where(|node, name| filter.wants_node(node, name));
             let gone = after.iter().map(|(node, _)| node).filter(|node| !wanted.contains(node));
             let gone = gone.collect();
-            let (mut questions, mut unknown) = (Vec::new(), Vec::new());
+            let (mut requests, mut unknown) = (Vec::new(), Vec::new());
             for node in wanted {
                 match after.get(node) {
                     Some(after) => {
                         let filter = filter.clone();
-                        questions.push((node, RpcRequest::SessionEvents(SessionEventQuery { filter, after })));
+                        requests.push((node, RpcRequest::SessionEvents(SessionEventQuery { filter, after })));
                     }
                     None => unknown.push(node),
                 }
             }
-            let answers = self.asker.ask_each(questions, |answer| match answer {
+            let results = self.rpc.call_each(requests, |response| match response {
                 RpcResponse::SessionEvents(events) => Some(events),
                 _ => None,
             });
-            let answers = answers.await;
+            let results = results.await;
             FoundEvents {
-                told: answers.heard,
+                told: results.responses,
                 unknown,
-                silent: answers.silent,
+                silent: results.silent,
                 gone,
             }
         }
@@ -73,20 +73,20 @@ impl Sessions for ConsensusCluster {
 
     fn session(&self, id: SessionId, look: Look) -> BoxFuture<'_, Result<Option<SessionDetail>, NodeSilent>> {
         async move {
-            // A node that is not live has no session that anybody could reach.
-            if !self.asker.live_nodes().contains(&id.node) {
+            // A node that is down has no reachable sessions.
+            if !self.rpc.live_nodes().contains(&id.node) {
                 return Ok(None);
             }
-            let question = RpcRequest::Session {
+            let request = RpcRequest::Session {
                 incarnation: id.incarnation,
                 id: id.local,
                 look,
             };
-            let answer = self.asker.ask(id.node, &question, |answer| match answer {
+            let response = self.rpc.ask(id.node, &request, |response| match response {
                 RpcResponse::Session(detail) => Some(detail),
                 _ => None,
             });
-            let found = answer.await.ok_or(NodeSilent { node: id.node })?;
+            let found = response.await.ok_or(NodeSilent { node: id.node })?;
             Ok(found.map(|detail| *detail))
         }
         .boxed()
@@ -94,29 +94,29 @@ impl Sessions for ConsensusCluster {
 
     fn close_sessions(&self, ids: Vec<SessionId>) -> BoxFuture<'_, ClosedSessions> {
         async move {
-            let live = self.asker.live_nodes();
+            let live = self.rpc.live_nodes();
             let mut by_start: BTreeMap<(NodeId, Incarnation), Vec<LocalSessionId>> = BTreeMap::new();
             for id in ids.into_iter().filter(|id| live.contains(&id.node)) {
                 by_start.entry((id.node, id.incarnation)).or_default().push(id.local);
             }
-            let questions = by_start.iter().flat_map(|((node, incarnation), ids)| {
-                ids.chunks(CLOSED_AT_ONCE).map(|ids| {
-                    let question = RpcRequest::Close {
+            let requests = by_start.iter().flat_map(|((node, incarnation), ids)| {
+                ids.chunks(CLOSE_BATCH).map(|ids| {
+                    let request = RpcRequest::Close {
                         incarnation: *incarnation,
                         ids: ids.to_vec(),
                     };
-                    (*node, question)
+                    (*node, request)
                 })
             });
-            let answers = self.asker.ask_each(questions.collect(), |answer| match answer {
+            let results = self.rpc.call_each(requests.collect(), |response| match response {
                 RpcResponse::Closed(count) => Some(count),
                 _ => None,
             });
-            let mut answers = answers.await;
-            answers.silent.dedup();
+            let mut results = results.await;
+            results.silent.dedup();
             ClosedSessions {
-                closed: answers.heard.iter().map(|(_, count)| count).sum(),
-                silent: answers.silent,
+                closed: results.responses.iter().map(|(_, count)| count).sum(),
+                silent: results.silent,
             }
         }
         .boxed()
@@ -124,17 +124,17 @@ impl Sessions for ConsensusCluster {
 
     fn impact(&self, change: Arc<TriedChange>) -> BoxFuture<'_, SessionImpact> {
         async move {
-            let question = RpcRequest::Impact {
+            let request = RpcRequest::Impact {
                 commands: change.commands.clone(),
             };
-            let answers = self.asker.ask_all(&question, |answer| match answer {
+            let results = self.rpc.call_all(&request, |response| match response {
                 RpcResponse::Impact(counts) => Some(counts),
                 _ => None,
             });
-            let answers = answers.await;
+            let results = results.await;
             SessionImpact {
-                nodes: answers.heard,
-                silent: answers.silent,
+                nodes: results.responses,
+                silent: results.silent,
             }
         }
         .boxed()

@@ -7,26 +7,26 @@ use crate::rpc::{RpcClient, RpcRequest, RpcResponse};
 
 pub(super) async fn stats(client: &RpcClient, query: StatsQuery) -> FoundStats {
     let request = RpcRequest::TrafficStats(query);
-    let answers = client.ask_all(&request, |answer| match answer {
+    let results = client.call_all(&request, |response| match response {
         RpcResponse::TrafficStats(stats) => Some(stats),
         _ => None,
     });
-    let answers = answers.await;
+    let results = results.await;
     FoundStats {
-        nodes: answers.heard,
-        silent: answers.silent,
+        nodes: results.responses,
+        silent: results.silent,
     }
 }
 
 pub(super) async fn closed_sessions(client: &RpcClient, query: ClosedQuery) -> FoundClosed {
     let request = RpcRequest::ClosedSessions(query.clone());
-    let answers = client.ask_all(&request, |answer| match answer {
+    let results = client.call_all(&request, |response| match response {
         RpcResponse::ClosedSessions(sessions) => Some(sessions),
         _ => None,
     });
-    let answers = answers.await;
+    let results = results.await;
     FoundClosed {
-        sessions: query.page(answers.heard.into_iter().flat_map(|(_, sessions)| sessions)),
-        silent: answers.silent,
+        sessions: query.page(results.responses.into_iter().flat_map(|(_, sessions)| sessions)),
+        silent: results.silent,
     }
 }

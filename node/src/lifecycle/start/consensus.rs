@@ -18,10 +18,10 @@ use crate::system::old_processes;
 use crate::telemetry::readiness::Readiness;
 use crate::telemetry::user_events::UserEventLog;
 
-/// How long one try to learn the commit index may take after a stale start; then it is tried again.
-const CATCH_UP_TRY: Duration = Duration::from_secs(60);
+/// Timeout of each catch-up attempt after a stale start.
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Pause between two such tries: one may fail at once, with the store for example.
+/// Pause between attempts, which may fail immediately, for example on a failed store.
 const CATCH_UP_PAUSE: Duration = Duration::from_secs(1);
 
 /// This node as a cluster member that serves no traffic yet.
@@ -66,7 +66,7 @@ pub(super) async fn start(
 
 fn consensus_config(startup: &Startup<'_>, user_events: UserEventLog) -> guideway_consensus::Config {
     let (config, incarnation, parts) = (startup.config, startup.incarnation, startup.parts.clone());
-    let answerer = RpcServer::new(startup.phase.subscribe(), incarnation, user_events);
+    let server = RpcServer::new(startup.phase.subscribe(), incarnation, user_events);
     let (stats_phase, audit_phase) = (startup.phase.subscribe(), startup.phase.subscribe());
     let (data_dir, sources) = (config.data_dir.clone(), config.data.source_addresses.clone());
     guideway_consensus::Config {
@@ -79,7 +79,7 @@ fn consensus_config(startup: &Startup<'_>, user_events: UserEventLog) -> guidewa
             let phase = stats_phase.borrow().clone();
             phase.stats(&sources, old_processes::sessions(&data_dir).iter().sum())
         }),
-        answers: Arc::new(move |question| answerer.answer(question)),
+        answers: Arc::new(move |request| server.answer(request)),
         ledger: Arc::new(move || {
             let audit = audit_phase.borrow().replica().map(|replica| replica.audit.clone());
             Box::pin(async move {
@@ -97,8 +97,8 @@ fn consensus_config(startup: &Startup<'_>, user_events: UserEventLog) -> guidewa
     }
 }
 
-/// Waits for a leader to name the commit index and for this node to apply it. Without one within `start.wait` the
-/// node goes on with what it knows committed, and a task waits on.
+/// Waits until this node has applied the leader's commit index. After `start.wait` the node starts with its last known
+/// committed state, and a task keeps waiting.
 async fn catch_up(config: &Config, consensus: &Consensus, readiness: &Readiness, workers: &mut Tasks) {
     match consensus.caught_up(config.start_wait).await {
         Ok(index) => {
@@ -114,12 +114,12 @@ async fn catch_up(config: &Config, consensus: &Consensus, readiness: &Readiness,
             let stop = workers.stop.subscribe();
             workers
                 .running
-                .spawn(look_on(consensus.clone(), readiness.clone(), stop));
+                .spawn(retry_catch_up(consensus.clone(), readiness.clone(), stop));
         }
     }
 }
 
-/// Continues where the old process of an upgrade stands, with or without a leader.
+/// Catches up with the old process of an upgrade, with or without a leader.
 async fn catch_up_with(
     predecessor: &Predecessor<'_>,
     consensus: &Consensus,
@@ -133,16 +133,16 @@ async fn catch_up_with(
         let stop = workers.stop.subscribe();
         workers
             .running
-            .spawn(look_on(consensus.clone(), readiness.clone(), stop));
+            .spawn(retry_catch_up(consensus.clone(), readiness.clone(), stop));
     }
     Ok(())
 }
 
-/// Waits for a leader as long as it takes; then has nothing to do but to be stopped.
-async fn look_on(consensus: Consensus, readiness: Readiness, mut stop: watch::Receiver<bool>) {
+/// Retries the catch-up until it succeeds, then idles until the stop signal.
+async fn retry_catch_up(consensus: Consensus, readiness: Readiness, mut stop: watch::Receiver<bool>) {
     let caught_up = async {
         let index = loop {
-            match consensus.caught_up(CATCH_UP_TRY).await {
+            match consensus.caught_up(CATCH_UP_TIMEOUT).await {
                 Ok(index) => break index,
                 Err(_) => tokio::time::sleep(CATCH_UP_PAUSE).await,
             }

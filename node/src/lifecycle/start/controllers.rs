@@ -61,14 +61,14 @@ pub(super) fn start(
             node: consensus.node_id(),
             incarnation,
         },
-        outlet: planes.pins.clone(),
+        publisher: planes.pins.clone(),
         wake: planes.wakes.pins.clone(),
         metrics: telemetry.metrics.clone(),
     };
     workers.running.spawn(pinning.run(workers.stop.subscribe()));
     let leading = LeaderTask {
         consensus: consensus.clone(),
-        asker: RpcClient::new(consensus.clone()),
+        rpc: RpcClient::new(consensus.clone()),
         metrics: telemetry.metrics.clone(),
     };
     workers.running.spawn(leading.run(workers.stop.subscribe()));
@@ -110,7 +110,7 @@ fn start_endpoint_controllers(startup: &mut Startup<'_>, telemetry: &Telemetry, 
     workers.running.spawn(resolving.run(workers.stop.subscribe()));
 }
 
-/// Probes come from where sessions come from. Each start spreads them otherwise.
+/// Probes use the same source addresses as sessions. The incarnation seeds their jitter.
 fn prober(config: &Config, incarnation: Incarnation) -> Prober {
     let first = |v4: bool| {
         config

@@ -12,7 +12,7 @@ use super::consensus::Member;
 use crate::config::{AccessLogTarget, Config};
 use crate::controllers::forwarding;
 use crate::controllers::observer::{WakeUps, Wakes};
-use crate::controllers::pins::{PinOutlet, Pinned};
+use crate::controllers::pins::{PinPublisher, Pinned};
 use crate::controllers::reserved::ListenerFilter;
 use crate::data_path::DataPath;
 use crate::data_path::forwarding::Forwarding;
@@ -25,7 +25,7 @@ use crate::rpc::Phase;
 pub(super) struct Planes {
     pub(super) data_plane: Arc<DataPlane>,
     pub(super) data_path: DataPath,
-    pub(super) pins: PinOutlet,
+    pub(super) pins: PinPublisher,
     pub(super) filter: Arc<ListenerFilter>,
     pub(super) wakes: Wakes,
 }
@@ -47,7 +47,7 @@ pub(super) fn start(
         None => (DataPlane::start(settings, Arc::new(observer))?, None),
     };
     let data_plane = Arc::new(data_plane);
-    let pins = PinOutlet::new(Arc::new(Pinned {
+    let pins = PinPublisher::new(Arc::new(Pinned {
         data_plane: data_plane.clone(),
         parts: parts.clone(),
     }));
@@ -124,13 +124,13 @@ fn data_plane_config(config: &Config, identity: (NodeId, Incarnation)) -> guidew
 mod tests {
     use super::*;
 
-    /// The data plane's tests and examples run with its own defaults, and speak for a node only if those are the node's.
+    /// The data plane's tests and examples use its own defaults, so they are representative only if the node's match.
     #[test]
-    fn the_defaults_of_the_keys_are_those_of_the_data_plane() {
+    fn config_defaults_match_data_plane_defaults() {
         let (config, _) = Config::parse("node.toml".as_ref(), "name = \"a\"").expect("valid");
         let own = guideway_dataplane::Config::default();
         let from_keys = guideway_dataplane::Config {
-            // A library writes nothing unless it is told to.
+            // The library's access log is off by default.
             access_log: own.access_log.clone(),
             ..data_plane_config(&config, own.identity)
         };

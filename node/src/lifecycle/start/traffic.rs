@@ -122,8 +122,8 @@ async fn start_planner(
     (loops, has_plan)
 }
 
-/// Activates the first plan and follows the state. If the stored configuration cannot be compiled, the node starts unready, so that the
-/// configuration can be corrected through its API. Returns whether there is a plan.
+/// Activates the first plan and follows the state. If the stored configuration cannot be compiled, the node starts
+/// unready, so that the configuration can be corrected through its API. Returns whether there is a plan.
 async fn run_planner(
     mut planner: Planner,
     mut applied: watch::Receiver<Applied>,

@@ -31,11 +31,11 @@ pub(crate) struct Request {
     /// `None` is the path that the node was started from.
     pub(crate) binary: Option<PathBuf>,
     pub(crate) config: PathBuf,
-    /// For each step of the new process.
+    /// Timeout for each step of the new process.
     pub(crate) timeout: Duration,
 }
 
-/// What came of a [`Request`]: the new process, or the reason of the failure.
+/// The result of a [`Request`]: the new process, or the reason for the failure.
 pub(crate) type Response = Result<Upgraded, String>;
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -51,7 +51,8 @@ pub(crate) struct Upgraded {
 pub(in crate::lifecycle) struct ControlSocket(UnixListener);
 
 impl ControlSocket {
-    /// Takes the old process's socket, or binds one. Only the holder of the store's lock may call it, since it replaces the file.
+    /// Takes the old process's socket, or binds one. Only the holder of the store's lock may call it, since it replaces
+    /// the file.
     pub(in crate::lifecycle) fn open(data_dir: &Path, inherited: Option<OwnedFd>) -> io::Result<ControlSocket> {
         if let Some(socket) = inherited {
             return UnixListener::from_std(socket.into()).map(ControlSocket);

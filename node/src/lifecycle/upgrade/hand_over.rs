@@ -17,7 +17,8 @@ use crate::lifecycle::{Node, stop};
 use crate::system::sections::{Section, Sections};
 use crate::system::{notify, old_processes};
 
-/// How long the new process may be silent while traffic is paused, and how much longer for each session that it decodes.
+/// How long the new process may be silent while traffic is paused, and how much longer for each session that it
+/// decodes.
 const PAUSE_TIMEOUT: Duration = Duration::from_secs(3);
 const PAUSE_TIMEOUT_PER_SESSION: Duration = Duration::from_micros(20);
 
@@ -58,7 +59,8 @@ pub(in crate::lifecycle) struct Committed {
 }
 
 impl Node {
-    /// Starts the new process and commits the handover. After an error, which is the reason, this node serves as before.
+    /// Starts the new process and commits the handover. After an error, which is the reason, this node serves as
+    /// before.
     pub(in crate::lifecycle) async fn hand_over(
         &self,
         origin: &Origin,
@@ -87,7 +89,7 @@ impl Node {
         }
     }
 
-    /// What the new process needs before it starts its components. The old one goes on using it until the commit.
+    /// The sections that the new process needs at startup. The old one keeps using them until the commit.
     fn early_sections(&self, control: &ControlSocket) -> io::Result<Sections> {
         let mut sections = Sections::default();
         for (name, socket) in &self.sockets {
@@ -177,8 +179,8 @@ impl Node {
         Ok((frozen, paused))
     }
 
-    /// Lets go of everything that the new process now owns. The sockets are closed only once it serves, so that closing them does
-    /// not compete with it for the CPU.
+    /// Lets go of everything that the new process now owns. The sockets are closed only once it serves, so that closing
+    /// them does not compete with it for the CPU.
     fn finish(
         &self,
         mut successor: Successor,

@@ -43,7 +43,7 @@ pub(super) enum Message {
     Serving,
 }
 
-/// What the new process inherits before it opens the store.
+/// The values that the new process inherits before it opens the store.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct Offer {
     /// A new one would count as the loss of the node.

@@ -13,8 +13,8 @@ use crate::text::duration;
 const INTERVAL: Duration = Duration::from_millis(250);
 
 impl Node {
-    /// Ends everything but the data plane. That ends with its last session, at `upgrade.deadline`, when the node stops, or with
-    /// `interrupted`.
+    /// Ends everything but the data plane. That ends with its last session, at `upgrade.deadline`, when the node stops,
+    /// or with `interrupted`.
     pub(in crate::lifecycle) async fn retire(
         self,
         (data_dir, registration): (&Path, Option<Registration>),
@@ -56,13 +56,13 @@ impl Node {
     }
 }
 
-/// Whether a later process still runs the node. If none does, the successor is left unreaped, so that systemd, which is not its
-/// parent, gets its exit status when this process exits.
+/// Whether a later process still runs the node. If none does, the successor is left unreaped, so that systemd, which is
+/// not its parent, gets its exit status when this process exits.
 async fn node_runs(data_dir: &Path, successor: &mut Child) -> bool {
     let connected = control::connect(data_dir, INTERVAL).await;
     let runs = !connected.is_err_and(|error| control::is_stopped(&error));
     if runs {
-        // It may have been replaced in its turn.
+        // Reap the successor, which a later upgrade may have replaced.
         successor.try_wait().ok();
     }
     runs

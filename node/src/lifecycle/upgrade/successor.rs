@@ -65,7 +65,7 @@ impl Successor {
         })
     }
 
-    /// Names what the process does next, for errors, and says how long it may be silent.
+    /// Sets the next step's name, for errors, and its timeout.
     pub(super) fn begin(&mut self, step: &'static str, timeout: Duration) -> Result<(), SuccessorError> {
         (self.step, self.timeout) = (step, timeout);
         self.channel.set_timeout(timeout).map_err(|error| self.explain(error))
@@ -93,7 +93,7 @@ impl Successor {
         Ok(())
     }
 
-    /// Receives the next message, of which `wanted` must make something.
+    /// Receives the next message, and fails if `wanted` returns `None` for it.
     pub(super) fn wait_for<T>(&mut self, wanted: impl FnOnce(Message) -> Option<T>) -> Result<T, SuccessorError> {
         let step = self.step;
         match self.channel.receive::<Message>().map(|frame| frame.message) {

@@ -43,13 +43,13 @@ pub enum TakeOverError {
         State::LEVEL
     )]
     Level {
-        /// The cluster's.
+        /// The cluster level.
         level: u32,
     },
     /// The configuration is that of another node.
     #[error("data_dir must stay {}; restart the node to move it", .0.display())]
     DataDir(PathBuf),
-    /// The node's identity is damaged, or in a newer format.
+    /// The node's identity is corrupt, or in a newer format.
     #[error(transparent)]
     Identity(#[from] CredentialsError),
     /// The store does not reach the state that the old process serves.
@@ -88,7 +88,7 @@ pub(in crate::lifecycle) struct Predecessor<'a> {
 
 impl<'a> Predecessor<'a> {
     /// Checks that this binary can take over with `config`, and waits until the store is free.
-    pub(in crate::lifecycle) fn meet(
+    pub(in crate::lifecycle) fn handshake(
         channel: &'a Channel,
         config: &Config,
         parts: Arc<dyn Parts>,
@@ -191,7 +191,7 @@ fn check(offer: &Offer, config: &Config) -> Result<(), TakeOverError> {
     Ok(())
 }
 
-/// The next frame that is no section.
+/// Collects sections, and returns the next other frame.
 fn next(channel: &Channel, sections: &mut Sections) -> io::Result<Frame<Message>> {
     loop {
         let frame = channel.receive::<Message>()?;

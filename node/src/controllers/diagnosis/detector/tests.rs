@@ -13,21 +13,20 @@ fn subject() -> Subject {
     }
 }
 
-/// Looks, a second apart, between the one that has counted a cause for the third time and the one that names it, at most, where
-/// nothing else is seen: so long replies may take.
-const LOOKS: u64 = 2;
+/// Maximum one-second samples between the third occurrence and the diagnosis: the time allowed for replies.
+const MAX_SAMPLES: u64 = 2;
 
-/// A node whose one subject is counted second by second.
+/// Feeds the detector one listener-route pair, second by second.
 #[derive(Default)]
-struct Scene {
-    judge: Detector,
+struct Fixture {
+    detector: Detector,
     counts: Counts,
-    strays: u64,
+    no_ports_count: u64,
     now: u64,
 }
 
-impl Scene {
-    /// A second goes by in which a cause is seen, so often out of so many.
+impl Fixture {
+    /// Advances one second, with `seen` failures out of `of`.
     fn second(&mut self, cause: Cause, seen: u64, of: u64) -> Vec<Cause> {
         self.counts.seen[cause.index()] += seen;
         self.counts.of[cause.basis() as usize] += of;
@@ -36,8 +35,8 @@ impl Scene {
         }
         self.now += 1;
         let counts = BTreeMap::from([(subject(), self.counts)]);
-        self.judge.look(self.now, counts, 1 + self.strays);
-        let findings = self.judge.findings().remove(&subject()).unwrap_or_default();
+        self.detector.sample(self.now, counts, 1 + self.no_ports_count);
+        let findings = self.detector.findings().remove(&subject()).unwrap_or_default();
         findings.iter().map(|finding| finding.cause).collect()
     }
 
@@ -50,12 +49,12 @@ impl Scene {
 }
 
 #[test]
-fn three_failures_are_named_with_their_numbers_and_two_are_not() {
-    let mut scene = Scene::default();
+fn third_failure_raises_diagnosis() {
+    let mut fixture = Fixture::default();
     let timeout = Cause::ConnectTimeout;
-    scene.counts.endpoints[timeout.index()] = Some(([192, 0, 2, 1], 80).into());
-    assert_eq!(scene.second(timeout, 2, 2), []);
-    assert_eq!(scene.second(timeout, 1, 1), [timeout]);
+    fixture.counts.endpoints[timeout.index()] = Some(([192, 0, 2, 1], 80).into());
+    assert_eq!(fixture.second(timeout, 2, 2), []);
+    assert_eq!(fixture.second(timeout, 1, 1), [timeout]);
     let expected = Finding {
         cause: timeout,
         seen: 3,
@@ -64,191 +63,202 @@ fn three_failures_are_named_with_their_numbers_and_two_are_not() {
         endpoint: Some(([192, 0, 2, 1], 80).into()),
         detail: None,
     };
-    assert_eq!(scene.judge.findings()[&subject()], std::slice::from_ref(&expected));
-    // What follows does not change what was said: each change would be written to the log.
-    scene.seconds(60, timeout, 5, 5);
-    assert_eq!(scene.judge.findings()[&subject()], [expected]);
-    assert_eq!(scene.judge.count(), 1);
+    assert_eq!(fixture.detector.findings()[&subject()], std::slice::from_ref(&expected));
+    // The diagnosis keeps its first counts, because each update would be a log entry.
+    fixture.seconds(60, timeout, 5, 5);
+    assert_eq!(fixture.detector.findings()[&subject()], [expected]);
+    assert_eq!(fixture.detector.count(), 1);
 }
 
 #[test]
-fn a_cause_is_named_within_a_few_looks_of_the_third_time() {
+fn every_cause_is_raised_promptly() {
     for cause in Cause::ALL {
-        // After a start and after a long silence, within one second and within three.
+        // At startup and after a long idle period, with the failures spread over one or three seconds.
         for (silence, each) in [(1, 3), (1, 1), (60, 3), (60, 1)] {
-            let mut scene = Scene::default();
-            scene.seconds(silence, cause, 0, 0);
+            let mut fixture = Fixture::default();
+            fixture.seconds(silence, cause, 0, 0);
             let mut found = Vec::new();
-            let mut looks = 0;
+            let mut samples = 0;
             for second in 0.. {
                 let seen = if second * each < 3 { each } else { 0 };
-                looks += u64::from(seen == 0);
+                samples += u64::from(seen == 0);
                 if cause == Cause::RepliesFromElsewhere {
-                    scene.strays += seen;
+                    fixture.no_ports_count += seen;
                 }
-                found = scene.second(cause, seen, seen);
-                if found.contains(&cause) || looks == LOOKS {
+                found = fixture.second(cause, seen, seen);
+                if found.contains(&cause) || samples == MAX_SAMPLES {
                     break;
                 }
             }
-            assert!(found.contains(&cause), "{cause:?} after {looks} looks: {found:?}");
+            assert!(found.contains(&cause), "{cause:?} after {samples} looks: {found:?}");
         }
     }
 }
 
 #[test]
-fn who_is_turned_away_while_others_are_served_is_no_trouble() {
-    let turned_away = Cause::ALL.into_iter().filter(|cause| cause.spares_served());
-    for cause in turned_away.chain([Cause::SessionLimit]) {
-        let mut scene = Scene::default();
-        // One in a thousand comes in.
-        assert_eq!(scene.seconds(60, cause, 999, 1000), [], "{cause:?}");
-        assert_eq!(scene.seconds(30, cause, 10, 10), [cause], "nobody does");
-        let mut scene = Scene::default();
-        scene.counts.served = 1;
-        let found = scene.seconds(60, cause, 10, 10);
-        // Where there are as many as there may be, those that live say nothing.
+fn partial_denial_raises_nothing() {
+    let denials = Cause::ALL.into_iter().filter(|cause| cause.spares_served());
+    for cause in denials.chain([Cause::SessionLimit]) {
+        let mut fixture = Fixture::default();
+        // One client in a thousand is admitted.
+        assert_eq!(fixture.seconds(60, cause, 999, 1000), [], "{cause:?}");
+        assert_eq!(fixture.seconds(30, cause, 10, 10), [cause], "every client is refused");
+        let mut fixture = Fixture::default();
+        fixture.counts.served = 1;
+        let found = fixture.seconds(60, cause, 10, 10);
+        // At the session limit, existing sessions do not show that new ones are admitted.
         assert_eq!(found.is_empty(), cause != Cause::SessionLimit, "{cause:?}");
     }
 }
 
 #[test]
-fn a_limit_that_one_client_meets_is_no_trouble_while_others_come_in_and_stay() {
-    let mut scene = Scene::default();
+fn session_limit_clears_when_others_are_admitted() {
+    let mut fixture = Fixture::default();
     let limit = Cause::SessionLimit;
-    assert_eq!(scene.seconds(3, limit, 10, 10), [limit], "nobody else has come yet");
+    assert_eq!(
+        fixture.seconds(3, limit, 10, 10),
+        [limit],
+        "no client has been admitted yet"
+    );
     for _ in 0..60 {
-        scene.counts.served += 1;
-        assert_eq!(scene.seconds(3, limit, 10, 10), []);
+        fixture.counts.served += 1;
+        assert_eq!(fixture.seconds(3, limit, 10, 10), []);
     }
-    assert_eq!(scene.seconds(30, limit, 10, 10), [limit], "nobody comes in any more");
+    assert_eq!(
+        fixture.seconds(30, limit, 10, 10),
+        [limit],
+        "no client is admitted any more"
+    );
 }
 
 #[test]
-fn who_has_come_in_counts_for_as_long_as_those_who_were_refused() {
-    for (refused_at, let_in_at) in (0..25).flat_map(|second| (1..10).map(move |later| (second, second + later))) {
-        let mut scene = Scene::default();
+fn admissions_and_refusals_share_a_window() {
+    for (refused_at, admitted_at) in (0..25).flat_map(|second| (1..10).map(move |later| (second, second + later))) {
+        let mut fixture = Fixture::default();
         let limit = Cause::SessionLimit;
         for second in 0..60 {
             let seen = if second == refused_at { 5 } else { 0 };
-            scene.counts.served += u64::from(second == let_in_at);
-            let found = scene.second(limit, seen, seen);
+            fixture.counts.served += u64::from(second == admitted_at);
+            let found = fixture.second(limit, seen, seen);
             assert!(
-                found.is_empty() || (refused_at..let_in_at).contains(&second),
-                "in second {second}: refused at {refused_at}, let in at {let_in_at}"
+                found.is_empty() || (refused_at..admitted_at).contains(&second),
+                "in second {second}: refused at {refused_at}, let in at {admitted_at}"
             );
         }
     }
 }
 
 #[test]
-fn keepalives_of_clients_that_were_answered_before_need_no_reply() {
-    let mut scene = Scene::default();
+fn keepalives_need_no_reply() {
+    let mut fixture = Fixture::default();
     for _ in 0..60 {
-        scene.counts.of[Basis::Requests as usize] += 5;
-        assert_eq!(scene.second(Cause::NoReplies, 0, 0), []);
+        fixture.counts.of[Basis::Requests as usize] += 5;
+        assert_eq!(fixture.second(Cause::NoReplies, 0, 0), []);
     }
 }
 
 #[test]
-fn a_few_among_many_are_everyday() {
+fn rate_below_threshold_raises_nothing() {
     for cause in Cause::ALL.into_iter().filter(|cause| cause.basis() != Basis::Requests) {
-        let mut scene = Scene::default();
+        let mut fixture = Fixture::default();
         let few = cause.share_percent() - 1;
-        assert_eq!(scene.seconds(60, cause, few, 100), [], "{cause:?}");
-        assert_eq!(scene.seconds(30, cause, few + 1, 100), [cause]);
+        assert_eq!(fixture.seconds(60, cause, few, 100), [], "{cause:?}");
+        assert_eq!(fixture.seconds(30, cause, few + 1, 100), [cause]);
     }
 }
 
 #[test]
-fn a_cause_is_over_when_traffic_flows_again_and_not_before() {
-    let mut scene = Scene::default();
+fn diagnosis_clears_only_after_recovery() {
+    let mut fixture = Fixture::default();
     let refused = Cause::ConnectRefused;
-    assert_eq!(scene.second(refused, 10, 10), [refused]);
-    // No traffic tells nothing.
-    assert_eq!(scene.seconds(QUIET_SECONDS - 1, refused, 0, 0), [refused]);
+    assert_eq!(fixture.second(refused, 10, 10), [refused]);
+    // An idle period is no evidence of recovery.
+    assert_eq!(fixture.seconds(QUIET_SECONDS - 1, refused, 0, 0), [refused]);
     // Two sessions are too few to tell.
-    assert_eq!(scene.second(refused, 1, 2), [refused]);
+    assert_eq!(fixture.second(refused, 1, 2), [refused]);
     assert_eq!(
-        scene.seconds(30, refused, 4, 100),
+        fixture.seconds(30, refused, 4, 100),
         [refused],
-        "it is less, but not gone"
+        "the rate is above half the threshold"
     );
-    assert_eq!(scene.seconds(30, refused, 0, 100), []);
+    assert_eq!(fixture.seconds(30, refused, 0, 100), []);
 }
 
 #[test]
-fn a_cause_that_is_not_seen_for_long_is_over() {
-    let mut scene = Scene::default();
+fn diagnosis_expires_after_quiet_period() {
+    let mut fixture = Fixture::default();
     let silent = Cause::EndpointSilent;
-    assert_eq!(scene.second(silent, 3, 3), [silent]);
-    assert_eq!(scene.seconds(QUIET_SECONDS - 1, silent, 0, 0), [silent]);
-    assert_eq!(scene.second(silent, 0, 0), []);
+    assert_eq!(fixture.second(silent, 3, 3), [silent]);
+    assert_eq!(fixture.seconds(QUIET_SECONDS - 1, silent, 0, 0), [silent]);
+    assert_eq!(fixture.second(silent, 0, 0), []);
 }
 
 #[test]
-fn requests_are_given_time_to_be_answered() {
-    let mut scene = Scene::default();
+fn replies_get_a_grace_period() {
+    let mut fixture = Fixture::default();
     let none = Cause::NoReplies;
-    assert_eq!(scene.second(none, 0, 3), [], "the replies may be on their way");
-    scene.counts.of[Basis::Replies as usize] += 3;
-    assert_eq!(scene.seconds(20, none, 0, 0), []);
-    assert_eq!(scene.second(none, 0, 5), []);
-    assert_eq!(scene.seconds(20, none, 0, 1), [none]);
-    // One reply is enough: the way is open.
-    scene.counts.of[Basis::Replies as usize] += 1;
-    assert_eq!(scene.seconds(3, none, 0, 1), []);
+    assert_eq!(fixture.second(none, 0, 3), [], "the replies may be on their way");
+    fixture.counts.of[Basis::Replies as usize] += 3;
+    assert_eq!(fixture.seconds(20, none, 0, 0), []);
+    assert_eq!(fixture.second(none, 0, 5), []);
+    assert_eq!(fixture.seconds(20, none, 0, 1), [none]);
+    // One reply shows that the return path works.
+    fixture.counts.of[Basis::Replies as usize] += 1;
+    assert_eq!(fixture.seconds(3, none, 0, 1), []);
 }
 
 #[test]
-fn datagrams_that_no_socket_takes_tell_of_replies_from_elsewhere() {
-    let mut scene = Scene::default();
-    scene.seconds(20, Cause::NoReplies, 0, 0);
+fn no_port_datagrams_indicate_misaddressed_replies() {
+    let mut fixture = Fixture::default();
+    fixture.seconds(20, Cause::NoReplies, 0, 0);
     let mut found = Vec::new();
     for _ in 0..5 {
-        scene.strays += 2;
-        found = scene.second(Cause::NoReplies, 0, 2);
+        fixture.no_ports_count += 2;
+        found = fixture.second(Cause::NoReplies, 0, 2);
     }
     assert_eq!(found, [Cause::RepliesFromElsewhere, Cause::NoReplies]);
 
-    // Where datagrams are refused, those are the ones that no socket takes.
-    let mut scene = Scene::default();
-    scene.seconds(20, Cause::NoReplies, 0, 0);
+    // Refused datagrams already explain the `udpNoPorts` count.
+    let mut fixture = Fixture::default();
+    fixture.seconds(20, Cause::NoReplies, 0, 0);
     for _ in 0..5 {
-        scene.strays += 2;
-        scene.counts.of[Basis::Requests as usize] += 2;
-        scene.counts.of[Basis::FirstRequests as usize] += 2;
-        found = scene.second(Cause::DatagramsRefused, 2, 0);
+        fixture.no_ports_count += 2;
+        fixture.counts.of[Basis::Requests as usize] += 2;
+        fixture.counts.of[Basis::FirstRequests as usize] += 2;
+        found = fixture.second(Cause::DatagramsRefused, 2, 0);
     }
     assert_eq!(found, [Cause::DatagramsRefused, Cause::NoReplies]);
 }
 
 #[test]
-fn counts_that_begin_anew_are_no_news_and_subjects_that_go_take_their_findings_along() {
-    let mut scene = Scene::default();
+fn counter_resets_and_removed_routes_clear_diagnoses() {
+    let mut fixture = Fixture::default();
     let refused = Cause::ConnectRefused;
-    assert_eq!(scene.seconds(5, refused, 10, 10), [refused]);
-    scene.counts = Counts::default();
-    assert_eq!(scene.seconds(30, refused, 0, 100), []);
-    scene.seconds(30, refused, 100, 100);
-    assert_eq!(scene.judge.count(), 1);
-    scene.judge.look(scene.now + 1, BTreeMap::new(), 1);
-    assert_eq!((scene.judge.count(), scene.judge.findings()), (0, BTreeMap::new()));
+    assert_eq!(fixture.seconds(5, refused, 10, 10), [refused]);
+    fixture.counts = Counts::default();
+    assert_eq!(fixture.seconds(30, refused, 0, 100), []);
+    fixture.seconds(30, refused, 100, 100);
+    assert_eq!(fixture.detector.count(), 1);
+    fixture.detector.sample(fixture.now + 1, BTreeMap::new(), 1);
+    assert_eq!(
+        (fixture.detector.count(), fixture.detector.findings()),
+        (0, BTreeMap::new())
+    );
 }
 
 #[test]
-fn one_refused_datagram_of_a_one_way_flow_is_named_until_it_has_been_quiet() {
+fn one_way_loss_latches_until_quiet() {
     let refused = Cause::DatagramsRefused;
-    let mut scene = Scene::default();
-    let second = |scene: &mut Scene, lost| {
-        scene.counts.one_way_refused += lost;
-        scene.counts.of[Basis::Requests as usize] += 1000;
-        scene.second(refused, lost, 0)
+    let mut fixture = Fixture::default();
+    let second = |fixture: &mut Fixture, lost| {
+        fixture.counts.one_way_refused += lost;
+        fixture.counts.of[Basis::Requests as usize] += 1000;
+        fixture.second(refused, lost, 0)
     };
-    assert_eq!(second(&mut scene, 0), []);
-    assert_eq!(second(&mut scene, 1), [refused]);
+    assert_eq!(second(&mut fixture, 0), []);
+    assert_eq!(second(&mut fixture, 1), [refused]);
     for _ in 1..QUIET_SECONDS {
-        assert_eq!(second(&mut scene, 0), [refused]);
+        assert_eq!(second(&mut fixture, 0), [refused]);
     }
-    assert_eq!(second(&mut scene, 0), []);
+    assert_eq!(second(&mut fixture, 0), []);
 }

@@ -1,4 +1,4 @@
-//! Which listeners of the cluster receive what is sent to an address and port.
+//! Finds the cluster's listeners that an address and port lead to.
 
 use std::cell::LazyCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -44,8 +44,8 @@ impl<'a> Reachability<'a> {
         self.ports.contains(&(protocol, port)) || self.ranges.iter().any(has)
     }
 
-    /// The listeners that receive what this node sends to `ports` of `ip`. For a single port, one that has exactly this address goes
-    /// before a wildcard.
+    /// The listeners that this node reaches at `ports` of `ip`. For a single port, an exact address takes precedence
+    /// over a wildcard.
     pub(super) fn listeners_at(
         &mut self,
         protocol: Protocol,
@@ -79,7 +79,7 @@ impl<'a> Reachability<'a> {
 
     fn receives(&mut self, id: NodeId, node: &NodeRecord, listener: &Listener, ip: IpAddr) -> bool {
         let socket = listener.socket;
-        // Something else has the port there, such as the very server that the endpoint means. A range still has its other ports.
+        // Another process holds the port there, perhaps the intended server. A range still has its other ports.
         if listener.port_range().is_none() && matches!(node.binds.get(&socket), Some(BindResult::Failed(_))) {
             return false;
         }
@@ -96,7 +96,7 @@ impl<'a> Reachability<'a> {
         }
     }
 
-    /// Of another node only floating addresses and its peer address are known.
+    /// For another node, only floating addresses and its peer address are known.
     fn has_address(&mut self, id: NodeId, node: &NodeRecord, ip: IpAddr) -> bool {
         if self.state.is_announced(ip) {
             return true;

@@ -72,7 +72,7 @@ fn broken(state: &State) -> Vec<String> {
 }
 
 #[test]
-fn a_route_to_its_own_listener_is_a_loop_by_any_address_of_any_node() {
+fn route_to_own_listener_is_a_loop() {
     for protocol in ["TCP", "UDP", "TLS"] {
         for (endpoint, is_loop) in [
             ("127.0.0.1:53", true),
@@ -96,7 +96,7 @@ fn a_route_to_its_own_listener_is_a_loop_by_any_address_of_any_node() {
 }
 
 #[test]
-fn only_the_edges_of_a_cycle_are_broken() {
+fn only_edges_of_cycle_are_broken() {
     let mut state = cluster();
     for (name, port, endpoints) in [
         ("into", 1, &["127.0.0.1:2"][..]),
@@ -115,7 +115,7 @@ fn only_the_edges_of_a_cycle_are_broken() {
 }
 
 #[test]
-fn tls_ports_that_lead_to_each_other_for_different_names_are_no_loop() {
+fn different_server_names_form_no_loop() {
     let mut state = cluster();
     for (name, port, endpoint) in [
         ("a1", 1, "127.0.0.1:2"),
@@ -129,7 +129,7 @@ fn tls_ports_that_lead_to_each_other_for_different_names_are_no_loop() {
 }
 
 #[test]
-fn a_floating_address_leads_to_its_gateway_and_to_wildcard_listeners() {
+fn loops_through_floating_addresses_are_found() {
     let mut state = cluster();
     // Before the pool, from which it would take an address.
     add(&mut state, "wildcard", ("UDP", 54), &["203.0.113.100:54"], &json!({}));
@@ -144,7 +144,7 @@ fn a_floating_address_leads_to_its_gateway_and_to_wildcard_listeners() {
 }
 
 #[test]
-fn an_address_that_no_node_has_and_a_port_that_a_server_holds_are_no_loops() {
+fn unbound_listeners_form_no_loop() {
     let mut state = cluster();
     let elsewhere = json!({"addresses": [{"value": "203.0.113.50"}]});
     add(&mut state, "elsewhere", ("TCP", 80), &["203.0.113.50:80"], &elsewhere);

@@ -2,7 +2,7 @@ use super::*;
 
 const NAME: &str = "db.test";
 
-/// Addresses by their last part.
+/// Builds addresses from their last octets.
 fn addresses(last: &[u8]) -> Vec<IpAddr> {
     last.iter().map(|last| IpAddr::from([10, 0, 0, *last])).collect()
 }
@@ -11,7 +11,7 @@ fn resolved(last: &[u8], ttl_s: u64) -> Result<Resolved, String> {
     Ok(Resolved {
         addresses: addresses(last).into_iter().collect(),
         ttl: Duration::from_secs(ttl_s),
-        is_whole: true,
+        is_complete: true,
     })
 }
 
@@ -34,7 +34,7 @@ impl Clock {
         self.start + Duration::from_secs(seconds)
     }
 
-    /// An answer at a time, while the cluster agrees on addresses; which of these may go then.
+    /// Records an answer, and returns the `known` addresses that may now be removed.
     fn answer(&mut self, seconds: u64, answer: Result<Resolved, String>, known: &[u8]) -> Vec<IpAddr> {
         let now = self.at(seconds);
         self.answers.take(NAME, answer, &addresses(known), now);
@@ -43,13 +43,13 @@ impl Clock {
 }
 
 #[test]
-fn an_address_may_go_when_it_was_missing_for_a_minute() {
+fn address_is_removable_after_a_minute() {
     let mut clock = Clock::new();
     assert!(clock.answer(0, resolved(&[1, 2], 10), &[1, 2]).is_empty());
     assert!(clock.answer(10, resolved(&[1], 10), &[1, 2]).is_empty());
     assert!(clock.answer(69, resolved(&[1], 10), &[1, 2]).is_empty());
     assert_eq!(clock.answer(70, resolved(&[1], 10), &[1, 2]), addresses(&[2]));
-    // Seen once, it stays for another minute.
+    // One appearance resets the timer.
     assert!(clock.answer(80, resolved(&[1, 2], 10), &[1, 2]).is_empty());
     assert!(clock.answer(90, resolved(&[1], 10), &[1, 2]).is_empty());
     assert!(clock.answer(149, resolved(&[1], 10), &[1, 2]).is_empty());
@@ -57,7 +57,7 @@ fn an_address_may_go_when_it_was_missing_for_a_minute() {
 }
 
 #[test]
-fn three_times_the_longest_ttl_is_waited_for() {
+fn removal_waits_three_times_longest_ttl() {
     let mut clock = Clock::new();
     assert!(clock.answer(0, resolved(&[1], 5), &[1, 2]).is_empty());
     // A resolver that caches counts the TTL down.
@@ -67,16 +67,16 @@ fn three_times_the_longest_ttl_is_waited_for() {
 }
 
 #[test]
-fn a_ttl_of_days_keeps_no_address_for_days() {
+fn long_ttl_is_capped() {
     let mut clock = Clock::new();
     assert!(clock.answer(0, resolved(&[1], 86_400), &[1, 2]).is_empty());
     assert!(clock.answer(899, resolved(&[1], 86_400), &[1, 2]).is_empty());
     assert_eq!(clock.answer(900, resolved(&[1], 86_400), &[1, 2]), addresses(&[2]));
 }
 
-/// As name servers do that tell eight of twenty, drawn anew each time.
+/// Models a server that returns a random eight of twenty addresses.
 #[test]
-fn answers_that_are_parts_of_a_set_take_nobody_out_who_is_there() {
+fn random_subsets_remove_no_live_address() {
     let mut clock = Clock::new();
     let all: Vec<u8> = (1..=20).collect();
     let mut drawn = 1_u64;
@@ -101,28 +101,31 @@ fn answers_that_are_parts_of_a_set_take_nobody_out_who_is_there() {
 }
 
 #[test]
-fn what_was_not_answered_for_is_not_missing() {
+fn unanswered_family_is_not_missing() {
     let mut clock = Clock::new();
     let known: [IpAddr; 3] = ["10.0.0.1", "10.0.0.2", "2001:db8::1"].map(|text| text.parse().expect("an address"));
-    for (is_whole, missed) in [(false, &known[1..2]), (true, &known[1..])] {
+    for (is_complete, missed) in [(false, &known[1..2]), (true, &known[1..])] {
         for seconds in [0, 60] {
-            let answer = resolved(&[1], 10).map(|resolved| Resolved { is_whole, ..resolved });
+            let answer = resolved(&[1], 10).map(|resolved| Resolved {
+                is_complete,
+                ..resolved
+            });
             let now = clock.at(seconds);
             clock.answers.take(NAME, answer, &known, now);
         }
         let found: Vec<IpAddr> = clock.answers.all()[NAME].missed.iter().copied().collect();
-        assert_eq!(found, missed, "both answered for: {is_whole}");
+        assert_eq!(found, missed, "both answered for: {is_complete}");
         clock = Clock::new();
     }
 }
 
 #[test]
-fn a_resolver_that_fails_misses_nothing() {
+fn failing_resolver_removes_nothing() {
     let mut clock = Clock::new();
     let fails = || Err("no answer".to_owned());
     assert!(clock.answer(0, resolved(&[1], 10), &[1, 2]).is_empty());
     assert_eq!(clock.answer(60, resolved(&[1], 10), &[1, 2]), addresses(&[2]));
-    // One failure is no news.
+    // A single failure is ignored.
     assert_eq!(clock.answer(70, fails(), &[1, 2]), addresses(&[2]));
     assert_eq!(clock.answers.counts(), [1, 0, 0]);
     assert!(clock.answer(75, fails(), &[1, 2]).is_empty());
@@ -131,14 +134,14 @@ fn a_resolver_that_fails_misses_nothing() {
 }
 
 #[test]
-fn a_name_is_asked_for_when_its_answer_is_over() {
+fn name_is_refreshed_when_ttl_expires() {
     let mut clock = Clock::new();
     let due = |clock: &mut Clock, seconds| {
         let now = clock.at(seconds);
         clock.answers.due(now).collect::<Vec<String>>()
     };
     assert_eq!(due(&mut clock, 0), [NAME]);
-    assert!(due(&mut clock, 0).is_empty(), "it is under way");
+    assert!(due(&mut clock, 0).is_empty(), "the lookup is in flight");
     for (asked, ttl, again) in [(0, 0, 1), (1, 30, 31), (31, 86_400, 331)] {
         clock.answer(asked, resolved(&[1], ttl), &[1]);
         assert_eq!(clock.answers.next(), Some(clock.at(again)), "TTL {ttl}");
@@ -147,7 +150,7 @@ fn a_name_is_asked_for_when_its_answer_is_over() {
     }
     clock.answer(331, Err("no answer".to_owned()), &[1]);
     assert_eq!(clock.answers.next(), Some(clock.at(336)));
-    // What nobody has any more is forgotten, with an answer that is on its way.
+    // A removed name is forgotten, and its lookup in flight is ignored.
     assert_eq!(due(&mut clock, 336), [NAME]);
     clock.answers.follow(["other.test"].into_iter());
     let now = clock.at(336);
@@ -156,10 +159,10 @@ fn a_name_is_asked_for_when_its_answer_is_over() {
 }
 
 #[test]
-fn of_too_many_names_the_first_are_looked_up() {
-    let names: Vec<String> = (0..MOST_NAMES + 3).map(|number| format!("n{number:05}")).collect();
+fn names_beyond_limit_are_skipped() {
+    let names: Vec<String> = (0..MAX_NAMES + 3).map(|number| format!("n{number:05}")).collect();
     let mut answers = Answers::new(Duration::from_secs(60));
     answers.follow(names.iter().map(String::as_str));
-    assert_eq!(answers.counts(), [MOST_NAMES, 0, 3]);
-    assert_eq!(answers.due(Instant::now()).last().as_ref(), names.get(MOST_NAMES - 1));
+    assert_eq!(answers.counts(), [MAX_NAMES, 0, 3]);
+    assert_eq!(answers.due(Instant::now()).last().as_ref(), names.get(MAX_NAMES - 1));
 }
