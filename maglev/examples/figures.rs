@@ -1,4 +1,4 @@
-//! Prints what changes move, in percent of flows: `cargo run -p guideway-maglev --example figures`.
+//! Prints the percentage of flows that each change moves: `cargo run -p guideway-maglev --example figures`.
 //!
 //! The tables of `docs/adr/0001-two-weights-into-one.md` come from here.
 #![expect(clippy::print_stdout, reason = "a program whose output is its result")]
@@ -9,7 +9,7 @@ use std::net::{Ipv4Addr, SocketAddr};
 use guideway_maglev::{Seed, Table, TableSize, Target, Weighted, disruption, flatten, hash};
 
 const SEEDS: u64 = 100;
-/// Fewer where flows are drawn and hashed one by one.
+/// Fewer seeds for the cases that hash each flow.
 const SEEDS_WITH_FLOWS: u64 = 20;
 const FLOWS: u64 = 100_000;
 
@@ -20,7 +20,7 @@ fn main() {
     two_levels();
 }
 
-/// Endpoints of one ref: what moves besides the rows that must.
+/// Prints the excess disruption of changes to the endpoints of one backendRef.
 fn one_list() {
     let equal = |count: u32| -> Vec<u64> { (0..count).map(|_| 1).collect() };
     let without = |weights: &[u64], index: usize| -> Vec<u64> {
@@ -75,7 +75,7 @@ fn one_list() {
                     .collect();
                 Table::build(TableSize::DEFAULT, seed, &targets).expect("distinct targets")
             };
-            let change = disruption(&table(&old), &table(&new)).expect("one size");
+            let change = disruption(&table(&old), &table(&new)).expect("equal sizes");
             let percent = |rows: usize| 100.0 * rows as f64 / change.rows as f64;
             moved += percent(change.moved) / SEEDS as f64;
             least += percent(change.least) / SEEDS as f64;
@@ -86,7 +86,7 @@ fn one_list() {
     }
 }
 
-/// Both ways to make the weight of a ref and of an endpoint one.
+/// Compares flattened weights with nested tables.
 fn two_levels() {
     println!(
         "\n| refs | change | must move | flattened: mean, worst | tables of tables: mean, worst |\n|---|---|---|---|---|"
@@ -102,6 +102,7 @@ fn two_levels() {
     }
 }
 
+#[expect(clippy::too_many_lines, reason = "a table of cases")]
 fn cases() -> Vec<(&'static str, &'static str, Refs, Refs)> {
     let group =
         |numbers: std::ops::Range<u32>| -> Vec<(Target, u64)> { numbers.map(|number| (endpoint(number), 1)).collect() };
@@ -195,7 +196,7 @@ where
     (mean, worst)
 }
 
-/// What any method must move, from the shares before and after.
+/// The minimum percentage of flows that must move, given the old and new shares.
 fn least(old: &Refs, new: &Refs) -> f64 {
     let shares = |refs: &Refs| -> BTreeMap<Target, f64> {
         let weighted = flatten(refs);

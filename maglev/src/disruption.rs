@@ -1,19 +1,18 @@
-//! What a change of tables moves.
+//! Measures the disruption caused by replacing a table.
 
 use thiserror::Error;
 
 use crate::size::TableSize;
 use crate::table::Table;
 
-/// What the change from one table to another moves; all figures are rows, whose share of the table is the share of
-/// flows.
+/// The disruption caused by replacing a table, in rows. A fraction of the rows carries the same fraction of flows.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Disruption {
-    /// Rows of either table.
+    /// Number of rows in each table.
     pub rows: usize,
-    /// Rows that have another target after the change. `own` and `collateral` are its two parts.
+    /// Rows whose target changed: the sum of `own` and `collateral`.
     pub moved: usize,
-    /// Moved rows that a removed target had or an added one got.
+    /// Rows that moved from a removed target or to an added one.
     pub own: usize,
     /// Moved rows whose two targets are in both tables.
     pub collateral: usize,
@@ -34,8 +33,7 @@ pub struct SizesDiffer {
     pub new: TableSize,
 }
 
-/// Compares two tables of one size row by row. A table without targets sends all its rows nowhere, as if to one more
-/// target that the other table does not have.
+/// Compares two tables of equal size row by row. If only one of them has targets, every row counts as moved.
 pub fn disruption(old: &Table, new: &Table) -> Result<Disruption, SizesDiffer> {
     if old.size() != new.size() {
         return Err(SizesDiffer {

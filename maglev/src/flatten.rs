@@ -1,18 +1,18 @@
-//! Two weights into one: the weight of a backendRef and the weight of an endpoint in it.
+//! Combines backendRef weights and endpoint weights.
 
 use std::collections::BTreeMap;
 
 use crate::target::{Target, Weighted};
 
-/// Makes one list of weighted targets from refs, each a weight and its weighted endpoints.
+/// Flattens backendRefs, each a weight and its weighted endpoints, into one list of weighted targets.
 ///
-/// Within each ref, its weight is shared among its endpoints by theirs: weight of ref × weight of endpoint / sum of
-/// weights of the ref's endpoints. So each ref keeps its share, however many endpoints it has.
+/// An endpoint gets ref weight × endpoint weight / sum of the ref's endpoint weights, so each ref keeps its share
+/// regardless of its number of endpoints.
 ///
-/// - A target in two refs, or twice in one, comes once with the sum.
-/// - A ref with weight whose endpoints are none, or all of weight 0, becomes [`Target::Reject`] of its index: its
-///   share is refused, never redistributed. Refs from index 65 535 on share one reject.
-/// - Refs and endpoints of weight 0 vanish.
+/// - A repeated target appears once, with the sum of its weights.
+/// - A weighted ref with no weighted endpoint becomes a [`Target::Reject`] with the ref's index: its share is rejected,
+///   never redistributed. Refs from index 65 535 on share one reject target.
+/// - Refs and endpoints of weight 0 are omitted.
 ///
 /// Quotients are integers in units of 1/2⁴⁰ of a ref's weight (of a larger unit where the sum of the refs' weights is
 /// 2²³ or more, so that the sum of all results stays below 2⁶⁴), rounded down but never to 0. Equal quotients give
@@ -47,7 +47,7 @@ pub fn flatten(refs: &[(u64, Vec<(Target, u64)>)]) -> Vec<Weighted> {
         .collect()
 }
 
-/// Powers of two by which quotients are multiplied, and then divided.
+/// Fixed-point scale: quotients are shifted left by `up`, then right by `down`.
 #[derive(Clone, Copy, Debug)]
 struct Scale {
     up: u32,
@@ -56,7 +56,7 @@ struct Scale {
 
 impl Scale {
     const UP: u32 = 40;
-    /// Results sum to less than 2 to this power, less what never rounding to 0 adds.
+    /// The results sum to less than 2^`SUM_BITS`, not counting zeros that are rounded up to 1.
     const SUM_BITS: u32 = 63;
 
     fn for_total(total: u128) -> Scale {

@@ -26,14 +26,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_example_of_the_papers_appendix_a() {
+    fn matches_siphash_paper_appendix_a() {
         let seed = Seed(std::array::from_fn(|i| u8::try_from(i).unwrap()));
         let message: Vec<u8> = (0..15).collect();
         assert_eq!(hash(seed, &message), 0xa129_ca61_49be_45e5);
     }
 
     #[test]
-    fn the_seed_stays_out_of_logs() {
+    fn debug_redacts_seed() {
         assert_eq!(format!("{:?}", Seed([7; 16])), "Seed(secret)");
     }
 }

@@ -1,12 +1,12 @@
 //! Weighted Maglev hashing: the table that chooses an endpoint, and the keyed hash that finds the row.
 //!
-//! A [`Table`] is a pure function of its size, the cluster's [`Seed`] and the set of weighted targets, so every node
-//! that is given the same three holds the same rows. [`flatten`] makes the weights of backendRefs and of their
-//! endpoints one; [`disruption`] says what a change of tables moves.
+//! A [`Table`] is a pure function of its size, the cluster's [`Seed`] and the weighted targets, so every node computes
+//! the same rows. [`flatten`] combines backendRef and endpoint weights; [`disruption`] measures how many rows a change
+//! moves.
 //!
-//! After Eisenbud et al., "Maglev: A Fast and Reliable Software Network Load Balancer", NSDI 2016, section 3.4. What
-//! differs from the paper: targets have weights, the number of rows of each is fixed beforehand to within one row of
-//! its share, and the permutations are never written down.
+//! Based on Eisenbud et al., "Maglev: A Fast and Reliable Software Network Load Balancer", NSDI 2016, section 3.4.
+//! Unlike in the paper, targets have weights, each target's row count is fixed in advance to within one row of its
+//! share, and the permutations are not stored.
 //!
 //! No I/O, no clock, no floats, no randomness; `testdata/vectors.py` is an independent implementation.
 #![forbid(unsafe_code)]

@@ -4,8 +4,8 @@ use thiserror::Error;
 
 /// A prime number of rows, from [`TableSize::SMALLEST`] to [`TableSize::LARGEST`].
 ///
-/// Prime, so that every step through the rows visits all of them. Tables of different sizes send nearly every flow
-/// elsewhere: a size is chosen once and kept.
+/// The size is prime so that any skip visits every row. Resizing a table moves nearly every flow, so a size is chosen
+/// once and kept.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct TableSize(u32);
 
@@ -36,7 +36,7 @@ impl TableSize {
         self.0 as usize
     }
 
-    /// Number of rows, as the arithmetic of the table needs it.
+    /// Number of rows as a `u32`.
     pub(crate) const fn get(self) -> u32 {
         self.0
     }
@@ -48,16 +48,16 @@ impl Default for TableSize {
     }
 }
 
-/// Why a number of rows is refused.
+/// An invalid table size.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 #[error(
     "table size {rows} is not a prime from {} to {}; the nearest size allowed is {}",
     TableSize::SMALLEST.0, TableSize::LARGEST.0, nearest.0
 )]
 pub struct TableSizeError {
-    /// The number that was asked for.
+    /// The requested size.
     pub rows: u32,
-    /// The allowed size nearest to it; the smaller of two that are equally near.
+    /// The nearest allowed size; the smaller one on a tie.
     pub nearest: TableSize,
 }
 
@@ -77,7 +77,7 @@ const fn prime(number: u32) -> bool {
     number >= 2
 }
 
-/// Both ends of the range are prime, so the search inside it always meets one.
+/// Both ends of the range are prime, so the search terminates.
 const fn nearest(rows: u32) -> TableSize {
     if rows <= TableSize::SMALLEST.0 {
         return TableSize::SMALLEST;
@@ -102,7 +102,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_named_size_is_allowed() {
+    fn named_sizes_are_valid() {
         for size in [
             TableSize::SMALLEST,
             TableSize::SMALL,
@@ -115,7 +115,7 @@ mod tests {
     }
 
     #[test]
-    fn a_refusal_names_the_value_and_the_nearest_size() {
+    fn error_names_value_and_nearest_size() {
         for (rows, nearest) in [
             (0, 4_093),
             (7, 4_093),
@@ -126,8 +126,8 @@ mod tests {
             (655_374, 655_373),
             (u32::MAX, 655_373),
         ] {
-            let refusal = TableSize::new(rows).unwrap_err();
-            assert_eq!((refusal.rows, refusal.nearest.0), (rows, nearest));
+            let error = TableSize::new(rows).unwrap_err();
+            assert_eq!((error.rows, error.nearest.0), (rows, nearest));
         }
         assert_eq!(
             TableSize::new(65_536).unwrap_err().to_string(),

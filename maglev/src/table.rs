@@ -1,4 +1,4 @@
-//! The table.
+//! The Maglev lookup table.
 
 mod fill;
 mod quota;
@@ -23,7 +23,7 @@ use crate::target::{Target, Weighted};
 pub struct Table {
     size: TableSize,
     seed: Seed,
-    /// Canonical, ascending, each owning a row at least.
+    /// Canonical and sorted. Each owns at least one row.
     targets: Box<[Target]>,
     /// In the order of `targets`.
     weights: Box<[u64]>,
@@ -50,33 +50,32 @@ pub enum BuildError {
     /// A target appears twice.
     #[error("target {0} is named twice in one table; name it once with the sum of its weights")]
     Duplicate(Target),
-    /// More targets with weight than a u16 row or the table's size can name.
+    /// There are more weighted targets than rows, or than a `u16` can index.
     #[error(
         "{targets} targets have a non-zero weight and a table of this size holds {limit}; use fewer, or a larger table"
     )]
     TooMany {
-        /// Targets with weight.
+        /// Number of targets with a non-zero weight.
         targets: usize,
-        /// The most there may be.
+        /// Maximum number of targets.
         limit: usize,
     },
 }
 
 impl Table {
-    /// The most targets a table of any size can name: the row value above them marks a row without an owner while a
-    /// table is being filled.
-    const TARGETS: usize = u16::MAX as usize;
+    /// Maximum number of targets at any size. The index `u16::MAX` is reserved.
+    const MAX_TARGETS: usize = u16::MAX as usize;
 
-    /// Builds the table in time proportional to its rows (times their logarithm), whatever the number of targets.
+    /// Builds the table in O(rows × log rows) time, regardless of the number of targets.
     ///
-    /// Each target with weight owns its share of the rows rounded up or down, and one row at least. Order of input
-    /// never matters. No target with weight: every lookup gives `None`. Duplicates are refused whatever their weight.
+    /// Each weighted target owns its share of the rows, rounded up or down, and at least one. Input order does not
+    /// matter. Without weighted targets, every lookup returns `None`. Duplicates are an error even with weight 0.
     pub fn build(size: TableSize, seed: Seed, targets: &[Weighted]) -> Result<Table, BuildError> {
         Table::build_with_pauses(size, seed, targets, &|| ())
     }
 
-    /// As [`Table::build`], which takes milliseconds: `pause` is called between parts of the work, each a few thousand rows at most,
-    /// so that the caller can let others have the processor.
+    /// Like [`Table::build`], which takes milliseconds, but calls `pause` every few thousand rows so that the caller
+    /// can yield the CPU.
     pub fn build_with_pauses(
         size: TableSize,
         seed: Seed,
@@ -88,7 +87,7 @@ impl Table {
         Ok(table)
     }
 
-    /// The same table as [`Table::build`] gives, with its rows left to [`Table::fill`] or to the first lookup.
+    /// Like [`Table::build`], but defers computing the rows until [`Table::fill`] or the first lookup.
     pub fn deferred(size: TableSize, seed: Seed, targets: &[Weighted]) -> Result<Table, BuildError> {
         let mut weights = BTreeMap::new();
         for weighted in targets {
@@ -98,7 +97,7 @@ impl Table {
             }
         }
         weights.retain(|_, weight| *weight > 0);
-        let limit = size.rows().min(Table::TARGETS);
+        let limit = size.rows().min(Table::MAX_TARGETS);
         if weights.len() > limit {
             return Err(BuildError::TooMany {
                 targets: weights.len(),
@@ -115,7 +114,7 @@ impl Table {
         })
     }
 
-    /// Computes the rows unless it has them; `pause` is as for [`Table::build_with_pauses`].
+    /// Computes the rows if necessary. See [`Table::build_with_pauses`] for `pause`.
     pub fn fill(&self, pause: &dyn Fn()) {
         if self.targets.len() > 1 {
             self.filled(pause);
@@ -154,7 +153,8 @@ impl Table {
         claims
     }
 
-    /// The owner of a row, as an index into [`Table::targets`]; `None` beyond the last row, or when no target has weight.
+    /// The owner of a row, as an index into [`Table::targets`]; `None` beyond the last row, or when no target has
+    /// weight.
     pub fn owner(&self, row: usize) -> Option<u16> {
         match self.targets.len() {
             0 => None,
@@ -168,7 +168,7 @@ impl Table {
         (0..).map_while(|row| self.owner(row))
     }
 
-    /// The size it was built with, also when it has no rows because no target has weight.
+    /// The configured size, even if no target has weight.
     pub fn size(&self) -> TableSize {
         self.size
     }
@@ -194,15 +194,14 @@ impl Table {
         shares
     }
 
-    /// The target of this hash.
+    /// The index of the target that `hash` selects.
     pub fn choose(&self, hash: u64) -> Option<u16> {
         self.owner(self.row(hash))
     }
 
     /// The chosen target first, then each further distinct target along the table.
     ///
-    /// Every target comes once, then it ends. Only the first costs no allocation; all of them cost one pass over the
-    /// rows at most.
+    /// Yields each target once. The first needs no allocation, and all together take at most one pass over the rows.
     pub fn candidates(&self, hash: u64) -> Candidates<'_> {
         Candidates {
             table: self,
@@ -224,11 +223,11 @@ impl Table {
 #[derive(Clone, Debug)]
 pub struct Candidates<'a> {
     table: &'a Table,
-    /// The row to look at next.
+    /// The current row.
     row: usize,
-    /// One bit for each target; made when a second target is asked for.
+    /// Bitmap of yielded targets, allocated when the second target is requested.
     seen: Vec<u64>,
-    /// Targets given so far.
+    /// Number of targets yielded.
     found: usize,
 }
 
@@ -273,7 +272,7 @@ impl Iterator for Candidates<'_> {
 impl ExactSizeIterator for Candidates<'_> {}
 
 impl Candidates<'_> {
-    /// Whether the target is new.
+    /// Marks a target as seen. Returns whether it was new.
     fn mark(&mut self, target: u16) -> bool {
         let (word, bit) = (usize::from(target / 64), 1 << (target % 64));
         let new = self.seen[word] & bit == 0;

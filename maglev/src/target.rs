@@ -1,16 +1,16 @@
-//! What a row may point at, and its canonical form.
+//! Table targets and their canonical form.
 
 use std::fmt;
 use std::net::{IpAddr, SocketAddr};
 
-/// What a row may point at.
+/// The destination that a row selects.
 ///
 /// Its identity is the address and port: never a position, a name, or the object it comes from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Target {
-    /// One address:port that serves.
+    /// An endpoint's address and port.
     Endpoint(SocketAddr),
-    /// The share of an invalid backendRef: refuse. The index keeps two refs of one rule apart.
+    /// Rejects the share of an invalid backendRef. The index distinguishes the refs of a rule.
     Reject(u16),
 }
 
@@ -36,20 +36,21 @@ impl fmt::Display for Target {
 
 /// A target and its weight; weight 0 gets no row.
 ///
-/// Weights count only by their ratio: 1 and 2 give the table that 50 and 100 give.
+/// Only ratios matter: weights 1 and 2 give the same table as 50 and 100.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Weighted {
-    /// What the rows point at.
+    /// The target.
     pub target: Target,
     /// Its share of the rows is this weight over the sum of all.
     pub weight: u64,
 }
 
-/// The hashed bytes of a canonical target for one leg of its walk: the leg's number, kind, 16 bytes of address (IPv4 as
-/// IPv4-mapped), port; all big-endian. A reject has its index in the address's last bytes. No flow key is as long.
-pub(crate) fn identity(target: Target, leg: u32) -> [u8; 23] {
+/// The hash input for one segment of a canonical target's probe sequence: segment number, kind, 16-byte address
+/// (IPv4-mapped for IPv4) and port, all big-endian. A reject target has its index in the last address bytes. The input
+/// is longer than any flow key.
+pub(crate) fn identity(target: Target, segment: u32) -> [u8; 23] {
     let mut bytes = [0; 23];
-    bytes[..4].copy_from_slice(&leg.to_be_bytes());
+    bytes[..4].copy_from_slice(&segment.to_be_bytes());
     match target {
         Target::Endpoint(address) => {
             bytes[4] = 1;
@@ -77,14 +78,14 @@ mod tests {
     }
 
     #[test]
-    fn mapped_addresses_are_ipv4_and_scopes_are_dropped() {
+    fn canonical_form_unmaps_ipv4_and_drops_scope() {
         assert_eq!(endpoint("[::ffff:10.0.0.1]:80").canonical(), endpoint("10.0.0.1:80"));
         assert_eq!(endpoint("[fe80::1%3]:80").canonical(), endpoint("[fe80::1]:80"));
         assert_eq!(Target::Reject(3).canonical(), Target::Reject(3));
     }
 
     #[test]
-    fn identities_differ_by_leg_kind_address_and_port() {
+    fn hash_inputs_are_distinct() {
         let mut seen = std::collections::BTreeSet::new();
         for target in [
             endpoint("10.0.0.1:80"),
@@ -95,8 +96,8 @@ mod tests {
             Target::Reject(0),
             Target::Reject(1),
         ] {
-            for leg in [0, 1] {
-                assert!(seen.insert(identity(target, leg)), "{target} {leg}");
+            for segment in [0, 1] {
+                assert!(seen.insert(identity(target, segment)), "{target} {segment}");
             }
         }
     }

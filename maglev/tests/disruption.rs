@@ -1,11 +1,11 @@
-//! The measure itself: figures that follow from the tables.
+//! Tests of the disruption measure.
 
 use std::net::{Ipv4Addr, SocketAddr};
 
 use guideway_maglev::{Disruption, Seed, SizesDiffer, Table, TableSize, Target, Weighted, disruption};
 
 #[test]
-fn the_same_table_moves_nothing() {
+fn identical_tables_move_no_rows() {
     let table = table(&[(1, 1), (2, 1)]);
     let rows = table.rows().len();
     assert_eq!(
@@ -18,14 +18,14 @@ fn the_same_table_moves_nothing() {
 }
 
 #[test]
-fn all_rows_of_a_removed_target_are_its_own() {
+fn removed_target_rows_are_not_collateral() {
     let (old, new) = (table(&[(1, 1), (2, 1), (3, 1)]), table(&[(1, 1), (3, 1)]));
-    let change = disruption(&old, &new).expect("one size");
+    let change = disruption(&old, &new).expect("equal sizes");
     assert_eq!(change.own, old.shares()[1]);
     assert_eq!(change.least, change.own);
     assert_eq!(change.moved, change.own + change.collateral);
 
-    let back = disruption(&new, &old).expect("one size");
+    let back = disruption(&new, &old).expect("equal sizes");
     assert_eq!(
         (back.moved, back.own, back.collateral),
         (change.moved, change.own, change.collateral)
@@ -33,23 +33,23 @@ fn all_rows_of_a_removed_target_are_its_own() {
 }
 
 #[test]
-fn targets_are_compared_by_identity_and_not_by_index() {
+fn targets_are_compared_by_identity() {
     // The added target comes first in order and shifts every index.
-    let change = disruption(&table(&[(2, 1), (3, 1)]), &table(&[(1, 1), (2, 1), (3, 1)])).expect("one size");
+    let change = disruption(&table(&[(2, 1), (3, 1)]), &table(&[(1, 1), (2, 1), (3, 1)])).expect("equal sizes");
     assert!(change.moved < change.rows / 2);
 }
 
 #[test]
-fn a_change_of_weights_has_no_own_rows() {
+fn weight_change_moves_only_collateral_rows() {
     let (old, new) = (table(&[(1, 9), (2, 1)]), table(&[(1, 8), (2, 2)]));
-    let change = disruption(&old, &new).expect("one size");
+    let change = disruption(&old, &new).expect("equal sizes");
     assert_eq!(change.own, 0);
     assert_eq!(change.least, old.shares()[0] - new.shares()[0]);
     assert!(change.moved >= change.least);
 }
 
 #[test]
-fn from_and_to_nothing_every_row_moves() {
+fn empty_table_transition_moves_every_row() {
     let (none, some) = (table(&[]), table(&[(1, 1)]));
     let rows = some.rows().len();
     let all = Disruption {
@@ -73,16 +73,16 @@ fn from_and_to_nothing_every_row_moves() {
 #[test]
 fn sizes_must_be_the_same() {
     let small = Table::build(TableSize::SMALLEST, Seed([0; 16]), &[]).expect("no targets");
-    let refusal = disruption(&small, &table(&[])).expect_err("sizes differ");
+    let error = disruption(&small, &table(&[])).expect_err("sizes differ");
     assert_eq!(
-        refusal,
+        error,
         SizesDiffer {
             old: TableSize::SMALLEST,
             new: TableSize::SMALL
         }
     );
     assert_eq!(
-        refusal.to_string(),
+        error.to_string(),
         "a table of 4093 rows cannot be compared with one of 16381 rows: a change of size moves nearly every flow"
     );
 }

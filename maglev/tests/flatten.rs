@@ -1,4 +1,4 @@
-//! Two weights into one.
+//! Tests of flattening backendRef and endpoint weights.
 
 use std::net::{Ipv4Addr, SocketAddr};
 
@@ -9,7 +9,7 @@ use proptest::prelude::*;
 const UNIT: u64 = 1 << 40;
 
 #[test]
-fn each_ref_keeps_its_share_however_many_endpoints_it_has() {
+fn ref_share_ignores_endpoint_count() {
     let refs = [
         (90, vec![(endpoint(1), 1), (endpoint(2), 3)]),
         (10, vec![(endpoint(3), 7)]),
@@ -23,7 +23,7 @@ fn each_ref_keeps_its_share_however_many_endpoints_it_has() {
 }
 
 #[test]
-fn an_endpoint_in_two_refs_comes_once_with_the_sum() {
+fn repeated_endpoint_weights_are_summed() {
     let mapped = Target::Endpoint("[::ffff:10.0.0.1]:80".parse().expect("an address"));
     let refs = [
         (1, vec![(endpoint(1), 1), (endpoint(2), 1)]),
@@ -51,7 +51,7 @@ fn a_ref_without_endpoints_rejects_its_share() {
 }
 
 #[test]
-fn weight_zero_vanishes() {
+fn zero_weights_are_omitted() {
     assert_eq!(pairs(&[]), []);
     assert_eq!(pairs(&[(0, vec![(endpoint(1), 1)])]), []);
     let refs = [(1, vec![(endpoint(1), 0), (endpoint(2), 9)])];
@@ -71,7 +71,7 @@ fn equal_quotients_are_equal_weights() {
 }
 
 #[test]
-fn a_share_too_small_for_the_unit_is_not_lost() {
+fn tiny_share_never_rounds_to_zero() {
     let refs = [
         (1, vec![(endpoint(1), u64::MAX), (endpoint(2), 1)]),
         (u64::MAX, vec![(endpoint(3), 1)]),
@@ -84,7 +84,7 @@ fn a_share_too_small_for_the_unit_is_not_lost() {
 proptest! {
     #![proptest_config(ProptestConfig { cases: 64, failure_persistence: None, ..ProptestConfig::default() })]
 
-    /// Refs of distinct endpoints: rows of each ref against the share of its weight.
+    /// With distinct endpoints, each ref's row count is proportional to its weight.
     #[test]
     fn rows_of_a_ref_follow_its_weight(
         refs in vec((0_u64..1_000_000, vec(0_u64..1_000, 0..12)), 1..16),

@@ -1,4 +1,4 @@
-//! The vectors that `testdata/vectors.py` makes: hashes and tables must be the same in another implementation.
+//! Checks hashes and tables against the golden vectors from the independent `testdata/vectors.py`.
 
 use std::fs;
 use std::net::SocketAddr;
@@ -20,7 +20,7 @@ struct SipHash {
     hash: String,
 }
 
-/// The key's bytes are checked where flow keys are made.
+/// The key encoding is tested where flow keys are defined.
 #[derive(Deserialize)]
 struct Flow {
     seed: String,
@@ -49,7 +49,7 @@ struct Probe {
 }
 
 #[test]
-fn siphash_is_the_published_one() {
+fn siphash_matches_reference_vectors() {
     let vectors = vectors().siphash;
     assert_eq!(vectors.len(), 64);
     for vector in vectors {
@@ -63,7 +63,7 @@ fn siphash_is_the_published_one() {
 }
 
 #[test]
-fn flow_keys_hash_alike() {
+fn flow_hashes_match_golden_vectors() {
     let vectors = vectors().flows;
     assert_eq!(vectors.len(), 16);
     for vector in vectors {
@@ -74,7 +74,7 @@ fn flow_keys_hash_alike() {
 }
 
 #[test]
-fn tables_are_the_same() {
+fn tables_match_golden_vectors() {
     let vectors = vectors().tables;
     assert_eq!(vectors.len(), 14);
     for vector in vectors {

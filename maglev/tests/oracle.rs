@@ -1,7 +1,7 @@
-//! The published `maglev` crate as a second opinion, for equal weights.
+//! Differential tests against the published `maglev` crate, for equal weights.
 //!
-//! Rows cannot be compared one by one: its walk is one leg through all rows, ours is many short ones. What the paper
-//! promises of both can be: how many rows each target owns, and what a removal moves.
+//! The probe sequences differ, so rows cannot be compared directly. The tests compare the paper's two guarantees: rows
+//! per target, and the disruption of a removal.
 
 use std::collections::BTreeMap;
 use std::hash::{BuildHasher, Hash, Hasher};
@@ -14,7 +14,7 @@ const SIZE: TableSize = TableSize::DEFAULT;
 const SEEDS: u8 = 8;
 
 #[test]
-fn every_target_owns_the_same_number_of_rows_in_both() {
+fn shares_match_reference_crate() {
     for count in [1, 3, 10, 50] {
         for seed in (0..SEEDS).map(|byte| Seed([byte; 16])) {
             let ours = ours(seed, &addresses(count));
@@ -30,21 +30,21 @@ fn every_target_owns_the_same_number_of_rows_in_both() {
 }
 
 #[test]
-fn a_removal_moves_as_little_as_in_the_paper() {
-    let (mut moved_here, mut moved_there) = (0, 0);
+fn removal_disruption_is_close_to_reference() {
+    let (mut moved, mut reference_moved) = (0, 0);
     for seed in (0..SEEDS).map(|byte| Seed([byte; 16])) {
         let all = addresses(10);
         let rest = &all[1..];
-        let change = disruption(&ours(seed, &all), &ours(seed, rest)).expect("one size");
-        moved_here += change.collateral;
+        let change = disruption(&ours(seed, &all), &ours(seed, rest)).expect("equal sizes");
+        moved += change.collateral;
         let pairs = theirs(seed, &all).into_iter().zip(theirs(seed, rest));
-        moved_there += pairs.filter(|(old, new)| old != new && *old != all[0]).count();
+        reference_moved += pairs.filter(|(old, new)| old != new && *old != all[0]).count();
     }
-    // Short legs cost a fifth in the mean and buy the worst case: see `Walk`.
-    assert!(moved_here > 0 && moved_there > 0);
+    // Short segments add about 20% to the mean but improve the worst case: see `Walk`.
+    assert!(moved > 0 && reference_moved > 0);
     assert!(
-        2 * moved_here <= 3 * moved_there,
-        "{moved_here} rows here, {moved_there} in the oracle"
+        2 * moved <= 3 * reference_moved,
+        "{moved} rows here, {reference_moved} in the oracle"
     );
 }
 
@@ -62,7 +62,8 @@ fn ours(seed: Seed, addresses: &[SocketAddr]) -> Table {
     Table::build(SIZE, seed, &targets).expect("distinct targets")
 }
 
-/// The owner of each row. The crate shows no rows, so a key that hashes to the row's number asks for each.
+/// The owner of each row in the reference table. The crate hides its rows, so look up keys that hash to each row
+/// number.
 fn theirs(seed: Seed, addresses: &[SocketAddr]) -> Vec<SocketAddr> {
     let nodes = addresses.iter().map(|address| Key::Node(*address));
     let table = Maglev::with_capacity_and_hasher(nodes, SIZE.rows(), Keyed(seed));

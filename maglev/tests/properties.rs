@@ -1,4 +1,4 @@
-//! What must hold of every table.
+//! Property tests of tables.
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
@@ -10,7 +10,7 @@ use proptest::prelude::*;
 proptest! {
     #![proptest_config(ProptestConfig { cases: 64, failure_persistence: None, ..ProptestConfig::default() })]
 
-    /// A target owns its share rounded up or down, or one row when its share is less; so 1 percentage point holds too.
+    /// A target owns its share rounded up or down, and at least one row, which is within 1 percentage point.
     #[test]
     fn each_target_owns_its_share_of_the_rows(seed in seeds(), targets in weighted(3..64, 1..1 << 40)) {
         let table = build(seed, &targets);
@@ -31,15 +31,15 @@ proptest! {
     }
 
     #[test]
-    fn removing_one_of_ten_equal_endpoints_moves_little_else(
+    fn removal_causes_few_collateral_moves(
         seed in seeds(),
         addresses in btree_set(addresses(), 10),
-        leaver in 0_usize..10,
+        removed in 0_usize..10,
     ) {
         let mut targets: Vec<Weighted> = addresses.into_iter().map(|address| endpoint(address, 1)).collect();
         let old = build(seed, &targets);
-        let leaver = targets.remove(leaver).target;
-        let owned = old.shares()[old.targets().binary_search(&leaver).expect("it has weight")];
+        let removed = targets.remove(removed).target;
+        let owned = old.shares()[old.targets().binary_search(&removed).expect("it has weight")];
         let change = disruption(&old, &build(seed, &targets)).expect("same size");
         prop_assert_eq!(change.own, owned);
         prop_assert_eq!(change.own + change.collateral, change.moved);
@@ -62,13 +62,13 @@ proptest! {
     }
 
     #[test]
-    fn a_target_without_weight_is_as_if_it_were_not_there(seed in seeds(), targets in weighted(1..32, 0..3)) {
+    fn zero_weight_target_has_no_effect(seed in seeds(), targets in weighted(1..32, 0..3)) {
         let positive: Vec<Weighted> = targets.iter().filter(|one| one.weight > 0).copied().collect();
         prop_assert_eq!(build(seed, &targets), build(seed, &positive));
     }
 
     #[test]
-    fn candidates_are_the_chosen_one_and_then_every_other_once(
+    fn candidates_yield_each_target_once(
         seed in seeds(),
         targets in weighted(0..100, 0..1000),
         hashes in vec(any::<u64>(), 20),
@@ -91,7 +91,7 @@ proptest! {
 }
 
 #[test]
-fn nothing_to_choose_from_gives_nothing() {
+fn empty_table_selects_nothing() {
     let address = "10.0.0.1:80".parse().expect("an address");
     for targets in [vec![], vec![endpoint(address, 0)]] {
         let table = build(Seed([0; 16]), &targets);
@@ -113,20 +113,20 @@ fn every_hash_finds_a_row() {
 }
 
 #[test]
-fn one_address_in_two_spellings_is_a_duplicate() {
-    let spelled = |text: &str| endpoint(text.parse().expect("an address"), 1);
+fn equivalent_addresses_are_duplicates() {
+    let parse = |text: &str| endpoint(text.parse().expect("an address"), 1);
     for pair in [
         ["10.0.0.1:80", "10.0.0.1:80"],
         ["10.0.0.1:80", "[::ffff:10.0.0.1]:80"],
         ["[fe80::1%1]:80", "[fe80::1%2]:80"],
     ] {
-        let result = Table::build(TableSize::SMALLEST, Seed([0; 16]), &pair.map(spelled));
-        assert_eq!(result, Err(BuildError::Duplicate(spelled(pair[0]).target.canonical())));
+        let result = Table::build(TableSize::SMALLEST, Seed([0; 16]), &pair.map(parse));
+        assert_eq!(result, Err(BuildError::Duplicate(parse(pair[0]).target.canonical())));
     }
 }
 
 #[test]
-fn a_table_holds_as_many_targets_as_rows_or_as_a_row_can_name_and_no_more() {
+fn target_limit_is_enforced() {
     let rejects = |count: u32| -> Vec<Weighted> {
         let addresses = (0..count).map(|index| SocketAddr::new(IpAddr::V4(index.into()), 80));
         addresses
@@ -179,7 +179,7 @@ fn targets() -> impl Strategy<Value = Target> {
     ]
 }
 
-/// Distinct targets, each with a weight of the range; rows of one range of small weights and one of all magnitudes.
+/// Distinct targets with weights in the range, drawn either uniformly or across all magnitudes.
 fn weighted(count: std::ops::Range<usize>, weights: std::ops::Range<u64>) -> impl Strategy<Value = Vec<Weighted>> {
     let magnitudes = (weights.clone(), 0_u32..64).prop_map({
         let least = weights.start;

@@ -1,9 +1,8 @@
-//! Who takes which row.
+//! Assigns rows to targets.
 //!
-//! Each target walks the rows in an order of its own and takes the first free row at each of its turns. Turn k of a
-//! target with weight w is due at (2k + 1) / w: turns are spread evenly over the time that the table takes to fill, at
-//! a pace that does not depend on who else is in the table, which is what keeps most rows in place when a target comes
-//! or goes. Turns due at the same time are taken in the order of the claims.
+//! Each target visits the rows in its own order and takes the first free row on each turn. Turn k of a target with
+//! weight w is due at (2k + 1) / w. Turns are thus spread evenly over the fill at a rate independent of the other
+//! targets, which keeps most rows in place when a target is added or removed. Ties follow the order of the claims.
 
 use std::cmp::Ordering;
 use std::collections::BinaryHeap;
@@ -12,33 +11,33 @@ use std::collections::binary_heap::PeekMut;
 use super::walk::Walk;
 use crate::size::TableSize;
 
-/// At most.
+/// Maximum number of rows filled between calls to `pause`.
 const ROWS_BETWEEN_PAUSES: usize = 4096;
 
-/// One target that takes rows.
+/// A target's state while the table is filled.
 #[derive(Debug)]
 pub(super) struct Claim {
-    /// What its rows will hold.
+    /// The target's index, which its rows store.
     pub(super) index: u16,
     pub(super) weight: u64,
-    /// How many rows it takes.
+    /// Number of rows to assign.
     pub(super) quota: u32,
     pub(super) walk: Walk,
 }
 
-/// Fills the rows. `claims` are ordered by falling weight; their quotas sum to the size, so that each claim finds a
-/// free row at each turn. No claims, no rows.
+/// Fills the rows. `claims` must be sorted by descending weight, and their quotas must sum to the size so that every
+/// turn finds a free row. The result is empty if there are no claims.
 pub(super) fn rows(size: TableSize, mut claims: Vec<Claim>, pause: &dyn Fn()) -> Box<[u16]> {
     match claims.as_slice() {
         [] => return Box::new([]),
-        // Whichever way it walks.
+        // A single target owns every row.
         [only] => return vec![only.index; size.rows()].into_boxed_slice(),
         _ => {}
     }
     let mut rows = vec![0; size.rows()];
-    // Apart from the rows and half their size: nearly all of the time goes into looking for a free one.
+    // A separate array, half the size of `rows`, because the search for a free row dominates the run time.
     let mut taken = vec![false; size.rows()];
-    // Targets of one weight are due together, so one entry of the queue stands for all of them.
+    // Targets of equal weight are due together, so they share a queue entry.
     let mut groups: Vec<&mut [Claim]> = claims.chunk_by_mut(|one, next| one.weight == next.weight).collect();
     let mut queue: BinaryHeap<Turn> = groups
         .iter()
@@ -67,7 +66,7 @@ pub(super) fn rows(size: TableSize, mut claims: Vec<Claim>, pause: &dyn Fn()) ->
     rows.into_boxed_slice()
 }
 
-/// Each halving of the free rows takes as many looks as the one before, so toward the end fewer rows lie between two pauses.
+/// Each halving of the free rows takes the same number of probes, so pause after fewer rows toward the end.
 fn is_pause_due(free: usize) -> bool {
     free.is_multiple_of(ROWS_BETWEEN_PAUSES) || free.is_power_of_two()
 }
@@ -77,7 +76,7 @@ fn is_pause_due(free: usize) -> bool {
 struct Turn {
     number: u32,
     weight: u64,
-    /// Weights fall as groups rise.
+    /// Index of the group, by descending weight.
     group: usize,
 }
 

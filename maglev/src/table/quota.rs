@@ -7,9 +7,8 @@ use crate::size::TableSize;
 
 /// Gives each claim its quota; they sum to the size unless there are no claims.
 ///
-/// `claims` are ordered by falling weight and are no more than the rows. A target whose share is below one row gets
-/// one. The rest of the rows go to the rest of the targets by largest remainder: each gets its share of them rounded
-/// down, and those with the largest remainders one more; ties go to the first in order.
+/// `claims` must be sorted by descending weight and must not outnumber the rows. A target whose share is below one row
+/// gets one. The other rows are apportioned by the largest remainder method, with ties going to the earlier claim.
 pub(super) fn assign(size: TableSize, claims: &mut [Claim]) {
     let mut rows = u128::from(size.get());
     let mut weight: u128 = claims.iter().map(|claim| u128::from(claim.weight)).sum();

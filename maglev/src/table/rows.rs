@@ -1,4 +1,4 @@
-//! The owner of each row, in as few bytes as name the targets.
+//! Row storage, in the narrowest integer that can index the targets.
 
 /// One index into a table's targets for each row.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -31,7 +31,7 @@ mod tests {
     use crate::{Seed, Table, TableSize, Target, Weighted};
 
     #[test]
-    fn a_deferred_table_of_any_width_gives_each_target_its_share() {
+    fn deferred_table_matches_shares_at_any_width() {
         for count in [1, 2, 256, 257] {
             let weighted = |port: u16| Weighted {
                 target: Target::Endpoint(SocketAddr::from((Ipv4Addr::LOCALHOST, port))),

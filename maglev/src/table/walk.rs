@@ -1,4 +1,4 @@
-//! A target's way through the rows.
+//! A target's probe sequence over the rows.
 
 use std::hint::select_unpredictable;
 
@@ -6,21 +6,20 @@ use crate::hash::{Seed, hash};
 use crate::size::TableSize;
 use crate::target::{Target, identity};
 
-/// A target's way through the rows: legs of [`Walk::LEG`] rows, each from an offset by a fixed skip drawn from the
-/// target's identity and the leg's number.
+/// A target's probe sequence: segments of [`Walk::SEGMENT_ROWS`] rows, each with an offset and skip hashed from the
+/// target's identity and the segment number.
 ///
-/// The Maglev paper's walk is one leg through all rows. There, two targets whose skips are in a small ratio follow each
-/// other all the way, and a table with such a pair moves several times as many rows of others when a target leaves
-/// (up to 3.3 % of them instead of 0.3 %, about one table of ten targets in a hundred above 0.5 %). Over many short legs
-/// such pairs average out.
+/// The Maglev paper uses one offset and skip for the whole table. Two targets whose skips are in a small ratio are then
+/// correlated throughout, which multiplies the collateral moves when a target leaves (up to 3.3 % of the rows instead
+/// of 0.3 %; about 1 in 100 ten-target tables exceeds 0.5 %). Short segments average out such pairs.
 #[derive(Debug)]
 pub(super) struct Walk {
     size: u32,
     seed: Seed,
     target: Target,
-    /// Number of the next leg.
-    leg: u32,
-    /// Rows left in this one.
+    /// Number of the next segment.
+    segment: u32,
+    /// Rows left in the current segment.
     left: u32,
     /// The next row.
     row: u32,
@@ -28,21 +27,22 @@ pub(super) struct Walk {
 }
 
 impl Walk {
-    const LEG: u32 = 256;
-    /// After this many times the rows the last leg begins. It has no end and visits every row, since the size is prime.
-    const LAST_LEG_AFTER: u32 = 4;
+    const SEGMENT_ROWS: u32 = 256;
+    /// The last segment starts after this many times the table size. It is unbounded, and visits every row because the
+    /// size is prime.
+    const LAST_SEGMENT_AFTER: u32 = 4;
 
     pub(super) fn new(size: TableSize, seed: Seed, target: Target) -> Walk {
         let mut walk = Walk {
             size: size.get(),
             seed,
             target,
-            leg: 0,
+            segment: 0,
             left: 0,
             row: 0,
             skip: 0,
         };
-        walk.begin_leg();
+        walk.start_segment();
         walk
     }
 
@@ -50,7 +50,7 @@ impl Walk {
     #[inline]
     pub(super) fn next_free(&mut self, taken: &[bool]) -> u32 {
         loop {
-            // One addition or one subtraction from row to row, whichever stays inside the table.
+            // Avoids a modulo: either the addition or the subtraction stays inside the table.
             let (ahead, back) = (self.skip, self.size - self.skip);
             let mut next = self.row;
             while self.left > 0 {
@@ -63,22 +63,22 @@ impl Walk {
                     return row;
                 }
             }
-            self.begin_leg();
+            self.start_segment();
         }
     }
 
     #[cold]
-    fn begin_leg(&mut self) {
-        let drawn = hash(self.seed, &identity(self.target, self.leg));
+    fn start_segment(&mut self) {
+        let drawn = hash(self.seed, &identity(self.target, self.segment));
         self.row = fraction(drawn >> 32, self.size);
         self.skip = 1 + fraction(drawn & u64::from(u32::MAX), self.size - 1);
-        let last = self.leg >= Walk::LAST_LEG_AFTER * self.size / Walk::LEG;
-        self.left = if last { u32::MAX } else { Walk::LEG };
-        self.leg += 1;
+        let last = self.segment >= Walk::LAST_SEGMENT_AFTER * self.size / Walk::SEGMENT_ROWS;
+        self.left = if last { u32::MAX } else { Walk::SEGMENT_ROWS };
+        self.segment += 1;
     }
 }
 
-/// 32 random bits as a fraction of `bound`: below it.
+/// Scales 32 random bits to `0..bound`.
 fn fraction(bits: u64, bound: u32) -> u32 {
     ((bits * u64::from(bound)) >> 32) as u32
 }
