@@ -1,4 +1,4 @@
-//! Bearer tokens of the API: `gwt_<id>_<secret>`. The id may be shown and logged, the secret is seen once.
+//! API bearer tokens: `gwt_<id>_<secret>`. The ID may be logged; the secret is shown only once.
 
 use std::fmt;
 
@@ -6,7 +6,7 @@ use crate::digest::{Digest, unhex};
 use crate::join_token::TokenError;
 
 const PREFIX: &str = "gwt_";
-/// Bytes at random in an id: enough that the few tokens of a cluster never share one.
+/// Random bytes in an ID: enough to avoid collisions among a cluster's few tokens.
 const ID_BYTES: usize = 5;
 const SECRET_BYTES: usize = 32;
 
@@ -18,10 +18,10 @@ pub struct ApiToken {
 }
 
 impl ApiToken {
-    /// A new one.
+    /// Generates a token.
     ///
     /// # Errors
-    /// The system gave no random bytes.
+    /// The system's random number generator failed.
     pub fn create() -> Result<ApiToken, TokenError> {
         Ok(ApiToken {
             id: hex::encode(random::<ID_BYTES>()?),
@@ -29,17 +29,17 @@ impl ApiToken {
         })
     }
 
-    /// The token in this text.
+    /// Parses a token.
     ///
     /// # Errors
-    /// It has not the form of one; the error shows none of it.
+    /// The token is malformed. The error does not include the input.
     pub fn parse(text: &str) -> Result<ApiToken, TokenError> {
         let (id, secret) = text
             .strip_prefix(PREFIX)
             .and_then(|rest| rest.split_once('_'))
             .ok_or(TokenError::Form("gwt_<id>_<secret>"))?;
-        let whole = |text: &str, bytes| unhex(text).is_some_and(|found| found.len() == bytes);
-        if !whole(id, ID_BYTES) || !whole(secret, SECRET_BYTES) {
+        let is_hex_of_length = |text: &str, bytes| unhex(text).is_some_and(|found| found.len() == bytes);
+        if !is_hex_of_length(id, ID_BYTES) || !is_hex_of_length(secret, SECRET_BYTES) {
             return Err(TokenError::Form("gwt_<id>_<secret>"));
         }
         Ok(ApiToken {
@@ -48,17 +48,17 @@ impl ApiToken {
         })
     }
 
-    /// What it is called; no secret.
+    /// The token's public ID.
     pub fn id(&self) -> &str {
         &self.id
     }
 
-    /// What is stored of the secret. Compare with [`Digest::matches`].
+    /// The stored digest of the secret. Compare with [`Digest::matches`].
     pub fn digest(&self) -> Digest {
         Digest::of(self.secret.as_bytes())
     }
 
-    /// The whole token: secret.
+    /// The full token, including the secret.
     pub fn text(&self) -> String {
         format!("{PREFIX}{}_{}", self.id, self.secret)
     }
@@ -70,7 +70,7 @@ impl fmt::Debug for ApiToken {
     }
 }
 
-/// Bytes of the system's generator.
+/// Random bytes from the system's generator.
 pub(crate) fn random<const N: usize>() -> Result<[u8; N], TokenError> {
     let mut bytes = [0; N];
     aws_lc_rs::rand::fill(&mut bytes).map_err(|_| TokenError::Random)?;
@@ -82,7 +82,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_token_comes_back_from_its_text_and_no_other_text_is_one() {
+    fn token_round_trips_and_rejects_malformed_input() {
         let token = ApiToken::create().expect("random bytes");
         let text = token.text();
         assert_eq!(ApiToken::parse(&text), Ok(token.clone()));

@@ -1,4 +1,4 @@
-//! The authority of a cluster: one certificate and key, which every member holds, so that any can sign.
+//! The cluster CA. Every member holds its certificate and key, so any member can issue certificates.
 
 use std::fmt;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
@@ -18,19 +18,19 @@ use crate::peer;
 use crate::read::{self, CertificateError};
 use crate::validity::{AUTHORITY_LIFE, Validity};
 
-/// Names and addresses in the certificate of a node at most.
-const NAMES_MOST: usize = 64;
+/// Maximum number of SANs in a node certificate.
+const MAX_SANS: usize = 64;
 
-/// What an authority could not do.
+/// A failed CA operation.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum AuthorityError {
-    /// A key could not be made or read.
+    /// A key could not be generated or parsed.
     #[error(transparent)]
     Key(#[from] KeyError),
     /// A certificate could not be read.
     #[error(transparent)]
     Certificate(#[from] CertificateError),
-    /// The key is not the certificate's.
+    /// The private key does not match the certificate.
     #[error("the private key does not match the CA certificate")]
     KeyOfAnother,
     /// A certificate could not be signed.
@@ -44,7 +44,7 @@ impl AuthorityError {
     }
 }
 
-/// The authority of one cluster.
+/// A cluster's certificate authority.
 #[derive(Debug)]
 pub struct Authority {
     certificate: CertificateDer<'static>,
@@ -52,35 +52,35 @@ pub struct Authority {
     key: Key,
 }
 
-/// Whom the certificate of a node names.
+/// The subject of a node certificate.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NodeSubject {
-    /// Identity of the cluster.
+    /// The cluster ID.
     pub cluster: String,
-    /// The node's number.
+    /// The node ID.
     pub number: u64,
     /// The node's name.
     pub name: String,
-    /// DNS names by which clients reach it, beside its name and `localhost`.
+    /// DNS SANs, in addition to the node name and `localhost`.
     pub dns: Vec<String>,
-    /// Addresses by which clients reach it, beside loopback.
+    /// IP SANs, in addition to loopback.
     pub ips: Vec<IpAddr>,
 }
 
-/// Whom the certificate of a user names.
+/// The subject of a user certificate.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct UserSubject {
-    /// Who.
+    /// The user name.
     pub user: String,
     /// Groups.
     pub groups: Vec<String>,
 }
 
 impl Authority {
-    /// A new authority for the cluster of this identity.
+    /// Creates a CA for the given cluster ID.
     ///
     /// # Errors
-    /// The system gave no random bytes.
+    /// The system's random number generator failed.
     pub fn create(cluster: &str, now: UnixTime) -> Result<Authority, AuthorityError> {
         let key = Key::generate()?;
         let mut params = base(Validity::starting(now, AUTHORITY_LIFE))?;
@@ -97,10 +97,10 @@ impl Authority {
         })
     }
 
-    /// The authority whose certificate and key these are.
+    /// Loads a CA from its PEM certificate and key.
     ///
     /// # Errors
-    /// One of them cannot be read, or they do not belong together.
+    /// The certificate or key cannot be parsed, or they do not match.
     pub fn from_pem(certificate: &str, key: &str) -> Result<Authority, AuthorityError> {
         let key = Key::from_pem(key)?;
         let first = read::certificates(certificate)?.into_iter().next();
@@ -115,31 +115,30 @@ impl Authority {
         })
     }
 
-    /// DER of its certificate.
+    /// The CA certificate in DER.
     pub fn certificate(&self) -> &CertificateDer<'static> {
         &self.certificate
     }
 
-    /// PEM of its certificate: not secret.
+    /// The CA certificate in PEM.
     pub fn certificate_pem(&self) -> &str {
         &self.pem
     }
 
-    /// PEM of its key: secret.
+    /// The CA's private key in PEM.
     pub fn key_pem(&self) -> String {
         self.key.pem()
     }
 
-    /// SHA-256 of its public key, by which a joining node knows it.
+    /// SHA-256 of the CA's public key, which a joining node pins.
     pub fn fingerprint(&self) -> Digest {
         self.key.fingerprint()
     }
 
-    /// A certificate for the node that holds `public_key` (a DER SubjectPublicKeyInfo), in PEM, followed by the
-    /// authority's.
+    /// Issues a node certificate for `public_key` (a DER SubjectPublicKeyInfo). Returns the PEM chain, leaf first.
     ///
     /// # Errors
-    /// The key is of a kind that is not known, or a name cannot be in a certificate.
+    /// The key type is unsupported, or a name is not a valid SAN.
     pub fn issue_node(
         &self,
         subject: &NodeSubject,
@@ -164,7 +163,7 @@ impl Authority {
     /// A certificate and a new key for a user, both in PEM.
     ///
     /// # Errors
-    /// The system gave no random bytes.
+    /// The system's random number generator failed.
     pub fn issue_user(&self, subject: &UserSubject, validity: Validity) -> Result<(String, String), AuthorityError> {
         let key = Key::generate()?;
         let mut params = base(validity)?;
@@ -181,16 +180,16 @@ impl Authority {
         Ok((pem("CERTIFICATE", &certificate), key.pem()))
     }
 
-    /// The same certificate with another subject, signed again.
+    /// Replaces a certificate's subject and signs it again.
     fn with_subject(&self, certificate: &[u8], name: &[u8]) -> Result<Vec<u8>, AuthorityError> {
-        let odd = || AuthorityError::Sign("the certificate has no subject to replace".to_owned());
-        let parts = der::elements(certificate).ok_or_else(odd)?;
+        let malformed = || AuthorityError::Sign("the certificate has no subject to replace".to_owned());
+        let parts = der::elements(certificate).ok_or_else(malformed)?;
         let [signed, algorithm, _] = parts.as_slice() else {
-            return Err(odd());
+            return Err(malformed());
         };
-        let mut fields = der::elements(signed).ok_or_else(odd)?;
+        let mut fields = der::elements(signed).ok_or_else(malformed)?;
         // RFC 5280, 4.1: version, serial number, algorithm, issuer, validity, subject.
-        *fields.get_mut(5).ok_or_else(odd)? = name.to_vec();
+        *fields.get_mut(5).ok_or_else(malformed)? = name.to_vec();
         let signed = der::sequence(&fields);
         let signature = self.key.pair().sign(&signed).map_err(AuthorityError::sign)?;
         Ok(der::sequence(&[signed, algorithm.clone(), der::bit_string(&signature)]))
@@ -205,11 +204,11 @@ impl Authority {
     }
 }
 
-/// Whether `chain`, the leaf first, was issued by `authority`, is good now and made for this use: that of a server, or of
-/// a client.
+/// Verifies that `chain` (leaf first) was issued by `authority`, is valid at `now`, and allows server or client
+/// authentication as `server` selects.
 ///
 /// # Errors
-/// Which of it is not so.
+/// The first check that fails.
 pub fn verify_issued(
     chain: &[CertificateDer<'_>],
     authority: &CertificateDer<'_>,
@@ -235,7 +234,7 @@ fn base(validity: Validity) -> Result<CertificateParams, AuthorityError> {
     [params.not_before, params.not_after] = validity.dates();
     let mut serial =
         random::<16>().map_err(|_| KeyError::Make("failed to generate a random serial number".to_owned()))?;
-    // Positive, and of the same length always.
+    // Keep the serial number positive and of fixed length.
     serial[0] = serial[0] & 0x7f | 0x40;
     params.serial_number = Some(SerialNumber::from_slice(&serial));
     Ok(params)
@@ -245,7 +244,7 @@ fn alternative_names(subject: &NodeSubject) -> Result<Vec<SanType>, AuthorityErr
     let uri = peer::uri(&subject.cluster, subject.number);
     let mut names = vec![SanType::URI(uri.try_into().map_err(AuthorityError::sign)?)];
     let mut add = |name: SanType| {
-        if !names.contains(&name) && names.len() < NAMES_MOST {
+        if !names.contains(&name) && names.len() < MAX_SANS {
             names.push(name);
         }
     };
@@ -256,7 +255,7 @@ fn alternative_names(subject: &NodeSubject) -> Result<Vec<SanType>, AuthorityErr
         add(SanType::DnsName(name.try_into().map_err(AuthorityError::sign)?));
     }
     let loopback = [IpAddr::V4(Ipv4Addr::LOCALHOST), IpAddr::V6(Ipv6Addr::LOCALHOST)];
-    // An address that stands for all of them is none that a client can ask for.
+    // Clients never connect to a wildcard address.
     let given = subject.ips.iter().copied().filter(|ip| !ip.is_unspecified());
     loopback
         .into_iter()

@@ -1,4 +1,4 @@
-//! The key that the cookies of the dashboard are signed with: the same at every member, and in no store and no backup.
+//! The signing key for dashboard cookies. Every member derives it, so it is never stored or backed up.
 
 use std::fmt;
 use std::sync::{Arc, PoisonError, RwLock};
@@ -8,16 +8,16 @@ use aws_lc_rs::hmac::{self, HMAC_SHA256};
 use crate::authority::Authority;
 use crate::digest::unhex;
 
-/// Keeps keys that follow from one secret apart.
+/// Domain separation for keys derived from the same secret.
 const SALT: &[u8] = b"guideway";
 const PURPOSE: &[u8] = b"dashboard cookie 1";
 
-/// A key for HMAC-SHA256 (RFC 2104), shared by its clones. Its `Debug` shows nothing of it.
+/// An HMAC-SHA256 key (RFC 2104), shared between clones. `Debug` redacts it.
 #[derive(Clone)]
 pub struct CookieKey(Arc<RwLock<hmac::Key>>);
 
 impl CookieKey {
-    /// The key that follows from a secret; it does not tell the secret. HKDF of RFC 5869, for a length of one hash.
+    /// Derives the key from a secret with HKDF (RFC 5869), using one block of output.
     pub fn from_secret(secret: &[u8]) -> CookieKey {
         let hash = |key: &[u8], text: &[u8]| hmac::sign(&hmac::Key::new(HMAC_SHA256, key), text);
         let pseudorandom = hash(SALT, secret);
@@ -40,8 +40,7 @@ impl CookieKey {
         format!("{text}.{}", hex::encode(hmac::sign(&self.key(), text.as_bytes())))
     }
 
-    /// The text before the signature, if this key has signed it; found out in a time that does not tell where a wrong
-    /// signature differs.
+    /// Verifies the signature in constant time, and returns the signed text.
     pub fn verify<'a>(&self, signed: &'a str) -> Option<&'a str> {
         let (text, signature) = signed.rsplit_once('.')?;
         hmac::verify(&self.key(), text.as_bytes(), &unhex(signature)?).ok()?;
@@ -50,8 +49,8 @@ impl CookieKey {
 }
 
 impl Authority {
-    /// The key of the cluster's cookies. Whoever has the authority's key can make a certificate for any user, so that this
-    /// one, which follows from it, opens nothing more.
+    /// Derives the cluster's cookie key. This grants no extra access, since the CA key can already issue a certificate
+    /// for any user.
     pub fn cookie_key(&self) -> CookieKey {
         CookieKey::from_secret(self.key().der().secret_der())
     }
@@ -73,20 +72,20 @@ mod tests {
 
     fn authority() -> Authority {
         let now = UnixTime::since_unix_epoch(Duration::from_secs(1_800_000_000));
-        Authority::create("cluster", now).expect("an authority")
+        Authority::create("cluster", now).expect("a CA")
     }
 
     #[test]
-    fn members_of_a_cluster_take_each_others_cookies_and_those_of_another_do_not() {
+    fn cookies_verify_only_within_cluster() {
         let authority = authority();
         let signed = authority.cookie_key().sign("a.text");
-        let member = Authority::from_pem(authority.certificate_pem(), &authority.key_pem()).expect("the same");
+        let member = Authority::from_pem(authority.certificate_pem(), &authority.key_pem()).expect("the reloaded CA");
         assert_eq!(member.cookie_key().verify(&signed), Some("a.text"));
         assert_eq!(self::authority().cookie_key().verify(&signed), None);
     }
 
     #[test]
-    fn what_was_changed_or_cut_is_not_signed() {
+    fn tampered_or_truncated_cookie_is_rejected() {
         let key = CookieKey::from_secret(b"secret");
         let signed = key.sign("text");
         assert_eq!(key.verify(&signed), Some("text"));

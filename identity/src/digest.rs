@@ -11,20 +11,20 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Digest(pub [u8; 32]);
 
-/// Text that is no SHA-256.
+/// The text is not a SHA-256 digest.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{0:?} is not 64 hexadecimal digits")]
 pub struct DigestError(pub String);
 
 impl Digest {
-    /// Of these bytes.
+    /// Hashes `bytes`.
     pub fn of(bytes: &[u8]) -> Digest {
         let mut hash = [0; 32];
         hash.copy_from_slice(digest(&SHA256, bytes).as_ref());
         Digest(hash)
     }
 
-    /// Whether both are the same, found out in a time that does not tell where they differ: for digests of secrets.
+    /// Compares in constant time, for digests of secrets.
     pub fn matches(&self, other: &Digest) -> bool {
         verify_slices_are_equal(&self.0, &other.0).is_ok()
     }
@@ -64,7 +64,7 @@ impl<'de> Deserialize<'de> for Digest {
     }
 }
 
-/// The bytes of lower-case hexadecimal digits.
+/// Decodes lowercase hexadecimal.
 pub(crate) fn unhex(text: &str) -> Option<Vec<u8>> {
     let is_lower_case = !text.bytes().any(|byte| byte.is_ascii_uppercase());
     hex::decode(text).ok().filter(|_| is_lower_case)
@@ -75,7 +75,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_digest_is_that_of_the_standard_and_comes_back_from_its_text() {
+    fn digest_matches_fips_vector_and_round_trips() {
         // FIPS 180-2, appendix B.1.
         let text = "ba7816bf8f01cfea414140de5dae2223b00361a396177a9cb410ff61f20015ad";
         let digest = Digest::of(b"abc");

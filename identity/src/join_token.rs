@@ -1,6 +1,6 @@
-//! The token that lets a node join once: whom to ask, how to know that they are the ones, and a secret.
+//! Single-use join tokens: member addresses, the CA fingerprint and a secret.
 //!
-//! Its text is `gwj1_` and then URL-safe base64 of JSON, one word for a command line.
+//! The format is `gwj1_` followed by URL-safe base64 of JSON, which needs no shell quoting.
 
 use std::fmt;
 use std::time::Duration;
@@ -16,18 +16,18 @@ use crate::digest::{Digest, unhex};
 const PREFIX: &str = "gwj1_";
 const ID_BYTES: usize = 5;
 const SECRET_BYTES: usize = 32;
-/// Longest text that is read.
-const TEXT_MOST: usize = 4096;
-/// Addresses in one token at most.
-const MEMBERS_MOST: usize = 8;
+/// Maximum encoded length.
+const MAX_ENCODED_BYTES: usize = 4096;
+/// Maximum number of member addresses in a token.
+const MAX_MEMBERS: usize = 8;
 
-/// A token that could not be made or read. Never shows the token.
+/// A token could not be generated or parsed. The error never includes the token.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum TokenError {
-    /// The system gave no random bytes.
+    /// The system's random number generator failed.
     #[error("the system's random number generator failed")]
     Random,
-    /// The text has not the form of such a token.
+    /// The token is malformed.
     #[error("this is not a token of the form {0}: copy the whole token")]
     Form(&'static str),
 }
@@ -44,13 +44,13 @@ pub struct JoinToken {
 }
 
 impl JoinToken {
-    /// A new one: good until `expires`, for the cluster whose authority has this fingerprint, whose `members` (`host:port`,
-    /// at most 8 are kept) can be asked.
+    /// Generates a token, valid until `expires`, for the cluster with the CA fingerprint `authority`. Keeps the first 8
+    /// `members` (`host:port`).
     ///
     /// # Errors
-    /// The system gave no random bytes.
+    /// The system's random number generator failed.
     pub fn create(authority: Digest, mut members: Vec<String>, expires: UnixTime) -> Result<JoinToken, TokenError> {
-        members.truncate(MEMBERS_MOST);
+        members.truncate(MAX_MEMBERS);
         Ok(JoinToken {
             id: hex::encode(random::<ID_BYTES>()?),
             secret: hex::encode(random::<SECRET_BYTES>()?),
@@ -60,50 +60,53 @@ impl JoinToken {
         })
     }
 
-    /// The token in this text.
+    /// Parses a token.
     ///
     /// # Errors
-    /// It has not the form of one.
+    /// The token is malformed.
     pub fn parse(text: &str) -> Result<JoinToken, TokenError> {
         let form = TokenError::Form("gwj1_...");
-        let encoded = text.trim().strip_prefix(PREFIX).filter(|rest| rest.len() <= TEXT_MOST);
+        let encoded = text
+            .trim()
+            .strip_prefix(PREFIX)
+            .filter(|rest| rest.len() <= MAX_ENCODED_BYTES);
         let json = encoded.and_then(|encoded| BASE64_URL_SAFE_NO_PAD.decode(encoded).ok());
         let token = json.and_then(|json| serde_json::from_slice::<JoinToken>(&json).ok());
-        let whole = |text: &str, bytes| unhex(text).is_some_and(|found| found.len() == bytes);
+        let is_hex_of_length = |text: &str, bytes| unhex(text).is_some_and(|found| found.len() == bytes);
         token
-            .filter(|token| whole(&token.id, ID_BYTES) && whole(&token.secret, SECRET_BYTES))
-            .filter(|token| token.members.len() <= MEMBERS_MOST)
+            .filter(|token| is_hex_of_length(&token.id, ID_BYTES) && is_hex_of_length(&token.secret, SECRET_BYTES))
+            .filter(|token| token.members.len() <= MAX_MEMBERS)
             .ok_or(form)
     }
 
-    /// The whole token: secret.
+    /// The full token, including the secret.
     pub fn text(&self) -> String {
-        // Strings and numbers always have a JSON form.
+        // Serializing strings and numbers cannot fail.
         let json = serde_json::to_vec(self).unwrap_or_default();
         format!("{PREFIX}{}", BASE64_URL_SAFE_NO_PAD.encode(json))
     }
 
-    /// What it is called; no secret.
+    /// The token's public ID.
     pub fn id(&self) -> &str {
         &self.id
     }
 
-    /// What is replicated of the secret.
+    /// The digest that is replicated in place of the secret.
     pub fn digest(&self) -> Digest {
         secret_digest(&self.secret)
     }
 
-    /// When it ends.
+    /// The expiry time.
     pub fn expires(&self) -> UnixTime {
         UnixTime::since_unix_epoch(Duration::from_secs(self.expires))
     }
 
-    /// Fingerprint of the authority whose cluster this is: whoever shows another is not asked.
+    /// The fingerprint of the cluster CA. A joining node rejects servers with any other CA.
     pub fn authority(&self) -> Digest {
         self.authority
     }
 
-    /// Who can be asked.
+    /// Addresses of the members to contact.
     pub fn members(&self) -> &[String] {
         &self.members
     }
@@ -113,7 +116,7 @@ impl JoinToken {
     }
 }
 
-/// What is replicated of a secret.
+/// The digest that is replicated in place of the secret.
 pub(crate) fn secret_digest(secret: &str) -> Digest {
     Digest::of(secret.as_bytes())
 }
@@ -134,7 +137,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_token_is_one_word_and_comes_back_from_it() {
+    fn token_is_shell_safe_and_round_trips() {
         let expires = UnixTime::since_unix_epoch(Duration::from_secs(1_800_000_000));
         let members = vec!["10.0.0.1:7444".to_owned(), "[2001:db8::1]:7444".to_owned()];
         let token = JoinToken::create(Digest::of(b"authority"), members, expires).expect("random bytes");
@@ -143,7 +146,7 @@ mod tests {
             text.bytes()
                 .all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(&byte))
         );
-        let read = JoinToken::parse(&format!(" {text}\n")).expect("whole");
+        let read = JoinToken::parse(&format!(" {text}\n")).expect("a valid token");
         assert_eq!(read, token);
         assert_eq!((read.digest(), read.expires()), (token.digest(), expires));
         assert!(

@@ -1,7 +1,7 @@
-//! The certificate by which a node asks for its place, before it has one that was issued.
+//! The self-signed certificate that a node presents when it joins.
 //!
-//! It is signed with the node's own new key, which the handshake thereby proves, and carries the token. TLS 1.3 sends a
-//! client's certificate encrypted, after the server has shown its own: the secret goes to a member or to nobody.
+//! It carries the join token, and the handshake proves possession of the node's new key. TLS 1.3 encrypts the client
+//! certificate and sends it after the server has authenticated, so only a member sees the secret.
 
 use rcgen::{CertificateParams, DnType, SanType};
 use rustls_pki_types::{CertificateDer, UnixTime};
@@ -16,43 +16,43 @@ use crate::validity::Validity;
 
 const SCHEME: &str = "guideway-join://";
 
-/// For how long such a certificate says that it is good. No one relies on it: the token has its own end.
-const LIFE: Duration = Duration::from_secs(24 * 3600);
+/// Nominal validity period. Only the token's expiry is enforced.
+const LIFETIME: Duration = Duration::from_secs(24 * 3600);
 
-/// A node that asks for a place.
+/// A node that requests to join.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Joiner {
     /// Id of its token.
     pub token: String,
     /// Digest of the token's secret.
     pub secret: Digest,
-    /// SHA-256 of the key that it will have.
+    /// SHA-256 of the node's public key.
     pub key: Digest,
     /// DER of that key, a SubjectPublicKeyInfo.
     pub public_key: Vec<u8>,
 }
 
 impl Joiner {
-    /// The certificate with which the node that has `key` shows `token`.
+    /// Creates a certificate that carries `token`, self-signed with `key`.
     ///
     /// # Errors
-    /// The key does not sign.
+    /// Signing failed.
     pub fn certificate(token: &JoinToken, key: &Key, now: UnixTime) -> Result<CertificateDer<'static>, AuthorityError> {
         let mut params = CertificateParams::default();
         params.distinguished_name = rcgen::DistinguishedName::new();
         params.distinguished_name.push(DnType::CommonName, "guideway join");
         let uri = format!("{SCHEME}{}/{}", token.id(), token.secret());
         params.subject_alt_names = vec![SanType::URI(uri.try_into().map_err(AuthorityError::sign)?)];
-        [params.not_before, params.not_after] = Validity::starting(now, LIFE).dates();
+        [params.not_before, params.not_after] = Validity::starting(now, LIFETIME).dates();
         let certificate = params.self_signed(key.pair()).map_err(AuthorityError::sign)?;
         Ok(certificate.der().clone())
     }
 }
 
-/// Reads such a certificate; whether the token is one of the cluster is another question.
+/// Parses a join certificate without validating its token.
 ///
 /// # Errors
-/// It is no certificate, or that of something else. The error shows no secret.
+/// The input is not a join certificate. The error never includes the secret.
 pub fn parse_joiner(certificate: &[u8]) -> Result<Joiner, CertificateError> {
     let parts = read::read(certificate)?;
     let named = match parts.uris.as_slice() {

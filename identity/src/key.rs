@@ -7,57 +7,57 @@ use rustls_pki_types::PrivateKeyDer;
 
 use crate::digest::Digest;
 
-/// A private key. Its `Debug` shows nothing of it.
+/// A private key. `Debug` shows only its fingerprint.
 pub struct Key {
     pair: KeyPair,
 }
 
-/// A key that could not be made or read.
+/// A key could not be generated or parsed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum KeyError {
-    /// The system gave no random bytes.
+    /// The system's random number generator failed.
     #[error("failed to generate a key: {0}")]
     Make(String),
-    /// The text is no private key.
+    /// The text is not a private key.
     #[error("this is not a usable PEM private key: {0}")]
     Read(String),
 }
 
 impl Key {
-    /// A new one.
+    /// Generates a key.
     ///
     /// # Errors
-    /// The system gave no random bytes.
+    /// The system's random number generator failed.
     pub fn generate() -> Result<Key, KeyError> {
         let pair = KeyPair::generate().map_err(|error| KeyError::Make(error.to_string()))?;
         Ok(Key { pair })
     }
 
-    /// The one in this PEM.
+    /// Parses a PEM private key.
     ///
     /// # Errors
-    /// It is not PKCS #8, or of a kind that certificates are not signed with.
+    /// The key is not PKCS #8, or its type is unsupported.
     pub fn from_pem(pem: &str) -> Result<Key, KeyError> {
         let pair = KeyPair::from_pem(pem).map_err(|error| KeyError::Read(error.to_string()))?;
         Ok(Key { pair })
     }
 
-    /// As PEM: secret.
+    /// The private key in PEM.
     pub fn pem(&self) -> String {
         self.pair.serialize_pem()
     }
 
-    /// As a TLS library takes it: secret.
+    /// The private key in DER, for rustls.
     pub fn der(&self) -> PrivateKeyDer<'static> {
         PrivateKeyDer::Pkcs8(self.pair.serialize_der().into())
     }
 
-    /// DER of its public half, a SubjectPublicKeyInfo.
+    /// The public key as a DER SubjectPublicKeyInfo.
     pub fn public(&self) -> Vec<u8> {
         self.pair.subject_public_key_info()
     }
 
-    /// SHA-256 of its public half.
+    /// SHA-256 of the public key.
     pub fn fingerprint(&self) -> Digest {
         Digest::of(&self.public())
     }

@@ -1,9 +1,9 @@
-//! A kubeconfig: the file that kubectl and our own commands read to know whom to ask and as whom.
+//! Kubeconfig files for kubectl and the Guideway CLI.
 
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 
-/// One node that can be asked.
+/// One node's API server.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct KubeconfigServer {
     /// Name of its cluster entry and context.
@@ -12,10 +12,10 @@ pub struct KubeconfigServer {
     pub url: String,
 }
 
-/// The text of a kubeconfig, in YAML: a cluster and a context for each server, all with the same authority and user. The
-/// first context is the current one.
+/// Renders a YAML kubeconfig with a cluster and a context per server, all with the same CA and user. The first context
+/// is the current one.
 ///
-/// The result has the user's private key in it: write it so that nobody else reads it.
+/// The result contains the user's private key, so write it with owner-only permissions.
 pub fn kubeconfig(
     servers: &[KubeconfigServer],
     user: &str,
@@ -46,7 +46,7 @@ pub fn kubeconfig(
     text
 }
 
-/// A kubeconfig of [`kubeconfig`] with other credentials, and its servers and contexts unchanged. `None` if it is not one: it has
+/// Replaces the credentials in the output of [`kubeconfig`], keeping its servers and contexts. Returns `None` if it has
 /// several users, or clusters with different CAs.
 pub fn with_credentials(text: &str, authority_pem: &str, certificate_pem: &str, key_pem: &str) -> Option<String> {
     let mut text = text.to_owned();
@@ -78,7 +78,7 @@ fn only_value<'a>(text: &'a str, field: &str) -> Option<&'a str> {
     values.all(|value| value == first).then_some(first)
 }
 
-/// A JSON string, which is a YAML scalar whatever is in it.
+/// Quotes as a JSON string, which is always a valid YAML scalar.
 fn quoted(text: &str) -> String {
     serde_json::Value::from(text).to_string()
 }
@@ -88,7 +88,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_kubeconfig_names_each_server_and_quotes_what_it_is_given() {
+    fn kubeconfig_lists_servers_and_quotes_values() {
         let server = |name: &str| KubeconfigServer {
             name: name.to_owned(),
             url: format!("https://{name}:7443"),

@@ -1,9 +1,8 @@
-//! Who is who in a cluster: its authority, the certificates of nodes and users, and the tokens that stand in for one.
+//! Cluster identities: the CA, node and user certificates, and tokens.
 //!
-//! Everything here is a value: no socket, no file, no clock (each time is given), and only keys, nonces, serial numbers
-//! and tokens are drawn at random. What a certificate says is read here and nowhere else, so that the transport between nodes
-//! and the API agree on it. Whether the one it names is still welcome is not decided here: that is in the replicated
-//! state.
+//! This crate uses no sockets, files or clock, and uses randomness only for keys, nonces, serial numbers and tokens.
+//! Identities are parsed from certificates only here, so that the peer transport and the API agree. The replicated
+//! state decides whether an identity is still authorized.
 #![forbid(unsafe_code)]
 
 mod api_token;

@@ -1,32 +1,32 @@
-//! What the certificate of a node says.
+//! Node certificate parsing.
 
 use rustls_pki_types::UnixTime;
 
 use crate::digest::Digest;
 use crate::read::{self, CertificateError};
 
-/// First part of the URI that names a node; the cluster and the number follow.
+/// Scheme of a node's URI SAN, followed by the cluster ID and node ID.
 const SCHEME: &str = "guideway://";
 
-/// A node, as its certificate names it.
+/// The identity in a node certificate.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PeerIdentity {
-    /// Identity of its cluster.
+    /// The cluster ID.
     pub cluster: String,
-    /// Its number.
+    /// The node ID.
     pub number: u64,
     /// SHA-256 of its public key.
     pub key: Digest,
-    /// From when the certificate is good.
+    /// Start of the validity period.
     pub not_before: UnixTime,
-    /// Until when.
+    /// End of the validity period.
     pub not_after: UnixTime,
 }
 
-/// Reads the certificate of a node. Who signed it and whether it is still good is another question.
+/// Parses a node certificate without verifying its signature or validity period.
 ///
 /// # Errors
-/// It is no certificate, or that of something else.
+/// The input is not a node certificate.
 pub fn parse_peer(certificate: &[u8]) -> Result<PeerIdentity, CertificateError> {
     let parts = read::read(certificate)?;
     let other = |problem: String| CertificateError::Other {
@@ -66,7 +66,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_node_has_one_way_of_being_named() {
+    fn only_canonical_node_uris_parse() {
         assert_eq!(from_uri(&uri("c-1", 7)), Some(("c-1".to_owned(), 7)));
         for wrong in [
             "guideway:///node/7",

@@ -1,4 +1,4 @@
-//! What stands in a certificate, whoever signed it.
+//! X.509 parsing, without verification.
 
 use rustls_pki_types::pem::PemObject;
 use rustls_pki_types::{CertificateDer, UnixTime};
@@ -9,21 +9,21 @@ use x509_parser::prelude::{FromDer, X509Certificate};
 
 use crate::digest::Digest;
 
-/// Why a certificate does not say what is wanted of it.
+/// An unusable certificate.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum CertificateError {
-    /// No X.509.
+    /// The input is not an X.509 certificate.
     #[error("it is not an X.509 certificate: {0}")]
     Unreadable(String),
-    /// It is one of another purpose.
+    /// The certificate is of the wrong kind.
     #[error("it is not {wanted}: {problem}")]
     Other {
-        /// What it should be.
+        /// The expected kind.
         wanted: &'static str,
-        /// Why it is not.
+        /// How the certificate differs.
         problem: String,
     },
-    /// The authority did not sign it, or it is not good at this time or for this use.
+    /// The certificate failed the issuer, validity or key usage check.
     #[error("{0}")]
     NotIssued(String),
 }
@@ -31,7 +31,7 @@ pub enum CertificateError {
 /// SHA-256 of the public key of a certificate.
 ///
 /// # Errors
-/// It is no certificate.
+/// The input is not an X.509 certificate.
 pub fn fingerprint(certificate: &[u8]) -> Result<Digest, CertificateError> {
     Ok(read(certificate)?.key)
 }
@@ -39,29 +39,29 @@ pub fn fingerprint(certificate: &[u8]) -> Result<Digest, CertificateError> {
 /// The certificates in PEM text, in order; other blocks are left out.
 ///
 /// # Errors
-/// A block is damaged.
+/// A PEM block is malformed.
 pub fn certificates(pem: &str) -> Result<Vec<CertificateDer<'static>>, CertificateError> {
     let read: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(pem.as_bytes()).collect();
     read.map_err(|error| CertificateError::Unreadable(error.to_string()))
 }
 
-/// What a certificate tells an operator.
+/// Certificate details for display.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CertificateSummary {
-    /// DNS names and addresses that it is good for.
+    /// DNS and IP SANs.
     pub names: Vec<String>,
     /// SHA-256 of its public key.
     pub key: Digest,
-    /// From when it is good.
+    /// Start of the validity period.
     pub not_before: UnixTime,
-    /// Until when.
+    /// End of the validity period.
     pub not_after: UnixTime,
 }
 
-/// Reads a certificate of any purpose.
+/// Summarizes any certificate.
 ///
 /// # Errors
-/// It is no certificate.
+/// The input is not an X.509 certificate.
 pub fn summary(certificate: &[u8]) -> Result<CertificateSummary, CertificateError> {
     let parts = read(certificate)?;
     Ok(CertificateSummary {
@@ -73,7 +73,7 @@ pub fn summary(certificate: &[u8]) -> Result<CertificateSummary, CertificateErro
 }
 
 /// The parts of a certificate that we use.
-pub(crate) struct Parts {
+pub(crate) struct CertificateFields {
     pub(crate) common_name: Option<String>,
     pub(crate) organizations: Vec<String>,
     pub(crate) uris: Vec<String>,
@@ -84,7 +84,7 @@ pub(crate) struct Parts {
     pub(crate) not_after: UnixTime,
 }
 
-pub(crate) fn read(certificate: &[u8]) -> Result<Parts, CertificateError> {
+pub(crate) fn read(certificate: &[u8]) -> Result<CertificateFields, CertificateError> {
     let unreadable = |problem: String| CertificateError::Unreadable(problem);
     let (rest, parsed) = X509Certificate::from_der(certificate).map_err(|error| unreadable(error.to_string()))?;
     if !rest.is_empty() {
@@ -93,23 +93,23 @@ pub(crate) fn read(certificate: &[u8]) -> Result<Parts, CertificateError> {
     let text = |value: &x509_parser::x509::AttributeTypeAndValue<'_>| value.as_str().ok().map(str::to_owned);
     let names = parsed.subject_alternative_name();
     let names = names.map_err(|error| unreadable(error.to_string()))?;
-    let (mut uris, mut own) = (Vec::new(), Vec::new());
+    let (mut uris, mut hosts) = (Vec::new(), Vec::new());
     for name in names.iter().flat_map(|names| &names.value.general_names) {
         match name {
             GeneralName::URI(uri) => uris.push((*uri).to_owned()),
-            GeneralName::DNSName(name) => own.push((*name).to_owned()),
-            GeneralName::IPAddress(bytes) => own.extend(address(bytes).map(|address| address.to_string())),
+            GeneralName::DNSName(name) => hosts.push((*name).to_owned()),
+            GeneralName::IPAddress(bytes) => hosts.extend(address(bytes).map(|address| address.to_string())),
             _ => {}
         }
     }
     let seconds = |time: x509_parser::time::ASN1Time| {
         UnixTime::since_unix_epoch(Duration::from_secs(u64::try_from(time.timestamp()).unwrap_or_default()))
     };
-    Ok(Parts {
+    Ok(CertificateFields {
         common_name: parsed.subject().iter_common_name().next().and_then(text),
         organizations: parsed.subject().iter_organization().filter_map(text).collect(),
         uris,
-        names: own,
+        names: hosts,
         key: Digest::of(parsed.public_key().raw),
         public_key: parsed.public_key().raw.to_vec(),
         not_before: seconds(parsed.validity().not_before),

@@ -1,10 +1,10 @@
-//! Keys with which Secrets are sealed before they are replicated, so that log, snapshots and backups hold none in clear.
+//! Sealing keys, which encrypt Secrets before replication so that the log, snapshots and backups hold no plaintext.
 //!
 //! ```text
 //! envelope := version (1 byte) | id of the key (8 bytes) | nonce (12 bytes) | ciphertext | tag (16 bytes)
 //! ```
-//! AES-256-GCM-SIV (RFC 8452) with a random nonce: a nonce that came twice would tell no more than that two texts are the
-//! same. What an envelope belongs to is authenticated with it, so it opens nowhere else.
+//! The cipher is AES-256-GCM-SIV (RFC 8452) with a random nonce; a repeated nonce reveals only whether two plaintexts
+//! are equal. The associated data binds an envelope to its object.
 
 use std::fmt;
 use std::str::FromStr;
@@ -14,26 +14,23 @@ use aws_lc_rs::rand;
 
 use crate::digest::{Digest, unhex};
 
-/// Bytes of a key.
 const KEY_BYTES: usize = 32;
-/// Bytes of a key's id.
 const ID_BYTES: usize = 8;
-/// Bytes of a nonce.
 const NONCE_BYTES: usize = 12;
-/// Version of the envelopes that are made.
+/// The envelope version that this binary writes.
 const VERSION: u8 = 1;
 /// Begins each line of a key file.
 const LABEL: &str = "guideway-sealing-key-1";
-/// Hashed before a key to give its id.
+/// Domain separation prefix for deriving a key ID.
 const ID_CONTEXT: &[u8] = b"guideway: id of a sealing key\0";
-/// Keys that a file holds at most.
-const KEYS_MOST: usize = 8;
+/// Maximum number of keys in a file.
+const MAX_KEYS: usize = 8;
 
-/// Which key: 16 hexadecimal digits that follow from it and do not tell it.
+/// A key ID: a truncated hash of the key, shown as 16 hexadecimal digits.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct SealingKeyId([u8; ID_BYTES]);
 
-/// The keys of a cluster: the first seals, each opens what it has sealed. `Debug` shows their ids alone.
+/// A cluster's sealing keys. The first encrypts, and all can decrypt. `Debug` shows only their IDs.
 pub struct SealingKeys {
     keys: Vec<SealingKey>,
 }
@@ -44,41 +41,41 @@ struct SealingKey {
     cipher: RandomizedNonceKey,
 }
 
-/// Text that holds no keys.
+/// Sealing keys could not be generated or parsed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum SealingKeysError {
-    /// The system gave no random bytes.
+    /// The system's random number generator failed.
     #[error("failed to generate a sealing key: the system's random number generator failed")]
     Random,
-    /// Nothing in it.
+    /// The file has no keys.
     #[error("it holds no sealing key")]
     Empty,
-    /// More than are looked through.
-    #[error("it holds more than {KEYS_MOST} sealing keys")]
+    /// The file has too many keys.
+    #[error("it holds more than {MAX_KEYS} sealing keys")]
     TooMany,
-    /// A line that is none.
+    /// A line is malformed.
     #[error("line {line} is not a sealing key: it must be \"{LABEL}\" and 64 hexadecimal digits")]
     Line {
-        /// From 1.
+        /// The line number, starting at 1.
         line: usize,
     },
 }
 
-/// Something was not sealed.
+/// Encryption failed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("encryption failed: the system's random number generator failed")]
 pub struct SealError;
 
-/// Why an envelope does not open.
+/// An envelope could not be decrypted.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum OpenError {
-    /// It is too short to be one.
+    /// The envelope is truncated.
     #[error("it is {bytes} bytes long, too short for an envelope")]
     Short {
         /// Its length.
         bytes: usize,
     },
-    /// Of a newer release.
+    /// The envelope version is unsupported.
     #[error(
         "the envelope has version {found}, this binary reads {VERSION}: run the binary that made it, or a newer one"
     )]
@@ -86,24 +83,24 @@ pub enum OpenError {
         /// Its version.
         found: u8,
     },
-    /// Its key is not among these.
+    /// The envelope's key is not available.
     #[error("it is encrypted with sealing key {sealed}, and this node has {}", ids(has))]
     OtherKey {
         /// The key's id.
         sealed: SealingKeyId,
-        /// Those there are.
+        /// IDs of the available keys.
         has: Vec<SealingKeyId>,
     },
-    /// It was changed, or belongs to something else.
+    /// Authentication failed: the envelope was modified, or belongs to another object.
     #[error("it was changed after it was encrypted, or was encrypted for another object")]
     Forged,
 }
 
 impl SealingKeys {
-    /// One new key.
+    /// Generates a key.
     ///
     /// # Errors
-    /// The system gave no random bytes.
+    /// The system's random number generator failed.
     pub fn generate() -> Result<SealingKeys, SealingKeysError> {
         let mut bytes = [0; KEY_BYTES];
         rand::fill(&mut bytes).map_err(|_| SealingKeysError::Random)?;
@@ -111,10 +108,10 @@ impl SealingKeys {
         Ok(SealingKeys { keys: vec![key] })
     }
 
-    /// The keys in a file: one on each line, the one that seals first.
+    /// Parses a key file: one key per line, starting with the encryption key.
     ///
     /// # Errors
-    /// A line is no key, or there is none. The error shows nothing of the text.
+    /// A line is malformed, or there are no keys or too many. The error does not include the input.
     pub fn parse(text: &str) -> Result<SealingKeys, SealingKeysError> {
         let lines = text.lines().enumerate().filter(|(_, line)| !line.trim().is_empty());
         let keys = lines.map(|(number, line)| {
@@ -126,26 +123,26 @@ impl SealingKeys {
         let keys: Vec<SealingKey> = keys.collect::<Result<_, _>>()?;
         match keys.len() {
             0 => Err(SealingKeysError::Empty),
-            1..=KEYS_MOST => Ok(SealingKeys { keys }),
+            1..=MAX_KEYS => Ok(SealingKeys { keys }),
             _ => Err(SealingKeysError::TooMany),
         }
     }
 
-    /// The keys of `sources`: `first`, which then seals, those of `next` that are there, and as many others as a file holds. `None` if
-    /// no source has `first`.
+    /// Merges `sources` in this order: `first` as the encryption key, `next` if present, then the others up to the file
+    /// limit. Returns `None` if no source has `first`.
     pub fn merged(sources: &[&SealingKeys], first: SealingKeyId, next: Option<SealingKeyId>) -> Option<SealingKeys> {
         let all = || sources.iter().flat_map(|source| &source.keys);
         let find = |id| all().find(|key| key.id == id);
         let mut keys: Vec<SealingKey> = Vec::new();
         for key in [find(first)?].into_iter().chain(next.and_then(find)).chain(all()) {
-            if keys.len() < KEYS_MOST && keys.iter().all(|kept| kept.id != key.id) {
+            if keys.len() < MAX_KEYS && keys.iter().all(|kept| kept.id != key.id) {
                 keys.push(SealingKey::new(key.bytes)?);
             }
         }
         Some(SealingKeys { keys })
     }
 
-    /// The file's text: secret.
+    /// The contents of the key file, which are secret.
     pub fn text(&self) -> String {
         let lines = self
             .keys
@@ -154,26 +151,26 @@ impl SealingKeys {
         lines.collect()
     }
 
-    /// The key that seals; `None` never, since there is always one.
+    /// The ID of the encryption key. Never `None` in practice.
     pub fn current(&self) -> Option<SealingKeyId> {
         self.keys.first().map(|key| key.id)
     }
 
-    /// All of them.
+    /// The IDs of all keys.
     pub fn ids(&self) -> Vec<SealingKeyId> {
         self.keys.iter().map(|key| key.id).collect()
     }
 
-    /// Seals `plain` so that it opens only together with `place`, which says what it belongs to.
+    /// Encrypts `plaintext` and binds it to `context`, which identifies its owner.
     ///
     /// # Errors
-    /// The system gave no random bytes.
-    pub fn seal(&self, plain: &[u8], place: &[u8]) -> Result<Vec<u8>, SealError> {
+    /// The system's random number generator failed.
+    pub fn seal(&self, plaintext: &[u8], context: &[u8]) -> Result<Vec<u8>, SealError> {
         let key = self.keys.first().ok_or(SealError)?;
-        let mut sealed = plain.to_vec();
+        let mut sealed = plaintext.to_vec();
         let nonce = key
             .cipher
-            .seal_in_place_append_tag(Aad::from(key.bound(place)), &mut sealed)
+            .seal_in_place_append_tag(Aad::from(key.associated_data(context)), &mut sealed)
             .map_err(|_| SealError)?;
         let mut envelope = Vec::with_capacity(1 + ID_BYTES + NONCE_BYTES + sealed.len());
         envelope.push(VERSION);
@@ -183,11 +180,11 @@ impl SealingKeys {
         Ok(envelope)
     }
 
-    /// What was sealed for `place`.
+    /// Decrypts an envelope that was sealed with `context`.
     ///
     /// # Errors
-    /// The key is not here, or the envelope is not what was made for this place.
-    pub fn open(&self, envelope: &[u8], place: &[u8]) -> Result<Vec<u8>, OpenError> {
+    /// The key is unavailable, or the envelope is invalid for this context.
+    pub fn open(&self, envelope: &[u8], context: &[u8]) -> Result<Vec<u8>, OpenError> {
         let short = OpenError::Short { bytes: envelope.len() };
         let (version, rest) = envelope.split_first().ok_or(short.clone())?;
         if *version != VERSION {
@@ -201,15 +198,15 @@ impl SealingKeys {
             sealed: sealed_with,
             has: self.ids(),
         })?;
-        let mut plain = sealed.to_vec();
+        let mut plaintext = sealed.to_vec();
         let nonce = Nonce::assume_unique_for_key(*nonce);
         let length = key
             .cipher
-            .open_in_place(nonce, Aad::from(key.bound(place)), &mut plain)
+            .open_in_place(nonce, Aad::from(key.associated_data(context)), &mut plaintext)
             .map_err(|_| OpenError::Forged)?
             .len();
-        plain.truncate(length);
-        Ok(plain)
+        plaintext.truncate(length);
+        Ok(plaintext)
     }
 }
 
@@ -225,9 +222,9 @@ impl SealingKey {
         })
     }
 
-    /// What is authenticated with a text: the envelope's own header, and where it belongs.
-    fn bound(&self, place: &[u8]) -> Vec<u8> {
-        [&[VERSION], self.id.0.as_slice(), place].concat()
+    /// The envelope header followed by the context.
+    fn associated_data(&self, context: &[u8]) -> Vec<u8> {
+        [&[VERSION], self.id.0.as_slice(), context].concat()
     }
 }
 
@@ -281,7 +278,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_was_sealed_opens_in_its_place_and_nowhere_else() {
+    fn envelope_is_bound_to_its_context() {
         let keys = SealingKeys::generate().expect("random bytes");
         let envelope = keys.seal(b"hunter2", b"a/b/c").expect("sealed");
         assert_eq!(keys.open(&envelope, b"a/b/c").as_deref(), Ok(b"hunter2".as_slice()));
@@ -296,14 +293,14 @@ mod tests {
     }
 
     #[test]
-    fn no_byte_of_an_envelope_can_be_changed_or_left_out() {
+    fn tampered_or_truncated_envelope_is_rejected() {
         let keys = SealingKeys::generate().expect("random bytes");
         let envelope = keys.seal(b"text", b"here").expect("sealed");
-        for place in 0..envelope.len() {
+        for offset in 0..envelope.len() {
             let mut changed = envelope.clone();
-            changed[place] ^= 1;
-            assert!(keys.open(&changed, b"here").is_err(), "byte {place}");
-            assert!(keys.open(&envelope[..place], b"here").is_err(), "{place} bytes");
+            changed[offset] ^= 1;
+            assert!(keys.open(&changed, b"here").is_err(), "byte {offset}");
+            assert!(keys.open(&envelope[..offset], b"here").is_err(), "{offset} bytes");
         }
         let mut newer = envelope;
         newer[0] = VERSION + 1;
@@ -314,7 +311,7 @@ mod tests {
     }
 
     #[test]
-    fn the_first_key_seals_and_each_opens_what_it_has_sealed() {
+    fn first_key_encrypts_and_all_decrypt() {
         let old = SealingKeys::generate().expect("random bytes");
         let new = SealingKeys::generate().expect("random bytes");
         let both = SealingKeys::parse(&(new.text() + "\n" + &old.text())).expect("two keys");
@@ -332,15 +329,15 @@ mod tests {
     }
 
     #[test]
-    fn a_key_file_comes_back_and_what_is_none_is_named_without_showing_it() {
+    fn key_file_round_trips_and_errors_redact() {
         let keys = SealingKeys::generate().expect("random bytes");
-        let back = SealingKeys::parse(&keys.text()).expect("the same");
-        assert_eq!(back.ids(), keys.ids());
+        let parsed = SealingKeys::parse(&keys.text()).expect("a valid key file");
+        assert_eq!(parsed.ids(), keys.ids());
         assert_eq!(SealingKeys::parse("\n").expect_err("none"), SealingKeysError::Empty);
-        let cut = &keys.text()[..60];
-        let error = SealingKeys::parse(cut).expect_err("cut").to_string();
+        let truncated = &keys.text()[..60];
+        let error = SealingKeys::parse(truncated).expect_err("a truncated key").to_string();
         assert!(
-            error.starts_with("line 1 is not") && !error.contains(&cut[30..]),
+            error.starts_with("line 1 is not") && !error.contains(&truncated[30..]),
             "{error}"
         );
         assert_eq!(
@@ -348,7 +345,7 @@ mod tests {
             SealingKeysError::TooMany
         );
         assert!(!format!("{keys:?}").contains(&keys.text()[30..60]));
-        let id = keys.current().expect("one");
+        let id = keys.current().expect("a key");
         assert_eq!(id.to_string().parse(), Ok(id));
     }
 }

@@ -1,27 +1,27 @@
-//! What the certificate of a user says: Kubernetes' convention, CN for the user and O for each group.
+//! User certificate parsing. As in Kubernetes, CN is the user and each O is a group.
 
 use rustls_pki_types::UnixTime;
 
 use crate::read::{self, CertificateError};
 
-/// The group that may do everything.
+/// The superuser group.
 pub const MASTERS: &str = "system:masters";
 
-/// A user, as a certificate names one.
+/// The identity in a user certificate.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct UserIdentity {
-    /// Who.
+    /// The user name.
     pub user: String,
     /// Groups, in the certificate's order.
     pub groups: Vec<String>,
-    /// Until when the certificate is good.
+    /// End of the validity period.
     pub not_after: UnixTime,
 }
 
-/// Reads the certificate of a user. Who signed it and whether it is still good is another question.
+/// Parses a user certificate without verifying its signature or validity period.
 ///
 /// # Errors
-/// It is no certificate, or names no one.
+/// The input is not a certificate, or has no common name.
 pub fn parse_user(certificate: &[u8]) -> Result<UserIdentity, CertificateError> {
     let parts = read::read(certificate)?;
     let user = parts.common_name.filter(|name| !name.is_empty());

@@ -1,22 +1,22 @@
-//! From when until when a certificate is good.
+//! Certificate validity periods.
 
 use std::time::Duration;
 
 use rustls_pki_types::UnixTime;
 use time::OffsetDateTime;
 
-/// How long the authority of a cluster is good for. It is not renewed; a rotation replaces it.
+/// Lifetime of the cluster CA. It is replaced by rotation, never renewed.
 pub const AUTHORITY_LIFE: Duration = Duration::from_secs(20 * 366 * 24 * 3600);
 
-/// How long before it was issued a certificate is good already: clocks of nodes differ.
+/// How far certificates are backdated to tolerate clock skew.
 pub const BACKDATED: Duration = Duration::from_secs(5 * 60);
 
-/// A span of time, to the second.
+/// A validity period, in whole seconds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Validity {
-    /// First moment.
+    /// Start of the validity period.
     pub not_before: UnixTime,
-    /// Last moment.
+    /// End of the validity period.
     pub not_after: UnixTime,
 }
 
@@ -30,7 +30,7 @@ impl Validity {
         }
     }
 
-    /// What certificates can say: they end with the year 9999.
+    /// The bounds as X.509 dates, which are limited to the year 9999.
     pub(crate) fn dates(&self) -> [OffsetDateTime; 2] {
         [self.not_before, self.not_after].map(date)
     }
@@ -47,7 +47,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_validity_starts_before_it_was_given_and_stays_within_what_can_be_written() {
+    fn validity_is_backdated_and_clamped() {
         let at = |seconds| UnixTime::since_unix_epoch(Duration::from_secs(seconds));
         let validity = Validity::starting(at(1_000), Duration::from_secs(60));
         assert_eq!((validity.not_before, validity.not_after), (at(700), at(1_060)));

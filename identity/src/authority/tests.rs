@@ -13,7 +13,7 @@ fn at(days: u32) -> UnixTime {
 }
 
 fn authority() -> Authority {
-    Authority::create("c-1", at(0)).expect("an authority")
+    Authority::create("c-1", at(0)).expect("a CA")
 }
 
 fn node(number: u64) -> NodeSubject {
@@ -32,10 +32,10 @@ fn issue(authority: &Authority, key: &Key) -> Vec<CertificateDer<'static>> {
 }
 
 #[test]
-fn an_authority_comes_back_from_its_files_and_takes_no_other_key() {
+fn ca_round_trips_and_rejects_wrong_key() {
     let authority = authority();
     let (certificate, key) = (authority.certificate_pem(), authority.key_pem());
-    let read = Authority::from_pem(certificate, &key).expect("both belong together");
+    let read = Authority::from_pem(certificate, &key).expect("matching certificate and key");
     assert_eq!(read.fingerprint(), authority.fingerprint());
     assert_eq!(read::fingerprint(read.certificate()), Ok(authority.fingerprint()));
     let other = Key::generate().expect("a key");
@@ -46,12 +46,12 @@ fn an_authority_comes_back_from_its_files_and_takes_no_other_key() {
 }
 
 #[test]
-fn the_certificate_of_a_node_names_it_and_serves_both_ends() {
+fn node_certificate_has_sans_and_both_usages() {
     let authority = authority();
     let key = Key::generate().expect("a key");
     let chain = issue(&authority, &key);
-    assert_eq!(chain.len(), 2, "the authority's follows the node's");
-    let peer = parse_peer(&chain[0]).expect("a node's");
+    assert_eq!(chain.len(), 2, "leaf and CA certificate");
+    let peer = parse_peer(&chain[0]).expect("a node certificate");
     assert_eq!(
         (peer.cluster.as_str(), peer.number, peer.key),
         ("c-1", 7, key.fingerprint())
@@ -69,7 +69,7 @@ fn the_certificate_of_a_node_names_it_and_serves_both_ends() {
 }
 
 #[test]
-fn certificates_of_another_time_use_or_authority_are_told_apart() {
+fn verification_checks_validity_usage_and_issuer() {
     let authority = authority();
     let chain = issue(&authority, &Key::generate().expect("a key"));
     let verify = |chain: &[CertificateDer<'_>], now, server| verify_issued(chain, authority.certificate(), now, server);
@@ -82,7 +82,7 @@ fn certificates_of_another_time_use_or_authority_are_told_apart() {
         Err(webpki::Error::CertNotValidYet { .. })
     ));
     let foreign = issue(
-        &Authority::create("c-1", at(0)).expect("one of the same name"),
+        &Authority::create("c-1", at(0)).expect("another CA with the same name"),
         &Key::generate().expect("a key"),
     );
     assert!(verify(&foreign, at(5), true).is_err());
@@ -95,13 +95,13 @@ fn certificates_of_another_time_use_or_authority_are_told_apart() {
         .expect("issued");
     let user = read::certificates(&user).expect("PEM");
     assert_eq!(verify(&user, at(5), false), Ok(()));
-    assert!(verify(&user, at(5), true).is_err(), "no server");
-    assert!(parse_peer(&user[0]).is_err(), "no node");
+    assert!(verify(&user, at(5), true).is_err(), "not a server certificate");
+    assert!(parse_peer(&user[0]).is_err(), "not a node certificate");
     assert!(verify(&[], at(5), true).is_err());
 }
 
 #[test]
-fn the_certificate_of_a_user_has_every_group() {
+fn user_certificate_lists_all_groups() {
     let authority = authority();
     let subject = UserSubject {
         user: "zoë".to_owned(),
@@ -111,31 +111,31 @@ fn the_certificate_of_a_user_has_every_group() {
         .issue_user(&subject, Validity::starting(at(0), DAY))
         .expect("issued");
     let chain = read::certificates(&certificate).expect("PEM");
-    let user = parse_user(&chain[0]).expect("a user's");
+    let user = parse_user(&chain[0]).expect("a user certificate");
     assert_eq!((user.user, user.groups), (subject.user, subject.groups));
     assert_eq!(user.not_after, at(1));
     assert_eq!(verify_issued(&chain, authority.certificate(), at(0), false), Ok(()));
     let key = Key::from_pem(&key).expect("a key");
     assert_eq!(read::fingerprint(&chain[0]), Ok(key.fingerprint()));
-    let mut bent = chain[0].to_vec();
-    let place = bent
+    let mut tampered = chain[0].to_vec();
+    let offset = tampered
         .windows(6)
         .position(|bytes| bytes == b"team-a")
         .expect("the group is in it");
-    bent[place + 5] = b'c';
+    tampered[offset + 5] = b'c';
     assert!(
-        verify_issued(&[bent.into()], authority.certificate(), at(0), false).is_err(),
-        "signed"
+        verify_issued(&[tampered.into()], authority.certificate(), at(0), false).is_err(),
+        "the signature covers the groups"
     );
 }
 
 #[test]
-fn a_node_that_joins_shows_its_token_and_its_key() {
+fn join_certificate_carries_token_and_key() {
     let authority = authority();
     let token = JoinToken::create(authority.fingerprint(), Vec::new(), at(1)).expect("random bytes");
     let key = Key::generate().expect("a key");
     let certificate = Joiner::certificate(&token, &key, at(0)).expect("signed");
-    let joiner = parse_joiner(&certificate).expect("a joiner's");
+    let joiner = parse_joiner(&certificate).expect("a join certificate");
     assert_eq!((joiner.token.as_str(), joiner.key), (token.id(), key.fingerprint()));
     assert!(joiner.secret.matches(&token.digest()));
     assert!(
@@ -150,6 +150,9 @@ fn a_node_that_joins_shows_its_token_and_its_key() {
     assert!(parse_peer(&certificate).is_err());
     let issued = authority.issue_node(&node(2), &joiner.public_key, Validity::starting(at(0), DAY));
     let issued = read::certificates(&issued.expect("issued")).expect("PEM");
-    assert_eq!(parse_peer(&issued[0]).expect("a node's").key, key.fingerprint());
+    assert_eq!(
+        parse_peer(&issued[0]).expect("a node certificate").key,
+        key.fingerprint()
+    );
     assert!(parse_joiner(&issued[0]).is_err());
 }
