@@ -1,5 +1,5 @@
-//! What checks cost: sends as many probes a second as it is asked for, to servers on loopback, and prints the CPU that the
-//! probing thread has used. The kernel's work for a packet on loopback is the sender's, so much of the servers' side is in it.
+//! Measures the CPU time of the probing thread at a given probe rate, against servers on loopback. The kernel charges
+//! loopback packets to the sender, so the result includes much of the servers' work.
 //!
 //! ```text
 //! cargo run --release -p guideway-health --example cost -- [PROBES_A_SECOND] [SECONDS] [connect|ask]
@@ -15,20 +15,20 @@ use guideway_health::{Config, Prober};
 use guideway_model::health::{Check, Exchange, Probe, Watched};
 use metrics_exporter_prometheus::{PrometheusBuilder, PrometheusHandle};
 
-/// The default of checks.
+/// The default health check interval.
 const INTERVAL_MS: u64 = 500;
 
-/// Until every endpoint is known and spread over its interval.
+/// Time for every endpoint to get a status and for probes to spread over the interval.
 const WARM_UP: Duration = Duration::from_secs(3);
 
 fn main() {
     let mut arguments = std::env::args().skip(1);
     let mut number = |default| arguments.next().map_or(default, |text| text.parse().expect("a number"));
     let (rate, seconds): (u64, u64) = (number(5000), number(20));
-    let asks = arguments.next().as_deref() == Some("ask");
+    let send_expect = arguments.next().as_deref() == Some("ask");
     let metrics = PrometheusBuilder::new().install_recorder().expect("a recorder");
-    let port = serve(asks);
-    let probe = Probe::Tcp(if asks { vec![ping()] } else { Vec::new() });
+    let port = serve(send_expect);
+    let probe = Probe::Tcp(if send_expect { vec![ping()] } else { Vec::new() });
     let check = Arc::new(Check {
         interval_ms: INTERVAL_MS,
         timeout_ms: INTERVAL_MS,
@@ -41,7 +41,7 @@ fn main() {
     });
     // Jitter makes an interval longer by a twentieth on average.
     let endpoints = rate * INTERVAL_MS / 1000 * 21 / 20;
-    let watched: Vec<Watched> = (0..endpoints).map(|place| watched(place, port, &check)).collect();
+    let watched: Vec<Watched> = (0..endpoints).map(|index| watched(index, port, &check)).collect();
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     runtime.expect("a runtime").block_on(async {
         let prober = Prober::new(Config::default());
@@ -68,9 +68,9 @@ fn main() {
     });
 }
 
-/// Each endpoint has an address of its own, as it would.
-fn watched(place: u64, port: u16, check: &Arc<Check>) -> Watched {
-    let [.., high, low] = place.to_be_bytes();
+/// Gives each endpoint its own address, as in production.
+fn watched(index: u64, port: u16, check: &Arc<Check>) -> Watched {
+    let [.., high, low] = index.to_be_bytes();
     Watched {
         endpoint: SocketAddr::new(IpAddr::V4(Ipv4Addr::new(127, 1, high, low)), port),
         check: Arc::clone(check),
@@ -84,14 +84,14 @@ fn ping() -> Exchange {
     }
 }
 
-/// Accepts on every loopback address, and answers if it is asked.
-fn serve(asks: bool) -> u16 {
+/// Starts a server for every loopback address, which optionally replies to pings.
+fn serve(send_expect: bool) -> u16 {
     let listener = TcpListener::bind((Ipv4Addr::UNSPECIFIED, 0)).expect("a port");
     let port = listener.local_addr().expect("its address").port();
     std::thread::spawn(move || {
         for stream in listener.incoming() {
             if let Ok(mut stream) = stream
-                && asks
+                && send_expect
                 && stream.read(&mut [0; 16]).is_ok()
             {
                 stream.write_all(b"+PONG\r\n").ok();

@@ -1,4 +1,4 @@
-//! When endpoints are probed, and what the results mean. Pure: it is given times and results.
+//! Probe scheduling and health status. Pure: times and results are passed in.
 
 pub mod machine;
 pub mod random;

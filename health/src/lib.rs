@@ -1,8 +1,8 @@
-//! Probes of endpoints, as one node sends them.
+//! One node's active health checks.
 //!
-//! [`core`] is pure: it says when which endpoint is probed next and what the results mean, given times and results.
-//! [`Prober`] is the shell around it: one task that sends probes with tokio, a bounded number at once. What the cluster makes
-//! of a node's opinions is decided elsewhere, by agreement.
+//! [`core`] is pure: it schedules probes and derives health status from their results. [`Prober`] is its tokio shell,
+//! which sends probes with bounded concurrency. The replicated state machine derives cluster-wide health from the
+//! nodes' votes.
 #![forbid(unsafe_code)]
 
 pub mod core;

@@ -1,4 +1,4 @@
-//! Metrics of probes: every name with its unit and meaning in one list.
+//! Health check metrics.
 
 use std::collections::BTreeSet;
 use std::sync::{Mutex, PoisonError};
@@ -8,19 +8,19 @@ use metrics::{Counter, Gauge, Unit};
 
 use crate::core::schedule::Found;
 
-/// One metric: its name, whether it only rises, and what it means.
+/// A metric's name, type and description.
 #[derive(Clone, Copy, Debug)]
 pub struct Metric {
     /// Full name.
     pub name: &'static str,
     /// A counter rather than a gauge.
     pub counts: bool,
-    /// One sentence.
+    /// The help text.
     pub help: &'static str,
 }
 
 /// Every metric.
-pub const ALL: &[Metric] = &[CHECKS, LATE, UNDER_WAY, CAPACITY, SPARE, CHECKED, DOWN, FAILING];
+pub const ALL: &[Metric] = &[CHECKS, LATE, IN_FLIGHT, CAPACITY, POOLED, CHECKED, DOWN, FAILING];
 
 const CHECKS: Metric = Metric {
     name: "guideway_health_checks_total",
@@ -32,7 +32,7 @@ const LATE: Metric = Metric {
     counts: true,
     help: "Probes sent more than 100 ms late because too many were in flight",
 };
-const UNDER_WAY: Metric = Metric {
+const IN_FLIGHT: Metric = Metric {
     name: "guideway_health_checks_under_way",
     counts: false,
     help: "Probes in flight",
@@ -42,7 +42,7 @@ const CAPACITY: Metric = Metric {
     counts: false,
     help: "Maximum number of probes in flight; not configurable",
 };
-const SPARE: Metric = Metric {
+const POOLED: Metric = Metric {
     name: "guideway_health_sockets_spare",
     counts: false,
     help: "Sockets pooled for reuse by probes: per address family, one for every 20 endpoints and at most 256",
@@ -63,13 +63,13 @@ const FAILING: Metric = Metric {
     help: "1 if the endpoint is DOWN on this node, 0 once it is UP again; reported for at most 1000 checked endpoints (labels: endpoint, type)",
 };
 
-/// Endpoints that have a series of their own.
-const NAMED: usize = 1000;
+/// Maximum number of per-endpoint series.
+const MAX_ENDPOINT_SERIES: usize = 1000;
 
-/// The labels of a series: an endpoint, and how it is checked.
+/// The endpoint and check type labels.
 type Labels = (String, &'static str);
 
-/// Says what each metric means.
+/// Registers the metric descriptions.
 pub fn describe_metrics() {
     for metric in ALL {
         if metric.counts {
@@ -80,32 +80,31 @@ pub fn describe_metrics() {
     }
 }
 
-/// Handles.
+/// Metric handles.
 pub(crate) struct Metrics {
     late: Counter,
-    under_way: Gauge,
+    in_flight: Gauge,
     capacity: Gauge,
-    spare: Gauge,
+    pooled: Gauge,
     checked: Gauge,
     down: Gauge,
-    named: Mutex<Named>,
+    series: Mutex<EndpointSeries>,
 }
 
-/// Endpoints that have a series; it stays, and is 0 when they are well.
+/// The endpoints that have a series. After recovery the series remains, with value 0.
 #[derive(Default)]
-struct Named(BTreeSet<Labels>);
+struct EndpointSeries(BTreeSet<Labels>);
 
-impl Named {
-    /// Gives failing endpoints a series, as far as there are places. When there are no more, those of endpoints that are not
-    /// `checked` any more are free.
-    fn name(&mut self, failing: &BTreeSet<Labels>, checked: impl FnOnce() -> BTreeSet<Labels>) {
+impl EndpointSeries {
+    /// Adds series for failing endpoints, up to the limit. At the limit, evicts endpoints that are no longer `checked`.
+    fn add(&mut self, failing: &BTreeSet<Labels>, checked: impl FnOnce() -> BTreeSet<Labels>) {
         let new: Vec<Labels> = failing.difference(&self.0).cloned().collect();
-        if self.0.len() + new.len() > NAMED {
+        if self.0.len() + new.len() > MAX_ENDPOINT_SERIES {
             let checked = checked();
-            self.0.retain(|named| checked.contains(named));
+            self.0.retain(|series| checked.contains(series));
         }
-        let places = NAMED.saturating_sub(self.0.len());
-        self.0.extend(new.into_iter().take(places));
+        let capacity = MAX_ENDPOINT_SERIES.saturating_sub(self.0.len());
+        self.0.extend(new.into_iter().take(capacity));
     }
 }
 
@@ -114,12 +113,12 @@ impl Metrics {
         describe_metrics();
         Metrics {
             late: metrics::counter!(LATE.name),
-            under_way: metrics::gauge!(UNDER_WAY.name),
+            in_flight: metrics::gauge!(IN_FLIGHT.name),
             capacity: metrics::gauge!(CAPACITY.name),
-            spare: metrics::gauge!(SPARE.name),
+            pooled: metrics::gauge!(POOLED.name),
             checked: metrics::gauge!(CHECKED.name),
             down: metrics::gauge!(DOWN.name),
-            named: Mutex::default(),
+            series: Mutex::default(),
         }
     }
 
@@ -131,14 +130,14 @@ impl Metrics {
         self.late.increment(1);
     }
 
-    pub(crate) fn figures(&self, [checked, under_way]: [usize; 2], spare: usize) {
-        self.spare.set(count(spare));
+    pub(crate) fn figures(&self, [checked, in_flight]: [usize; 2], pooled: usize) {
+        self.pooled.set(count(pooled));
         self.checked.set(count(checked));
-        self.under_way.set(count(under_way));
+        self.in_flight.set(count(in_flight));
     }
 
-    pub(crate) fn probed(&self, watched: &Watched, found: &Found) {
-        let result = match found {
+    pub(crate) fn probed(&self, watched: &Watched, outcome: &Found) {
+        let result = match outcome {
             Found::Passed => "passed",
             Found::Failed(_) => "failed",
             Found::Nothing(_) => "not_sent",
@@ -146,7 +145,7 @@ impl Metrics {
         metrics::counter!(CHECKS.name, "type" => watched.check.probe.word(), "result" => result).increment(1);
     }
 
-    /// These are down for this node, and no others of those that are `checked`.
+    /// Updates the gauges from the full set of locally down endpoints.
     pub(crate) fn down<'a>(
         &self,
         down: impl Iterator<Item = &'a Watched>,
@@ -154,13 +153,13 @@ impl Metrics {
     ) {
         let down: BTreeSet<Labels> = down.map(labels).collect();
         self.down.set(count(down.len()));
-        let mut named = self.named.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut series = self.series.lock().unwrap_or_else(PoisonError::into_inner);
         let gauge = |(endpoint, check): &Labels| metrics::gauge!(FAILING.name, "endpoint" => endpoint.clone(), "type" => *check);
-        for well in named.0.difference(&down) {
-            gauge(well).set(0.0);
+        for recovered in series.0.difference(&down) {
+            gauge(recovered).set(0.0);
         }
-        named.name(&down, || checked().iter().map(labels).collect());
-        for failing in named.0.intersection(&down) {
+        series.add(&down, || checked().iter().map(labels).collect());
+        for failing in series.0.intersection(&down) {
             gauge(failing).set(1.0);
         }
     }
@@ -184,15 +183,17 @@ mod tests {
     }
 
     #[test]
-    fn places_of_endpoints_that_are_not_checked_any_more_are_used_again() {
-        let mut named = Named::default();
-        named.name(&endpoints(0..NAMED + 5), || endpoints(0..NAMED + 5));
-        assert_eq!(named.0.len(), NAMED);
-        let new = endpoints(NAMED + 10..NAMED + 12);
-        named.name(&new, || endpoints(0..NAMED + 12));
-        assert!(named.0.is_disjoint(&new), "all places are taken");
-        named.name(&new, || endpoints(NAMED / 2..NAMED + 12));
-        assert!(named.0.is_superset(&new));
-        assert!(named.0.len() <= NAMED);
+    fn series_of_removed_endpoints_are_evicted() {
+        let mut series = EndpointSeries::default();
+        series.add(&endpoints(0..MAX_ENDPOINT_SERIES + 5), || {
+            endpoints(0..MAX_ENDPOINT_SERIES + 5)
+        });
+        assert_eq!(series.0.len(), MAX_ENDPOINT_SERIES);
+        let new = endpoints(MAX_ENDPOINT_SERIES + 10..MAX_ENDPOINT_SERIES + 12);
+        series.add(&new, || endpoints(0..MAX_ENDPOINT_SERIES + 12));
+        assert!(series.0.is_disjoint(&new), "the series limit is reached");
+        series.add(&new, || endpoints(MAX_ENDPOINT_SERIES / 2..MAX_ENDPOINT_SERIES + 12));
+        assert!(series.0.is_superset(&new));
+        assert!(series.0.len() <= MAX_ENDPOINT_SERIES);
     }
 }

@@ -1,10 +1,10 @@
-//! One probe: a connection, and what is said on it.
+//! Sends one health check probe.
 
 mod datagram;
 mod http;
 mod mysql;
+mod send_expect;
 mod sockets;
-mod talk;
 mod tls;
 
 use std::io;
@@ -21,11 +21,11 @@ use tokio::time::timeout;
 pub(crate) use self::sockets::Sockets;
 use crate::core::schedule::Found;
 
-/// Bytes of an answer that are looked at; more is not read.
-const ANSWER_BYTES: usize = 64 * 1024;
+/// Maximum number of response bytes to read.
+const MAX_RESPONSE_BYTES: usize = 64 * 1024;
 
-/// Addresses that probes come from; `None` leaves it to the kernel. They should be those of sessions, so that a probe goes
-/// through what a session would.
+/// Source addresses for probes; `None` lets the kernel choose. Use the same ones as sessions, so that probes take the
+/// same path.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Sources {
     /// Toward IPv4 endpoints.
@@ -35,7 +35,7 @@ pub struct Sources {
 }
 
 impl Sources {
-    fn toward(self, target: SocketAddr) -> Option<IpAddr> {
+    fn for_target(self, target: SocketAddr) -> Option<IpAddr> {
         match target {
             SocketAddr::V4(_) => self.v4,
             SocketAddr::V6(_) => self.v6,
@@ -77,8 +77,8 @@ enum Failure {
 }
 
 impl Failure {
-    /// Whether it says something of the endpoint, rather than of this node.
-    fn found(self) -> Found {
+    /// Converts to a probe result. Local errors do not count against the endpoint.
+    fn into_result(self) -> Found {
         match &self {
             Failure::Local { .. } => Found::Nothing(self.to_string()),
             Failure::Connect { .. }
@@ -96,47 +96,47 @@ impl Failure {
     }
 }
 
-/// Sends one probe and waits for what comes of it, for as long as its check allows.
+/// Sends one probe and waits for the result, up to the check's timeout.
 pub(crate) async fn send(watched: &Watched, sockets: &Sockets) -> Found {
     let (target, ms) = (watched.target(), watched.check.timeout_ms);
-    let asked = ask(target, &watched.check, sockets);
-    match timeout(Duration::from_millis(ms), asked).await {
+    let probe = run(target, &watched.check, sockets);
+    match timeout(Duration::from_millis(ms), probe).await {
         Ok(Ok(())) => Found::Passed,
-        Ok(Err(failure)) => failure.found(),
-        Err(_) => Failure::Timeout { target, ms }.found(),
+        Ok(Err(failure)) => failure.into_result(),
+        Err(_) => Failure::Timeout { target, ms }.into_result(),
     }
 }
 
-async fn ask(target: SocketAddr, check: &Check, sockets: &Sockets) -> Result<(), Failure> {
-    let heading = heading(check.proxy);
-    let connected = connect(target, sockets, heading, listens_first(&check.probe));
+async fn run(target: SocketAddr, check: &Check, sockets: &Sockets) -> Result<(), Failure> {
+    let proxy_header = local_proxy_header(check.proxy);
+    let connected = connect(target, sockets, proxy_header, server_sends_first(&check.probe));
     let mut stream;
     match &check.probe {
         Probe::Tcp(exchanges) => {
             stream = connected.await?;
-            talk::exchange(&mut stream, target, exchanges).await?;
+            send_expect::exchange(&mut stream, target, exchanges).await?;
         }
         Probe::Http(http) => {
             stream = connected.await?;
-            http::ask(&mut stream, target, http).await?;
+            http::run(&mut stream, target, http).await?;
         }
         Probe::MySql => {
             stream = connected.await?;
-            mysql::sign_in(&mut stream, target).await?;
+            mysql::log_in(&mut stream, target).await?;
         }
-        // Boxed, or every probe would be as large as a handshake.
-        Probe::Tls(tls) => return Box::pin(tls::shake_hands(connected.await?, target, tls)).await,
-        Probe::Udp(exchange) => return datagram::exchange(target, sockets.sources, heading, exchange).await,
-        Probe::Dns(dns) => return datagram::ask_name_server(target, sockets.sources, heading, dns).await,
-        // What nobody asks fails nobody.
+        // Boxed so that the TLS handshake does not enlarge every probe's future.
+        Probe::Tls(tls) => return Box::pin(tls::handshake(connected.await?, target, tls)).await,
+        Probe::Udp(exchange) => return datagram::exchange(target, sockets.sources, proxy_header, exchange).await,
+        Probe::Dns(dns) => return datagram::query_dns(target, sockets.sources, proxy_header, dns).await,
+        // Passive checks send no probe.
         Probe::Sessions => return Ok(()),
     }
-    sockets.give_back(stream, target);
+    sockets.release(stream, target);
     Ok(())
 }
 
-/// Whether a probe begins by waiting for what the endpoint says.
-fn listens_first(probe: &Probe) -> bool {
+/// Whether the server sends first in this probe.
+fn server_sends_first(probe: &Probe) -> bool {
     match probe {
         Probe::Tcp(exchanges) => exchanges.first().is_some_and(|first| first.send.is_empty()),
         Probe::MySql => true,
@@ -144,8 +144,8 @@ fn listens_first(probe: &Probe) -> bool {
     }
 }
 
-/// What a PROXY header says of a connection that is the node's own (PROXY protocol, 2.1 and 2.2): no addresses.
-fn heading(version: Option<ProxyVersion>) -> &'static [u8] {
+/// The PROXY header for a locally originated connection, which has no addresses (PROXY protocol, 2.1 and 2.2).
+fn local_proxy_header(version: Option<ProxyVersion>) -> &'static [u8] {
     match version {
         None => b"",
         Some(ProxyVersion::V1) => b"PROXY UNKNOWN\r\n",
@@ -153,18 +153,18 @@ fn heading(version: Option<ProxyVersion>) -> &'static [u8] {
     }
 }
 
-/// A connection on which `heading` has been sent.
+/// Connects and sends `proxy_header`.
 async fn connect(
     target: SocketAddr,
     sockets: &Sockets,
-    heading: &[u8],
-    listens_first: bool,
+    proxy_header: &[u8],
+    server_sends_first: bool,
 ) -> Result<TcpStream, Failure> {
     let local = |source| Failure::Local { target, source };
-    let socket = sockets.toward(target).map_err(local)?;
-    if !listens_first {
-        // The handshake's last acknowledgement waits for the first bytes (tcp(7), `TCP_QUICKACK`). A probe that has none is reset
-        // before, and the server's process is not troubled with it.
+    let socket = sockets.for_target(target).map_err(local)?;
+    if !server_sends_first {
+        // Delay the handshake's final ACK until the first data (tcp(7), `TCP_QUICKACK`). A connect-only probe resets
+        // before that, so the server process never sees it.
         SockRef::from(&socket).set_tcp_quickack(false).map_err(local)?;
     }
     let connected = socket.connect(target).await;
@@ -172,17 +172,17 @@ async fn connect(
         io::ErrorKind::AddrNotAvailable | io::ErrorKind::AddrInUse => Failure::Local { target, source },
         _ => Failure::Connect { target, source },
     })?;
-    if !heading.is_empty() {
-        let sent = stream.write_all(heading).await;
+    if !proxy_header.is_empty() {
+        let sent = stream.write_all(proxy_header).await;
         sent.map_err(|source| Failure::Broken { target, source })?;
     }
     Ok(stream)
 }
 
-/// Where bytes begin in others.
-fn find(all: &[u8], wanted: &[u8]) -> Option<usize> {
-    if wanted.is_empty() {
+/// The offset of the first occurrence of `needle`.
+fn find(haystack: &[u8], needle: &[u8]) -> Option<usize> {
+    if needle.is_empty() {
         return Some(0);
     }
-    all.windows(wanted.len()).position(|window| window == wanted)
+    haystack.windows(needle.len()).position(|window| window == needle)
 }

@@ -1,8 +1,8 @@
 //! The task that sends probes.
 //!
-//! One task lives in [`Prober::run`], and below it one for each probe under way, at most [`Config::at_once`]. They hold a
-//! socket each and end with the timeout of their check; ending them earlier resets a connection and loses a result. The
-//! schedule is shared: who asks for opinions takes its lock for a moment.
+//! [`Prober::run`] spawns one task per probe, up to [`Config::at_once`]. Each owns a socket and ends within its check's
+//! timeout; aborting it only resets the connection and loses the result. Status queries briefly lock the shared
+//! schedule.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -19,17 +19,17 @@ use crate::probe::{self, Sockets, Sources};
 /// A probe that is sent this much after it was due is late.
 const LATE: Duration = Duration::from_millis(100);
 
-/// Probes that become due within this time are sent together: waking for each would cost as much as sending it.
+/// Probes due within one tick are batched, because a wakeup costs as much as a probe.
 const TICK: Duration = Duration::from_millis(10);
 
-/// What probes are sent with.
+/// Prober configuration.
 #[derive(Clone, Copy, Debug)]
 pub struct Config {
-    /// Where they come from.
+    /// Source addresses.
     pub sources: Sources,
-    /// Spreads them in time: another one on each node.
+    /// Seed for jitter. It should differ between nodes.
     pub seed: u64,
-    /// Under way at once, at most; what is due beyond that waits, and `guideway_health_checks_late_total` counts it.
+    /// Maximum number of probes in flight. Further ones wait, and are counted in `guideway_health_checks_late_total`.
     pub at_once: usize,
 }
 
@@ -52,9 +52,9 @@ pub struct Prober {
 struct Inner {
     sockets: Sockets,
     schedule: Mutex<Schedule>,
-    /// Targets have changed, or one is to be hurried.
+    /// Notified when targets change or a probe is expedited.
     wake: Notify,
-    /// Counts changes of opinions.
+    /// Incremented when a local health status changes.
     changed: watch::Sender<u64>,
     metrics: Metrics,
 }
@@ -75,15 +75,15 @@ impl Prober {
         }
     }
 
-    /// Probes these and no others from now on; what is known of those that stay is kept.
+    /// Replaces the targets. Existing ones keep their state.
     pub fn set_targets<'a>(&self, targets: impl IntoIterator<Item = &'a Watched>) {
         self.schedule().set_targets(targets, Instant::now());
-        self.inner.sockets.fit(self.targets());
+        self.inner.sockets.resize(self.targets());
         self.inner.wake.notify_one();
-        self.tell();
+        self.publish();
     }
 
-    /// Something speaks against these endpoints: they are probed as soon as may be.
+    /// Probes these suspect endpoints as soon as possible.
     pub fn hurry<'a>(&self, endpoints: impl IntoIterator<Item = &'a Watched>) {
         let now = Instant::now();
         let mut schedule = self.schedule();
@@ -92,20 +92,24 @@ impl Prober {
         self.inner.wake.notify_one();
     }
 
-    /// Changes with every change of an opinion.
+    /// Subscribes to changes of local health status.
     pub fn changes(&self) -> watch::Receiver<u64> {
         self.inner.changed.subscribe()
     }
 
-    /// What this node finds of an endpoint; `None` while it does not know.
+    /// The endpoint's local health status, or `None` while it is unknown.
     pub fn opinion(&self, watched: &Watched) -> Option<Opinion> {
         self.schedule().opinion(watched)
     }
 
-    /// What the last probe of an endpoint came to; `None` before the first is over.
+    /// The endpoint's last probe result; `None` until the first completes.
     pub fn last(&self, watched: &Watched) -> Option<LastProbe> {
-        let Finding { at, took, found } = self.schedule().last(watched)?.clone();
-        let (passed, reason) = match found {
+        let Finding {
+            at,
+            took,
+            found: result,
+        } = self.schedule().last(watched)?.clone();
+        let (passed, reason) = match result {
             Found::Passed => (true, String::new()),
             Found::Failed(reason) | Found::Nothing(reason) => (false, reason),
         };
@@ -128,20 +132,21 @@ impl Prober {
         self.schedule().down()
     }
 
-    /// Sends probes for ever; dropping it resets those under way, whose endpoints are not probed again: a prober runs once.
+    /// Sends probes until dropped. Call it only once: dropping it aborts the probes in flight, and their endpoints are
+    /// never rescheduled.
     pub async fn run(&self) {
-        let mut under_way = JoinSet::new();
+        let mut in_flight = JoinSet::new();
         let mut tick = Instant::now();
         loop {
             if tick.elapsed() >= TICK {
                 tick = Instant::now();
             }
-            let next = self.start_due(tick, &mut under_way);
+            let next = self.start_due(tick, &mut in_flight);
             let next = next.map_or(tick + Duration::from_secs(3600), |due| due.max(tick + TICK));
             tokio::select! {
-                Some(done) = under_way.join_next() => {
-                    let more = std::iter::from_fn(|| under_way.try_join_next());
-                    // A probe that panics takes the prober along: its endpoint would never be probed again.
+                Some(done) = in_flight.join_next() => {
+                    let more = std::iter::from_fn(|| in_flight.try_join_next());
+                    // Propagate a probe's panic, since its endpoint would never be probed again.
                     let done = std::iter::once(done).chain(more).map(|done| match done {
                         Ok(done) => done,
                         Err(error) => std::panic::resume_unwind(error.into_panic()),
@@ -154,25 +159,25 @@ impl Prober {
         }
     }
 
-    /// Sends what was due at `tick`; gives when there is more.
-    fn start_due(&self, tick: Instant, under_way: &mut JoinSet<(Turn, Found)>) -> Option<Instant> {
+    /// Starts the probes due at `tick`. Returns the next due time.
+    fn start_due(&self, tick: Instant, in_flight: &mut JoinSet<(Turn, Found)>) -> Option<Instant> {
         let now = Instant::now();
         let mut schedule = self.schedule();
         while schedule.next_due().is_some_and(|due| due <= tick)
-            && let Some(turn) = schedule.start(now)
+            && let Some(probe) = schedule.start(now)
         {
-            if turn.late > LATE {
+            if probe.late > LATE {
                 self.inner.metrics.late();
             }
             let inner = Arc::clone(&self.inner);
-            under_way.spawn(async move {
-                let found = probe::send(&turn.watched, &inner.sockets).await;
-                (turn, found)
+            in_flight.spawn(async move {
+                let result = probe::send(&probe.watched, &inner.sockets).await;
+                (probe, result)
             });
         }
         self.inner
             .metrics
-            .figures(schedule.figures(), self.inner.sockets.spare());
+            .figures(schedule.figures(), self.inner.sockets.pooled());
         schedule.next_due()
     }
 
@@ -180,26 +185,26 @@ impl Prober {
         let now = Instant::now();
         let mut schedule = self.schedule();
         let mut changed = false;
-        for (turn, found) in done {
-            self.inner.metrics.probed(&turn.watched, &found);
-            if schedule.finish(&turn, found, now) {
+        for (probe, result) in done {
+            self.inner.metrics.probed(&probe.watched, &result);
+            if schedule.finish(&probe, result, now) {
                 changed = true;
-                log(&turn.watched, schedule.opinion(&turn.watched));
+                log(&probe.watched, schedule.opinion(&probe.watched));
             }
         }
         drop(schedule);
         if changed {
-            self.tell();
+            self.publish();
         }
     }
 
-    fn tell(&self) {
+    fn publish(&self) {
         let checked = || self.schedule().targets().cloned().collect();
         self.inner.metrics.down(self.down().keys(), checked);
         self.inner.changed.send_modify(|count| *count = count.wrapping_add(1));
     }
 
-    /// The schedule is whole at every moment, so a panic elsewhere leaves nothing half done.
+    /// Ignores poisoning, because the schedule is always consistent.
     fn schedule(&self) -> MutexGuard<'_, Schedule> {
         self.inner.schedule.lock().unwrap_or_else(PoisonError::into_inner)
     }

@@ -1,4 +1,4 @@
-//! Probes against real sockets: servers that answer, refuse, hang up and say nothing.
+//! Probes against real servers that respond, refuse, close or hang.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -10,8 +10,8 @@ use guideway_model::resource::{ActiveHealthCheck, ActiveHealthCheckType};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpSocket, TcpStream, UdpSocket};
 
-/// Far longer than anything here takes.
-const PATIENCE: Duration = Duration::from_secs(20);
+/// Reached only if the test fails.
+const TIMEOUT: Duration = Duration::from_secs(20);
 
 fn watched(endpoint: SocketAddr, probe: Probe) -> Watched {
     Watched {
@@ -43,14 +43,14 @@ fn http(path: &str, statuses: &[u16], body: &str) -> Probe {
     })
 }
 
-fn says(send: &str, expect: &str) -> Exchange {
+fn step(send: &str, expect: &str) -> Exchange {
     Exchange {
         send: send.as_bytes().to_vec(),
         expect: vec![b"never".to_vec(), expect.as_bytes().to_vec()],
     }
 }
 
-/// A server that does with each connection what `serve` does.
+/// Starts a server that runs `serve` for each connection.
 async fn server<F: Future<Output = ()> + Send + 'static>(serve: fn(TcpStream) -> F) -> SocketAddr {
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
     let address = listener.local_addr().expect("its address");
@@ -72,69 +72,69 @@ async fn hangs_up(stream: TcpStream) {
 }
 
 async fn answers_ping(mut stream: TcpStream) {
-    let mut heard = [0; 6];
-    if stream.write_all(b"hello\r\n").await.is_ok() && stream.read_exact(&mut heard).await.is_ok() {
+    let mut received = [0; 6];
+    if stream.write_all(b"hello\r\n").await.is_ok() && stream.read_exact(&mut received).await.is_ok() {
         stream.write_all(b"+PO").await.ok();
         stream.write_all(b"NG\r\n").await.ok();
-        until_it_ends(&mut stream).await;
+        read_to_eof(&mut stream).await;
     }
 }
 
 async fn answers_http(mut stream: TcpStream) {
-    let mut heard = Vec::new();
+    let mut received = Vec::new();
     let mut piece = [0; 512];
     while let Ok(read @ 1..) = stream.read(&mut piece).await {
-        heard.extend_from_slice(&piece[..read]);
-        if heard.ends_with(b"\r\n\r\n") {
+        received.extend_from_slice(&piece[..read]);
+        if received.ends_with(b"\r\n\r\n") {
             break;
         }
     }
-    let heard = String::from_utf8_lossy(&heard);
-    let answer = if heard.starts_with("GET /primary HTTP/1.1\r\nHost: 127.0.0.1:") {
+    let received = String::from_utf8_lossy(&received);
+    let response = if received.starts_with("GET /primary HTTP/1.1\r\nHost: 127.0.0.1:") {
         "HTTP/1.1 200 OK\r\nContent-Length: 20\r\n\r\n{\"role\": \"primary\"}\n"
     } else {
         "HTTP/1.1 503 Service Unavailable\r\nContent-Length: 0\r\n\r\n"
     };
-    stream.write_all(answer.as_bytes()).await.ok();
-    until_it_ends(&mut stream).await;
+    stream.write_all(response.as_bytes()).await.ok();
+    read_to_eof(&mut stream).await;
 }
 
 /// A server that closes before it has read everything would reset the connection.
-async fn until_it_ends(stream: &mut TcpStream) {
+async fn read_to_eof(stream: &mut TcpStream) {
     stream.read_to_end(&mut Vec::new()).await.ok();
 }
 
-/// A port that nobody listens on; the socket keeps others away from it.
+/// A bound port that refuses connections. The socket reserves it.
 fn refusing() -> (SocketAddr, TcpSocket) {
     let socket = TcpSocket::new_v4().expect("a socket");
     socket.bind("127.0.0.1:0".parse().expect("an address")).expect("a port");
     (socket.local_addr().expect("its address"), socket)
 }
 
-/// Waits until this node knows what it finds of each, and gives it.
+/// Waits for each target's local health status.
 async fn opinions(targets: &[Watched]) -> Vec<Opinion> {
     let prober = Prober::new(Config::default());
     let mut changes = prober.changes();
     prober.set_targets(targets);
     let known = async {
         loop {
-            let found: Option<Vec<Opinion>> = targets.iter().map(|target| prober.opinion(target)).collect();
-            if let Some(found) = found {
-                return found;
+            let result: Option<Vec<Opinion>> = targets.iter().map(|target| prober.opinion(target)).collect();
+            if let Some(result) = result {
+                return result;
             }
-            changes.changed().await.expect("the prober lives");
+            changes.changed().await.expect("the prober is running");
         }
     };
     tokio::select! {
-        () = prober.run() => panic!("it ends by itself"),
-        found = tokio::time::timeout(PATIENCE, known) => found.expect("it finds out in time"),
+        () = prober.run() => panic!("the prober stopped"),
+        result = tokio::time::timeout(TIMEOUT, known) => result.expect("a status before the timeout"),
     }
 }
 
 #[tokio::test]
-async fn who_accepts_is_up_for_a_connect_and_only_who_answers_for_an_exchange() {
+async fn tcp_connect_and_send_expect_checks() {
     let (refuses, _held) = refusing();
-    let ping = || Probe::Tcp(vec![says("", "hello"), says("PING\r\n", "+PONG")]);
+    let ping = || Probe::Tcp(vec![step("", "hello"), step("PING\r\n", "+PONG")]);
     let (frozen, closing, good) = (server(hangs).await, server(hangs_up).await, server(answers_ping).await);
     let targets = [
         watched(good, connects()),
@@ -144,18 +144,18 @@ async fn who_accepts_is_up_for_a_connect_and_only_who_answers_for_an_exchange() 
         watched(frozen, ping()),
         watched(closing, ping()),
         watched(refuses, ping()),
-        watched(good, Probe::Tcp(vec![says("PING\r\n", "+PANG")])),
+        watched(good, Probe::Tcp(vec![step("PING\r\n", "+PANG")])),
     ];
-    let found = opinions(&targets).await;
-    let up: Vec<bool> = found.iter().map(|opinion| opinion.up).collect();
-    assert_eq!(up, [true, true, false, true, false, false, false, false], "{found:#?}");
-    for (place, word) in [(2, "refused"), (4, "within 500 ms"), (6, "refused")] {
-        assert!(found[place].reason.contains(word), "{:?}", found[place]);
+    let result = opinions(&targets).await;
+    let up: Vec<bool> = result.iter().map(|opinion| opinion.up).collect();
+    assert_eq!(up, [true, true, false, true, false, false, false, false], "{result:#?}");
+    for (index, word) in [(2, "refused"), (4, "within 500 ms"), (6, "refused")] {
+        assert!(result[index].reason.contains(word), "{:?}", result[index]);
     }
 }
 
 #[tokio::test]
-async fn http_is_up_by_status_and_body() {
+async fn http_check_matches_status_and_body() {
     let (good, silent) = (server(answers_http).await, server(answers_ping).await);
     let targets = [
         watched(good, http("/primary", &[200], "")),
@@ -165,27 +165,27 @@ async fn http_is_up_by_status_and_body() {
         watched(good, http("/replica", &[200, 503], "")),
         watched(silent, http("/primary", &[200], "")),
     ];
-    let found = opinions(&targets).await;
-    let up: Vec<bool> = found.iter().map(|opinion| opinion.up).collect();
-    assert_eq!(up, [true, true, false, false, true, false], "{found:#?}");
-    assert!(found[3].reason.contains("503"), "{:?}", found[3]);
+    let result = opinions(&targets).await;
+    let up: Vec<bool> = result.iter().map(|opinion| opinion.up).collect();
+    assert_eq!(up, [true, true, false, false, true, false], "{result:#?}");
+    assert!(result[3].reason.contains("503"), "{:?}", result[3]);
 }
 
 #[tokio::test]
-async fn datagrams_and_name_servers_are_asked_too() {
+async fn udp_and_dns_checks() {
     let server = UdpSocket::bind("127.0.0.1:0").await.expect("a port");
     let address = server.local_addr().expect("its address");
     tokio::spawn(async move {
-        let mut heard = [0; 512];
-        while let Ok((read, client)) = server.recv_from(&mut heard).await {
-            let question = &heard[..read];
-            let mut answer = question.to_vec();
-            if question != b"ping" {
-                // An answer by authority; of a name that begins with 'f', that the server failed.
-                answer[2] = 0x84;
-                answer[3] = if question.get(13) == Some(&b'f') { 2 } else { 3 };
+        let mut received = [0; 512];
+        while let Ok((read, client)) = server.recv_from(&mut received).await {
+            let query = &received[..read];
+            let mut response = query.to_vec();
+            if query != b"ping" {
+                // An authoritative response: SERVFAIL if the name starts with 'f', otherwise NXDOMAIN.
+                response[2] = 0x84;
+                response[3] = if query.get(13) == Some(&b'f') { 2 } else { 3 };
             }
-            server.send_to(&answer, client).await.ok();
+            server.send_to(&response, client).await.ok();
         }
     });
     // Bound, and never read.
@@ -193,56 +193,56 @@ async fn datagrams_and_name_servers_are_asked_too() {
     let gone = silent.local_addr().expect("its address");
     let dns = |name: &str| Probe::Dns(DnsProbe { name: name.to_owned() });
     let targets = [
-        watched(address, Probe::Udp(says("ping", "in"))),
-        watched(address, Probe::Udp(says("ping", "pong"))),
-        watched(gone, Probe::Udp(says("ping", "in"))),
+        watched(address, Probe::Udp(step("ping", "in"))),
+        watched(address, Probe::Udp(step("ping", "pong"))),
+        watched(gone, Probe::Udp(step("ping", "in"))),
         watched(address, dns("zone.test")),
         watched(address, dns("failing.test")),
         watched(gone, dns("zone.test")),
     ];
-    let found = opinions(&targets).await;
-    let up: Vec<bool> = found.iter().map(|opinion| opinion.up).collect();
-    assert_eq!(up, [true, false, false, true, false, false], "{found:#?}");
-    assert!(found[4].reason.contains("RCODE 2"), "{:?}", found[4]);
+    let result = opinions(&targets).await;
+    let up: Vec<bool> = result.iter().map(|opinion| opinion.up).collect();
+    assert_eq!(up, [true, false, false, true, false, false], "{result:#?}");
+    assert!(result[4].reason.contains("RCODE 2"), "{:?}", result[4]);
 }
 
 #[tokio::test]
-async fn a_probe_goes_where_the_check_says() {
+async fn check_port_overrides_endpoint_port() {
     let good = server(hangs).await;
     let (refuses, _held) = refusing();
     let mut elsewhere = watched(refuses, connects());
     Arc::make_mut(&mut elsewhere.check).port = Some(good.port());
     let mut nowhere = watched(good, connects());
     Arc::make_mut(&mut nowhere.check).port = Some(refuses.port());
-    let found = opinions(&[elsewhere, nowhere]).await;
+    let result = opinions(&[elsewhere, nowhere]).await;
     assert_eq!(
-        found.iter().map(|opinion| opinion.up).collect::<Vec<_>>(),
+        result.iter().map(|opinion| opinion.up).collect::<Vec<_>>(),
         [true, false]
     );
 }
 
-/// Nobody accepts here, so a probe that made a connection would leave it in the queue. The kernel completes a handshake by itself after
-/// 200 ms, which one probe in a few may meet on a busy machine.
+/// The servers never accept, so a completed connection would stay in the backlog. On a busy machine, some probes may
+/// exceed the 200 ms after which the kernel completes the handshake anyway.
 #[tokio::test]
-async fn a_probe_that_only_connects_leaves_nothing_to_accept() {
+async fn connect_probe_leaves_backlog_empty() {
     let servers = [(); 5].map(|()| std::net::TcpListener::bind("127.0.0.1:0").expect("a port"));
     for server in &servers {
         server.set_nonblocking(true).expect("a socket");
-        let found = opinions(&[watched(server.local_addr().expect("its address"), connects())]).await;
-        assert!(found[0].up);
+        let result = opinions(&[watched(server.local_addr().expect("its address"), connects())]).await;
+        assert!(result[0].up);
     }
     assert!(servers.iter().any(|server| server.accept().is_err()));
 }
 
 #[tokio::test]
-async fn who_comes_back_is_up_again() {
+async fn recovered_endpoint_is_up_again() {
     let (address, held) = refusing();
     let target = watched(address, connects());
     let prober = Prober::new(Config::default());
     let mut changes = prober.changes();
     prober.set_targets([&target]);
     let mut held = Some(held);
-    let story = async {
+    let scenario = async {
         let mut listening = None;
         loop {
             match prober.opinion(&target) {
@@ -258,36 +258,36 @@ async fn who_comes_back_is_up_again() {
                 }
                 None => {}
             }
-            changes.changed().await.expect("the prober lives");
+            changes.changed().await.expect("the prober is running");
         }
     };
     tokio::select! {
-        () = prober.run() => panic!("it ends by itself"),
-        done = tokio::time::timeout(PATIENCE, story) => done.expect("it is seen in time"),
+        () = prober.run() => panic!("the prober stopped"),
+        done = tokio::time::timeout(TIMEOUT, scenario) => done.expect("recovery before the timeout"),
     }
 }
 
 async fn greets_in_two_lines(mut stream: TcpStream) {
-    let mut heard = [0; 6];
+    let mut received = [0; 6];
     if stream.write_all(b"220-a.test\r\n").await.is_ok()
-        // Who speaks before the greeting is over is no mail client.
-        && !matches!(tokio::time::timeout(Duration::from_millis(50), stream.read_exact(&mut heard)).await, Ok(Ok(_)))
+        // An SMTP client must wait for the end of the greeting.
+        && !matches!(tokio::time::timeout(Duration::from_millis(50), stream.read_exact(&mut received)).await, Ok(Ok(_)))
         && stream.write_all(b"220 ready\r\n").await.is_ok()
-        && stream.read_exact(&mut heard).await.is_ok()
-        && heard == *b"QUIT\r\n"
+        && stream.read_exact(&mut received).await.is_ok()
+        && received == *b"QUIT\r\n"
     {
         stream.write_all(b"221 bye\r\n").await.ok();
-        until_it_ends(&mut stream).await;
+        read_to_eof(&mut stream).await;
     }
 }
 
 #[tokio::test]
-async fn a_mail_server_is_heard_out_before_it_is_answered() {
+async fn smtp_check_waits_for_full_greeting() {
     let active = ActiveHealthCheck {
         check_type: ActiveHealthCheckType::SMTP,
         ..ActiveHealthCheck::default()
     };
     let probe = active.settings().probe;
-    let found = opinions(&[watched(server(greets_in_two_lines).await, probe)]).await;
-    assert!(found[0].up, "{found:?}");
+    let result = opinions(&[watched(server(greets_in_two_lines).await, probe)]).await;
+    assert!(result[0].up, "{result:?}");
 }

@@ -1,4 +1,4 @@
-//! Handshakes with real TLS servers: whose certificate is good, and who speaks something else.
+//! TLS probes against real servers, with valid and invalid certificates and without TLS.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -14,15 +14,15 @@ use tokio::io::AsyncReadExt;
 use tokio::net::TcpListener;
 use tokio_rustls::TlsAcceptor;
 
-/// Far longer than anything here takes.
-const PATIENCE: Duration = Duration::from_secs(20);
+/// Reached only if the test fails.
+const TIMEOUT: Duration = Duration::from_secs(20);
 
-/// A server with a certificate for `shop.test` and its own address, and the authority that has signed it, in DER.
+/// Starts a server with a certificate for `shop.test` and its IP address. Also returns the CA certificate in DER.
 async fn server() -> (SocketAddr, Vec<u8>) {
     let key = KeyPair::generate().expect("a key");
     let mut params = CertificateParams::new(Vec::new()).expect("parameters");
     params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
-    let authority = params.self_signed(&key).expect("an authority").der().to_vec();
+    let authority = params.self_signed(&key).expect("a CA").der().to_vec();
     let issuer = Issuer::new(params, key);
     let own = KeyPair::generate().expect("a key");
     let names = vec!["shop.test".to_owned(), "127.0.0.1".to_owned()];
@@ -69,8 +69,8 @@ fn watched(endpoint: SocketAddr, server_name: Option<&str>, trust: Trust) -> Wat
 }
 
 #[tokio::test]
-async fn a_handshake_passes_if_the_certificate_is_good_for_who_asks() {
-    let ((server, authority), (_, stranger)) = (server().await, server().await);
+async fn tls_check_verifies_name_and_issuer() {
+    let ((server, authority), (_, other_ca)) = (server().await, server().await);
     let plain = TcpListener::bind("127.0.0.1:0").await.expect("a port");
     let plain_address = plain.local_addr().expect("its address");
     tokio::spawn(async move { while plain.accept().await.is_ok() {} });
@@ -82,7 +82,7 @@ async fn a_handshake_passes_if_the_certificate_is_good_for_who_asks() {
         (watched(server, None, trusted()), true),
         (watched(server, Some("other.test"), trusted()), false),
         (
-            watched(server, Some("shop.test"), Trust::Authorities(vec![stranger])),
+            watched(server, Some("shop.test"), Trust::Authorities(vec![other_ca])),
             false,
         ),
         (watched(server, Some("shop.test"), Trust::System), false),
@@ -93,15 +93,15 @@ async fn a_handshake_passes_if_the_certificate_is_good_for_who_asks() {
     prober.set_targets(cases.iter().map(|(target, _)| target));
     let known = async {
         while cases.iter().any(|(target, _)| prober.opinion(target).is_none()) {
-            changes.changed().await.expect("the prober lives");
+            changes.changed().await.expect("the prober is running");
         }
     };
     tokio::select! {
-        () = prober.run() => panic!("it ends by itself"),
-        known = tokio::time::timeout(PATIENCE, known) => known.expect("it finds out in time"),
+        () = prober.run() => panic!("the prober stopped"),
+        known = tokio::time::timeout(TIMEOUT, known) => known.expect("a status before the timeout"),
     }
     for (target, up) in &cases {
-        let found = prober.opinion(target).expect("known");
-        assert_eq!(found.up, *up, "{target:?}: {found:?}");
+        let result = prober.opinion(target).expect("known");
+        assert_eq!(result.up, *up, "{target:?}: {result:?}");
     }
 }

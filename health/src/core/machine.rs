@@ -1,4 +1,4 @@
-//! What the results of one endpoint's probes mean for this node.
+//! State machine for an endpoint's local health status.
 //!
 //! ```text
 //!                      pass                     fail, unhealthy_threshold in a row
@@ -8,45 +8,45 @@
 //!      └───────── fail, unhealthy_threshold in a row ────────────────────────────────┘
 //! ```
 //!
-//! The first pass is enough to begin with: what nobody has found wrong takes traffic already.
+//! One pass is enough to leave `Unknown`, because an unchecked endpoint already receives traffic.
 
 use std::time::Duration;
 
 use guideway_model::health::Check;
 
-/// What an endpoint is for this node.
+/// An endpoint's health status on this node.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Standing {
     /// Not enough results.
     #[default]
     Unknown,
-    /// It answers.
+    /// The endpoint is healthy.
     Up,
-    /// It does not.
+    /// The endpoint is unhealthy.
     Down,
 }
 
-/// The machine of one endpoint under one check.
+/// The state machine for one endpoint and health check.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Machine {
     standing: Standing,
-    /// Results in a row that speak against it.
-    against: u32,
+    /// Consecutive results that contradict the current status.
+    streak: u32,
 }
 
-/// How much sooner an endpoint is probed again while results speak against what it is.
-const HASTE: u32 = 5;
+/// Divides the interval while the status is in transition, like HAProxy's `fastinter`.
+const FAST_INTERVAL_DIVISOR: u32 = 5;
 
-/// The shortest time from one probe to the next of one endpoint.
-pub(super) const SHORTEST: Duration = Duration::from_millis(20);
+/// Minimum interval between probes of one endpoint.
+pub(super) const MIN_INTERVAL: Duration = Duration::from_millis(20);
 
 impl Machine {
-    /// What the endpoint is.
+    /// The current health status.
     pub fn standing(&self) -> Standing {
         self.standing
     }
 
-    /// Takes a result; gives whether the endpoint is something else now.
+    /// Records a probe result. Returns whether the status changed.
     pub fn on(&mut self, passed: bool, check: &Check) -> bool {
         let before = self.standing;
         let needed = if passed {
@@ -56,32 +56,32 @@ impl Machine {
         };
         let next = if passed { Standing::Up } else { Standing::Down };
         match self.standing {
-            Standing::Unknown if passed => self.become_(next),
-            Standing::Up if passed => self.against = 0,
-            Standing::Down if !passed => self.against = 0,
+            Standing::Unknown if passed => self.transition(next),
+            Standing::Up if passed => self.streak = 0,
+            Standing::Down if !passed => self.streak = 0,
             Standing::Unknown | Standing::Up | Standing::Down => {
-                self.against = self.against.saturating_add(1);
-                if self.against >= needed {
-                    self.become_(next);
+                self.streak = self.streak.saturating_add(1);
+                if self.streak >= needed {
+                    self.transition(next);
                 }
             }
         }
         self.standing != before
     }
 
-    /// From the start of one probe to that of the next: sooner while something is about to change.
+    /// The time between probe starts, which is shorter while the status is in transition.
     pub fn interval(&self, check: &Check) -> Duration {
-        let interval = Duration::from_millis(check.interval_ms).max(SHORTEST);
-        if self.against > 0 || self.standing == Standing::Unknown {
-            (interval / HASTE).max(SHORTEST)
+        let interval = Duration::from_millis(check.interval_ms).max(MIN_INTERVAL);
+        if self.streak > 0 || self.standing == Standing::Unknown {
+            (interval / FAST_INTERVAL_DIVISOR).max(MIN_INTERVAL)
         } else {
             interval
         }
     }
 
-    fn become_(&mut self, next: Standing) {
+    fn transition(&mut self, next: Standing) {
         self.standing = next;
-        self.against = 0;
+        self.streak = 0;
     }
 }
 
@@ -103,11 +103,11 @@ mod tests {
         }
     }
 
-    /// Every state and every result, one row each: the state, what speaks against it, the result, and what follows.
+    /// Columns: status, streak, probe result, next status, next streak.
     #[test]
-    fn every_state_meets_every_result() {
+    fn transition_table() {
         use Standing::{Down, Unknown, Up};
-        for (standing, against, passed, then, left) in [
+        for (status, streak, passed, then, left) in [
             (Unknown, 0, true, Up, 0),
             (Unknown, 2, true, Up, 0),
             (Unknown, 0, false, Unknown, 1),
@@ -123,19 +123,22 @@ mod tests {
             (Down, 0, false, Down, 0),
             (Down, 1, false, Down, 0),
         ] {
-            let mut machine = Machine { standing, against };
+            let mut machine = Machine {
+                standing: status,
+                streak,
+            };
             let changed = machine.on(passed, &check());
             let expected = Machine {
                 standing: then,
-                against: left,
+                streak: left,
             };
-            assert_eq!(machine, expected, "{standing:?} {against} {passed}");
-            assert_eq!(changed, standing != then);
+            assert_eq!(machine, expected, "{status:?} {streak} {passed}");
+            assert_eq!(changed, status != then);
         }
     }
 
     #[test]
-    fn what_is_about_to_change_is_probed_sooner() {
+    fn interval_shortens_during_transition() {
         let mut machine = Machine::default();
         let short = Duration::from_millis(200);
         let long = Duration::from_millis(1000);
@@ -151,6 +154,6 @@ mod tests {
             ..check()
         };
         machine.on(false, &often);
-        assert_eq!(machine.interval(&often), SHORTEST);
+        assert_eq!(machine.interval(&often), MIN_INTERVAL);
     }
 }

@@ -1,4 +1,4 @@
-//! Numbers without a pattern, so that probes spread in time: nobody's secret depends on them.
+//! A non-cryptographic random number generator for probe jitter.
 
 use std::time::Duration;
 
@@ -20,7 +20,7 @@ impl Random {
         mixed ^ (mixed >> 31)
     }
 
-    /// Less than `length`; nothing if that is nothing.
+    /// A random duration below `length`, or zero if `length` is zero.
     pub fn part_of(&mut self, length: Duration) -> Duration {
         let nanos = u64::try_from(length.as_nanos()).unwrap_or(u64::MAX);
         Duration::from_nanos(self.next().checked_rem(nanos).unwrap_or(0))

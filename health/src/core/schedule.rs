@@ -1,33 +1,33 @@
-//! Which endpoint is probed when: each at its own pace, all of them spread in time.
+//! The probe scheduler, with an interval per endpoint and jitter.
 //!
 //! ```text
 //!   wait ── due ──▶ start ──▶ (probe) ──▶ finish ──▶ wait
 //! ```
 //!
-//! An endpoint has one probe at a time. What is due while as many probes as may be are under way waits, in the order in which
-//! it became due, and is counted as late.
+//! Each endpoint has at most one probe in flight. At the concurrency limit, due probes wait in deadline order and are
+//! counted as late.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 use guideway_model::health::{Opinion, Watched};
 
-use super::machine::{Machine, SHORTEST, Standing};
+use super::machine::{MIN_INTERVAL, Machine, Standing};
 use super::random::Random;
 
-/// How far a probe is put off at most, in parts of the interval: endpoints that were configured together do not stay together.
-const JITTER: u32 = 10;
+/// The maximum jitter is the interval divided by this. It desynchronizes endpoints that were added together.
+const JITTER_DIVISOR: u32 = 10;
 
-/// Every endpoint that is checked, and when it is next.
+/// The health check targets and their next probe times.
 #[derive(Debug)]
 pub struct Schedule {
     targets: BTreeMap<Watched, Target>,
-    /// Those that wait, by when they are due.
+    /// Waiting targets, ordered by due time.
     queue: BTreeSet<(Instant, Watched)>,
     random: Random,
-    under_way: usize,
-    at_once: usize,
-    last_turn: u64,
+    in_flight: usize,
+    max_in_flight: usize,
+    last_probe_id: u64,
 }
 
 /// One endpoint under one check.
@@ -40,58 +40,58 @@ struct Target {
 
 #[derive(Clone, Copy, Debug)]
 enum Stage {
-    Waits(Instant),
-    /// Since when, and which probe.
-    UnderWay(Instant, u64),
+    Waiting(Instant),
+    /// The probe's start time and ID.
+    InFlight(Instant, u64),
 }
 
-/// What the last probe found.
+/// A completed probe.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Finding {
-    /// When it was over.
+    /// When the probe finished.
     pub at: Instant,
     /// How long it took.
     pub took: Duration,
-    /// What it came to.
+    /// The result.
     pub found: Found,
 }
 
-/// What a probe came to.
+/// The result of a probe.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Found {
-    /// The endpoint answered as it should.
+    /// The endpoint responded as expected.
     Passed,
-    /// It did not, and why.
+    /// The check failed, for the given reason.
     Failed(String),
-    /// This node could not ask, and why: that says nothing of the endpoint.
+    /// A local error prevented the probe. This does not affect the endpoint's status.
     Nothing(String),
 }
 
 /// A probe that is to be sent.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Turn {
-    /// To whom, and what it asks.
+    /// The endpoint and its health check.
     pub watched: Watched,
-    /// Tells it from others to the same.
+    /// The probe ID.
     pub number: u64,
-    /// How long it has waited for others to end.
+    /// Time from when the probe was due until it started.
     pub late: Duration,
 }
 
 impl Schedule {
-    /// A schedule without targets. At most `at_once` probes are under way, at least one.
-    pub fn new(seed: u64, at_once: usize) -> Schedule {
+    /// Creates an empty schedule with a concurrency limit of `max_in_flight`, or 1 if that is 0.
+    pub fn new(seed: u64, max_in_flight: usize) -> Schedule {
         Schedule {
             targets: BTreeMap::new(),
             queue: BTreeSet::new(),
             random: Random::new(seed),
-            under_way: 0,
-            at_once: at_once.max(1),
-            last_turn: 0,
+            in_flight: 0,
+            max_in_flight: max_in_flight.max(1),
+            last_probe_id: 0,
         }
     }
 
-    /// Checks these and no others from now on. What is known of those that stay is kept. New ones begin within their interval.
+    /// Replaces the targets. Existing ones keep their state, and new ones are probed within their interval.
     pub fn set_targets<'a>(&mut self, wanted: impl IntoIterator<Item = &'a Watched>, now: Instant) {
         let wanted: BTreeSet<&Watched> = wanted.into_iter().collect();
         let gone: Vec<Watched> = self
@@ -102,7 +102,7 @@ impl Schedule {
             .collect();
         for watched in gone {
             if let Some(Target {
-                stage: Stage::Waits(due),
+                stage: Stage::Waiting(due),
                 ..
             }) = self.targets.remove(&watched)
             {
@@ -116,16 +116,17 @@ impl Schedule {
                 let target = Target {
                     machine: Machine::default(),
                     last: None,
-                    stage: Stage::Waits(due),
+                    stage: Stage::Waiting(due),
                 };
                 self.targets.insert(watched.clone(), target);
             }
         }
     }
 
-    /// When [`Schedule::start`] next has something; `None` while nothing waits, or as many probes as may be are under way.
+    /// When [`Schedule::start`] will next return a probe; `None` if none is waiting or the concurrency limit is
+    /// reached.
     pub fn next_due(&self) -> Option<Instant> {
-        let first = self.queue.first().filter(|_| self.under_way < self.at_once);
+        let first = self.queue.first().filter(|_| self.in_flight < self.max_in_flight);
         first.map(|(due, _)| *due)
     }
 
@@ -133,11 +134,11 @@ impl Schedule {
     pub fn start(&mut self, now: Instant) -> Option<Turn> {
         self.next_due().filter(|due| *due <= now)?;
         let (due, watched) = self.queue.pop_first()?;
-        self.last_turn = self.last_turn.wrapping_add(1);
-        self.under_way += 1;
-        let number = self.last_turn;
+        self.last_probe_id = self.last_probe_id.wrapping_add(1);
+        self.in_flight += 1;
+        let number = self.last_probe_id;
         if let Some(target) = self.targets.get_mut(&watched) {
-            target.stage = Stage::UnderWay(now, number);
+            target.stage = Stage::InFlight(now, number);
         }
         Some(Turn {
             watched,
@@ -146,22 +147,22 @@ impl Schedule {
         })
     }
 
-    /// A probe is over. Gives whether the endpoint is something else for this node now.
-    pub fn finish(&mut self, turn: &Turn, found: Found, now: Instant) -> bool {
-        self.under_way = self.under_way.saturating_sub(1);
-        let watched = &turn.watched;
+    /// Records a probe's result. Returns whether the endpoint's local status changed.
+    pub fn finish(&mut self, probe: &Turn, result: Found, now: Instant) -> bool {
+        self.in_flight = self.in_flight.saturating_sub(1);
+        let watched = &probe.watched;
         let Some(target) = self.targets.get_mut(watched) else {
             return false;
         };
-        let Stage::UnderWay(since, number) = target.stage else {
+        let Stage::InFlight(since, number) = target.stage else {
             return false;
         };
-        // It was taken out and put in again meanwhile.
-        if number != turn.number {
+        // The target was removed and added again during the probe.
+        if number != probe.number {
             return false;
         }
         let was_new = target.machine.standing() == Standing::Unknown;
-        let changed = match found {
+        let changed = match result {
             Found::Passed => target.machine.on(true, &watched.check),
             Found::Failed(_) => target.machine.on(false, &watched.check),
             Found::Nothing(_) => false,
@@ -169,37 +170,40 @@ impl Schedule {
         target.last = Some(Finding {
             at: now,
             took: now.saturating_duration_since(since),
-            found,
+            found: result,
         });
         let interval = target.machine.interval(&watched.check);
         let due = if changed && was_new {
-            // Those that were configured together began together: from here on they are spread over their interval.
+            // Targets added together get their first probes in a burst, so spread them over the full interval now.
             since + self.random.part_of(interval)
         } else {
-            since + interval + self.random.part_of(interval / JITTER)
+            since + interval + self.random.part_of(interval / JITTER_DIVISOR)
         };
         let due = due.max(now);
-        target.stage = Stage::Waits(due);
+        target.stage = Stage::Waiting(due);
         self.queue.insert((due, watched.clone()));
         changed
     }
 
-    /// Something speaks against an endpoint: it is probed as soon as may be, which is a moment after the last probe.
+    /// Probes a suspect endpoint as soon as the minimum interval allows.
     pub fn hurry(&mut self, watched: &Watched, now: Instant) {
         let Some(target) = self.targets.get_mut(watched) else {
             return;
         };
-        let soon = target.last.as_ref().map_or(now, |last| (last.at + SHORTEST).max(now));
-        if let Stage::Waits(due) = target.stage
+        let soon = target
+            .last
+            .as_ref()
+            .map_or(now, |last| (last.at + MIN_INTERVAL).max(now));
+        if let Stage::Waiting(due) = target.stage
             && due > soon
         {
             self.queue.remove(&(due, watched.clone()));
             self.queue.insert((soon, watched.clone()));
-            target.stage = Stage::Waits(soon);
+            target.stage = Stage::Waiting(soon);
         }
     }
 
-    /// What this node finds of an endpoint; `None` while it does not know.
+    /// The endpoint's local health status, or `None` while it is unknown.
     pub fn opinion(&self, watched: &Watched) -> Option<Opinion> {
         let target = self.targets.get(watched)?;
         let up = match target.machine.standing() {
@@ -215,12 +219,12 @@ impl Schedule {
         Some(opinion.bounded())
     }
 
-    /// What the last probe of an endpoint found.
+    /// The endpoint's last completed probe.
     pub fn last(&self, watched: &Watched) -> Option<&Finding> {
         self.targets.get(watched)?.last.as_ref()
     }
 
-    /// Endpoints that are down for this node, each with what it finds.
+    /// The endpoints that are down on this node, with the reasons.
     pub fn down(&self) -> BTreeMap<Watched, Opinion> {
         let down = self
             .targets
@@ -235,8 +239,8 @@ impl Schedule {
         self.targets.keys()
     }
 
-    /// How many endpoints are checked, and how many probes are under way.
+    /// The number of targets and of probes in flight.
     pub fn figures(&self) -> [usize; 2] {
-        [self.targets.len(), self.under_way]
+        [self.targets.len(), self.in_flight]
     }
 }

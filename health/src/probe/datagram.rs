@@ -1,55 +1,54 @@
-//! Probes by UDP: one datagram, and the answer to it. A target that refuses says so by ICMP.
+//! UDP and DNS probes. A closed port is detected through ICMP.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
 use guideway_model::health::{DnsProbe, Exchange};
 use tokio::net::UdpSocket;
 
-use super::talk::end_of_expected;
+use super::send_expect::end_of_expected;
 use super::{Failure, Sources};
 
-/// Bytes of a datagram that are looked at.
+/// Size of the receive buffer.
 const DATAGRAM_BYTES: usize = 4096;
 
-/// The question's number. The socket is connected and lives for one question, so it tells nothing apart.
+/// The DNS query ID. It can be constant because each query has its own connected socket.
 const ID: [u8; 2] = [0x47, 0x57];
 
-/// Sends a datagram and waits for one that is expected; others are passed over.
+/// Sends a datagram and waits for the expected response, ignoring others.
 pub(super) async fn exchange(
     target: SocketAddr,
     sources: Sources,
-    heading: &[u8],
+    proxy_header: &[u8],
     exchange: &Exchange,
 ) -> Result<(), Failure> {
     let socket = connect(target, sources).await?;
     let broken = |source| Failure::Broken { target, source };
-    let datagram = [headed(heading), &exchange.send].concat();
+    let datagram = [datagram_header(proxy_header), &exchange.send].concat();
     socket.send(&datagram).await.map_err(broken)?;
-    let mut answer = vec![0; DATAGRAM_BYTES];
+    let mut response = vec![0; DATAGRAM_BYTES];
     loop {
-        let read = socket.recv(&mut answer).await.map_err(broken)?;
-        if end_of_expected(answer.get(..read).unwrap_or_default(), exchange).is_some() {
+        let read = socket.recv(&mut response).await.map_err(broken)?;
+        if end_of_expected(response.get(..read).unwrap_or_default(), exchange).is_some() {
             return Ok(());
         }
     }
 }
 
-/// Asks for the start of authority of a name. A server that cannot say what it serves fails, one that knows no such name does
-/// not.
-pub(super) async fn ask_name_server(
+/// Sends an SOA query. NOERROR and NXDOMAIN pass; any other RCODE fails.
+pub(super) async fn query_dns(
     target: SocketAddr,
     sources: Sources,
-    heading: &[u8],
+    proxy_header: &[u8],
     dns: &DnsProbe,
 ) -> Result<(), Failure> {
     let socket = connect(target, sources).await?;
     let broken = |source| Failure::Broken { target, source };
-    let datagram = [headed(heading), &question(&dns.name)].concat();
+    let datagram = [datagram_header(proxy_header), &encode_query(&dns.name)].concat();
     socket.send(&datagram).await.map_err(broken)?;
-    let mut answer = vec![0; DATAGRAM_BYTES];
+    let mut response = vec![0; DATAGRAM_BYTES];
     loop {
-        let read = socket.recv(&mut answer).await.map_err(broken)?;
-        match code(answer.get(..read).unwrap_or_default()) {
+        let read = socket.recv(&mut response).await.map_err(broken)?;
+        match code(response.get(..read).unwrap_or_default()) {
             None => {}
             // NOERROR and NXDOMAIN.
             Some(0 | 3) => return Ok(()),
@@ -58,9 +57,13 @@ pub(super) async fn ask_name_server(
     }
 }
 
-/// Version 1 has no form for datagrams: it is a line of text, which begins with a letter.
-fn headed(heading: &[u8]) -> &[u8] {
-    if heading.starts_with(b"\r") { heading } else { b"" }
+/// Drops a PROXY v1 header, which does not support datagrams. Only v2 starts with a carriage return.
+fn datagram_header(proxy_header: &[u8]) -> &[u8] {
+    if proxy_header.starts_with(b"\r") {
+        proxy_header
+    } else {
+        b""
+    }
 }
 
 async fn connect(target: SocketAddr, sources: Sources) -> Result<UdpSocket, Failure> {
@@ -69,30 +72,30 @@ async fn connect(target: SocketAddr, sources: Sources) -> Result<UdpSocket, Fail
         SocketAddr::V4(_) => IpAddr::V4(Ipv4Addr::UNSPECIFIED),
         SocketAddr::V6(_) => IpAddr::V6(Ipv6Addr::UNSPECIFIED),
     };
-    let from = sources.toward(target).unwrap_or(any);
+    let from = sources.for_target(target).unwrap_or(any);
     let socket = UdpSocket::bind((from, 0)).await.map_err(local)?;
     let connected = socket.connect(target).await;
     connected.map_err(|source| Failure::Connect { target, source })?;
     Ok(socket)
 }
 
-/// A question (RFC 1035, 4.1): recursion not desired, type SOA, class IN.
-fn question(name: &str) -> Vec<u8> {
-    let mut question = ID.to_vec();
-    question.extend([0, 0, 0, 1, 0, 0, 0, 0, 0, 0]);
+/// Encodes a query (RFC 1035, 4.1): recursion not desired, type SOA, class IN.
+fn encode_query(name: &str) -> Vec<u8> {
+    let mut query = ID.to_vec();
+    query.extend([0, 0, 0, 1, 0, 0, 0, 0, 0, 0]);
     for label in name.split('.').filter(|label| !label.is_empty()) {
         // Validation has bounded labels to 63 bytes.
-        question.push(u8::try_from(label.len().min(63)).unwrap_or(63));
-        question.extend(label.bytes().take(63));
+        query.push(u8::try_from(label.len().min(63)).unwrap_or(63));
+        query.extend(label.bytes().take(63));
     }
-    question.extend([0, 0, 6, 0, 1]);
-    question
+    query.extend([0, 0, 6, 0, 1]);
+    query
 }
 
-/// The code of an answer to our question; `None` for anything else.
-fn code(answer: &[u8]) -> Option<u8> {
-    let is_ours = answer.starts_with(&ID) && answer.get(2)? & 0x80 != 0;
-    is_ours.then_some(answer.get(3)? & 0x0f)
+/// The RCODE of a response to our query; `None` for any other datagram.
+fn code(response: &[u8]) -> Option<u8> {
+    let is_ours = response.starts_with(&ID) && response.get(2)? & 0x80 != 0;
+    is_ours.then_some(response.get(3)? & 0x0f)
 }
 
 #[cfg(test)]
@@ -100,17 +103,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_question_is_as_rfc_1035_has_it() {
+    fn query_encoding_follows_rfc_1035() {
         let expected = b"\x47\x57\0\0\0\x01\0\0\0\0\0\0\x02db\x04test\0\0\x06\0\x01";
-        assert_eq!(question("db.test"), expected);
-        assert_eq!(question("").len(), 17);
+        assert_eq!(encode_query("db.test"), expected);
+        assert_eq!(encode_query("").len(), 17);
     }
 
     #[test]
-    fn only_an_answer_to_it_has_a_code() {
+    fn rcode_requires_matching_response() {
         assert_eq!(code(&[0x47, 0x57, 0x84, 0x03, 0, 0]), Some(3));
-        assert_eq!(code(&[0x47, 0x57, 0x04, 0x03]), None, "a question");
-        assert_eq!(code(&[0x47, 0x58, 0x84, 0x03]), None, "of someone else");
+        assert_eq!(code(&[0x47, 0x57, 0x04, 0x03]), None, "a query");
+        assert_eq!(code(&[0x47, 0x58, 0x84, 0x03]), None, "wrong ID");
         assert_eq!(code(&[0x47, 0x57, 0x84]), None);
     }
 }

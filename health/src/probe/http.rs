@@ -1,4 +1,4 @@
-//! Probes by HTTP/1.1 (RFC 9112).
+//! HTTP/1.1 probes (RFC 9112).
 
 use std::net::SocketAddr;
 
@@ -6,29 +6,28 @@ use guideway_model::health::HttpProbe;
 use tokio::io::AsyncWriteExt;
 use tokio::net::TcpStream;
 
-use super::talk::read_more;
+use super::send_expect::read_more;
 use super::{Failure, find};
 
-/// Asks once. The body is looked through as it comes on the wire: an expected text that a chunk boundary cuts in two is not
-/// found.
-pub(super) async fn ask(stream: &mut TcpStream, target: SocketAddr, probe: &HttpProbe) -> Result<(), Failure> {
+/// Sends one request. Chunked bodies are not decoded, so expected text that spans a chunk boundary is not found.
+pub(super) async fn run(stream: &mut TcpStream, target: SocketAddr, probe: &HttpProbe) -> Result<(), Failure> {
     let request = request(target, probe);
     let broken = |source| Failure::Broken { target, source };
     stream.write_all(request.as_bytes()).await.map_err(broken)?;
-    let mut heard = Vec::new();
+    let mut received = Vec::new();
     let body = loop {
-        if let Some(end) = find(&heard, b"\r\n\r\n") {
+        if let Some(end) = find(&received, b"\r\n\r\n") {
             break end + 4;
         }
-        read_more(stream, target, &mut heard).await?;
+        read_more(stream, target, &mut received).await?;
     };
-    let status = status(&heard).ok_or(Failure::NotHttp { target })?;
+    let status = status(&received).ok_or(Failure::NotHttp { target })?;
     if probe.statuses.binary_search(&status).is_err() {
         return Err(Failure::Status { target, status });
     }
-    heard.drain(..body);
-    while find(&heard, &probe.body).is_none() {
-        read_more(stream, target, &mut heard).await?;
+    received.drain(..body);
+    while find(&received, &probe.body).is_none() {
+        read_more(stream, target, &mut received).await?;
     }
     Ok(())
 }
@@ -41,9 +40,9 @@ fn request(target: SocketAddr, probe: &HttpProbe) -> String {
     )
 }
 
-/// The status code of an answer that begins with a status line (RFC 9112, 4).
-fn status(answer: &[u8]) -> Option<u16> {
-    let line = answer.split(|byte| *byte == b'\r').next()?;
+/// Parses the code from a response's status line (RFC 9112, 4).
+fn status(response: &[u8]) -> Option<u16> {
+    let line = response.split(|byte| *byte == b'\r').next()?;
     let rest = line.strip_prefix(b"HTTP/1.")?;
     let digits = rest.get(1..5)?.strip_prefix(b" ")?;
     let digits = std::str::from_utf8(digits).ok()?;
@@ -55,8 +54,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_status_line_has_a_status() {
-        for (answer, expected) in [
+    fn status_line_is_parsed_strictly() {
+        for (response, expected) in [
             ("HTTP/1.1 200 OK\r\n\r\n", Some(200)),
             ("HTTP/1.0 503\r\n\r\n", Some(503)),
             ("HTTP/1.1 20", None),
@@ -65,7 +64,7 @@ mod tests {
             ("SSH-2.0-OpenSSH\r\n\r\n", None),
             ("HTTP/1.1 999 Odd\r\n\r\n", None),
         ] {
-            assert_eq!(status(answer.as_bytes()), expected, "{answer:?}");
+            assert_eq!(status(response.as_bytes()), expected, "{response:?}");
         }
     }
 }

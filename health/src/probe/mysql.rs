@@ -3,18 +3,18 @@
 //! ```text
 //!   server: greeting ─▶ user `guideway`, no password ─▶ server: OK ─▶ QUIT
 //!                                                    ├─ server: error, most often "access denied"
-//!                                                    └─ server: another way to prove it ─▶ nothing ─▶ (again)
+//!                                                    └─ server: authentication switch ─▶ empty reply ─▶ (again)
 //! ```
 //!
-//! The server is left to say the last word: one whose client goes before the handshake is over counts that as an error of the
-//! host, and after `max_connect_errors` of them in a row lets nobody in from there.
+//! The probe always completes the handshake. The server counts an aborted handshake as a host error, and blocks the
+//! host after `max_connect_errors` in a row.
 
 use std::net::SocketAddr;
 
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
-use super::{ANSWER_BYTES, Failure};
+use super::{Failure, MAX_RESPONSE_BYTES};
 
 /// Protocol version of every server since MySQL 3.21.
 const VERSION: u8 = 10;
@@ -23,57 +23,57 @@ const ERROR: u8 = 0xff;
 const MORE: u8 = 1;
 const SWITCH: u8 = 0xfe;
 
-/// `ER_CON_COUNT_ERROR` and `ER_SERVER_SHUTDOWN`: whoever signs in now gets no further either.
+/// `ER_CON_COUNT_ERROR` and `ER_SERVER_SHUTDOWN`, which real clients would get too.
 const NOT_SERVING: [u16; 2] = [1040, 1053];
 
-/// Answers of a server at most; one that goes on beyond is none.
-const ANSWERS: usize = 5;
+/// Maximum number of authentication round trips, after which the probe fails.
+const MAX_ROUND_TRIPS: usize = 5;
 
-/// The answer to a greeting: `CLIENT_LONG_PASSWORD`, `CLIENT_PROTOCOL_41`, `CLIENT_SECURE_CONNECTION`, `CLIENT_PLUGIN_AUTH`;
-/// packets up to 16 MiB; UTF-8.
-fn answer() -> Vec<u8> {
-    let mut answer = 0x0008_8201u32.to_le_bytes().to_vec();
-    answer.extend((1u32 << 24).to_le_bytes());
-    answer.push(33);
-    answer.extend([0; 23]);
-    answer.extend(b"guideway\0\0mysql_native_password\0");
-    answer
+/// The handshake response: `CLIENT_LONG_PASSWORD`, `CLIENT_PROTOCOL_41`, `CLIENT_SECURE_CONNECTION`,
+/// `CLIENT_PLUGIN_AUTH`; packets up to 16 MiB; UTF-8.
+fn handshake_response() -> Vec<u8> {
+    let mut response = 0x0008_8201u32.to_le_bytes().to_vec();
+    response.extend((1u32 << 24).to_le_bytes());
+    response.push(33);
+    response.extend([0; 23]);
+    response.extend(b"guideway\0\0mysql_native_password\0");
+    response
 }
 
-/// Signs in as someone whom the server need not know.
-pub(super) async fn sign_in(stream: &mut TcpStream, target: SocketAddr) -> Result<(), Failure> {
+/// Attempts to log in. The user need not exist.
+pub(super) async fn log_in(stream: &mut TcpStream, target: SocketAddr) -> Result<(), Failure> {
     let greeting = read(stream, target).await?;
     match greeting.kind() {
         Some(VERSION) => {}
         Some(ERROR) => return Err(greeting.error(target)),
         _ => return Err(Failure::NotMySql { target }),
     }
-    send(stream, target, greeting.number, &answer()).await?;
-    for _ in 0..ANSWERS {
-        let said = read(stream, target).await?;
-        match said.kind() {
+    send(stream, target, greeting.sequence_id, &handshake_response()).await?;
+    for _ in 0..MAX_ROUND_TRIPS {
+        let reply = read(stream, target).await?;
+        match reply.kind() {
             Some(OK) => {
                 send(stream, target, u8::MAX, &[1]).await?;
-                // Until the server has closed, a reset could overtake the word.
+                // Wait for the server to close, or our reset could overtake the QUIT.
                 stream
                     .read(&mut [0])
                     .await
                     .map_err(|source| Failure::Broken { target, source })?;
                 return Ok(());
             }
-            Some(ERROR) if NOT_SERVING.contains(&said.code()) => return Err(said.error(target)),
+            Some(ERROR) if NOT_SERVING.contains(&reply.code()) => return Err(reply.error(target)),
             Some(ERROR) => return Ok(()),
-            Some(MORE | SWITCH) => send(stream, target, said.number, &[]).await?,
+            Some(MORE | SWITCH) => send(stream, target, reply.sequence_id, &[]).await?,
             _ => return Err(Failure::NotMySql { target }),
         }
     }
     Err(Failure::NotMySql { target })
 }
 
-/// A packet: its number in the conversation, and what is in it.
+/// A MySQL protocol packet.
 #[derive(Debug)]
 struct Packet {
-    number: u8,
+    sequence_id: u8,
     payload: Vec<u8>,
 }
 
@@ -82,7 +82,7 @@ impl Packet {
         self.payload.first().copied()
     }
 
-    /// Of an error.
+    /// The error code of an ERR packet.
     fn code(&self) -> u16 {
         match self.payload.get(1..3) {
             Some(&[low, high]) => u16::from_le_bytes([low, high]),
@@ -104,17 +104,17 @@ async fn read(stream: &mut TcpStream, target: SocketAddr) -> Result<Packet, Fail
     let broken = |source| Failure::Broken { target, source };
     let mut header = [0; 4];
     stream.read_exact(&mut header).await.map_err(broken)?;
-    let [low, middle, high, number] = header;
+    let [low, middle, high, sequence_id] = header;
     let length = usize::try_from(u32::from_le_bytes([low, middle, high, 0])).unwrap_or(usize::MAX);
-    if length > ANSWER_BYTES {
+    if length > MAX_RESPONSE_BYTES {
         return Err(Failure::NotMySql { target });
     }
     let mut payload = vec![0; length];
     stream.read_exact(&mut payload).await.map_err(broken)?;
-    Ok(Packet { number, payload })
+    Ok(Packet { sequence_id, payload })
 }
 
-/// Sends what comes after the packet with the number `last`.
+/// Sends the packet that follows sequence ID `last`.
 async fn send(stream: &mut TcpStream, target: SocketAddr, last: u8, payload: &[u8]) -> Result<(), Failure> {
     let length = u32::try_from(payload.len()).unwrap_or(0).to_le_bytes();
     let mut packet = vec![length[0], length[1], length[2], last.wrapping_add(1)];

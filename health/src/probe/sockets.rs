@@ -1,5 +1,5 @@
-//! The TCP sockets of probes. Making and closing one is a third of what the kernel does for a probe, so where there are many
-//! probes a socket serves one after the other.
+//! A pool of TCP sockets for probes. Creating and closing a socket is a third of a probe's kernel time, so sockets are
+//! reused when there are many probes.
 
 use std::io;
 use std::net::{self, SocketAddr};
@@ -9,81 +9,82 @@ use tokio::net::{TcpSocket, TcpStream};
 
 use super::Sources;
 
-/// So many endpoints have one spare socket: enough for those that are probed together at the default interval.
-const ENDPOINTS_A_SPARE: usize = 20;
+/// Gives enough pooled sockets for the concurrent probes at the default interval.
+const ENDPOINTS_PER_SOCKET: usize = 20;
 
-/// Spare sockets of one address family at most. One that has no place is closed.
-const MOST_SPARES: usize = 256;
+/// Maximum pooled sockets per address family. Further ones are closed.
+const MAX_POOLED: usize = 256;
 
-/// Makes sockets, and keeps some between probes.
+/// Creates sockets and pools them between probes.
 pub(crate) struct Sockets {
     pub(super) sources: Sources,
-    spares: Mutex<Spares>,
+    pool: Mutex<Pool>,
 }
 
 #[derive(Default)]
-struct Spares {
-    /// By [`family`]; not connected.
+struct Pool {
+    /// Unconnected sockets, indexed by [`family`].
     sockets: [Vec<net::TcpStream>; 2],
-    places: usize,
+    capacity: usize,
 }
 
 impl Sockets {
     pub(crate) fn new(sources: Sources) -> Sockets {
         Sockets {
             sources,
-            spares: Mutex::default(),
+            pool: Mutex::default(),
         }
     }
 
-    /// Keeps no more than so many endpoints need.
-    pub(crate) fn fit(&self, endpoints: usize) {
-        let places = (endpoints / ENDPOINTS_A_SPARE).min(MOST_SPARES);
-        let mut spares = self.spares();
-        spares.places = places;
-        spares.sockets.iter_mut().for_each(|sockets| sockets.truncate(places));
+    /// Sizes the pool for this number of endpoints.
+    pub(crate) fn resize(&self, endpoints: usize) {
+        let capacity = (endpoints / ENDPOINTS_PER_SOCKET).min(MAX_POOLED);
+        let mut pool = self.pool();
+        pool.capacity = capacity;
+        pool.sockets.iter_mut().for_each(|sockets| sockets.truncate(capacity));
     }
 
-    /// How many are kept.
-    pub(crate) fn spare(&self) -> usize {
-        self.spares().sockets.iter().map(Vec::len).sum()
+    /// Number of pooled sockets.
+    pub(crate) fn pooled(&self) -> usize {
+        self.pool().sockets.iter().map(Vec::len).sum()
     }
 
-    /// A socket whose connection is reset when it ends: of thousands of probes a second each would hold a port for a minute
-    /// otherwise (`TIME_WAIT`).
-    pub(super) fn toward(&self, target: SocketAddr) -> io::Result<TcpSocket> {
-        if let Some(spare) = family(target).and_then(|family| self.spares().sockets[family].pop()) {
-            return Ok(TcpSocket::from_std_stream(spare));
+    /// Returns a socket that resets on close. Otherwise thousands of probes a second would each hold a port for a
+    /// minute in `TIME_WAIT`.
+    pub(super) fn for_target(&self, target: SocketAddr) -> io::Result<TcpSocket> {
+        if let Some(pooled) = family(target).and_then(|family| self.pool().sockets[family].pop()) {
+            return Ok(TcpSocket::from_std_stream(pooled));
         }
         let socket = match target {
             SocketAddr::V4(_) => TcpSocket::new_v4()?,
             SocketAddr::V6(_) => TcpSocket::new_v6()?,
         };
         socket.set_zero_linger()?;
-        if let Some(from) = self.sources.toward(target) {
+        if let Some(from) = self.sources.for_target(target) {
             socket.bind(SocketAddr::new(from, 0))?;
         }
         Ok(socket)
     }
 
-    /// Resets a connection to `target`. Its socket forgets its port and what it has received (connect(2), `AF_UNSPEC`).
-    pub(super) fn give_back(&self, stream: TcpStream, target: SocketAddr) {
-        let mut spares = self.spares();
+    /// Resets the connection and pools its socket, releasing its port and received data (connect(2), `AF_UNSPEC`).
+    pub(super) fn release(&self, stream: TcpStream, target: SocketAddr) {
+        let mut pool = self.pool();
         if let Some(family) = family(target)
-            && spares.sockets[family].len() < spares.places
+            && pool.sockets[family].len() < pool.capacity
             && let Ok(socket) = stream.into_std()
             && rustix::net::connect_unspec(&socket).is_ok()
         {
-            spares.sockets[family].push(socket);
+            pool.sockets[family].push(socket);
         }
     }
 
-    fn spares(&self) -> MutexGuard<'_, Spares> {
-        self.spares.lock().unwrap_or_else(PoisonError::into_inner)
+    fn pool(&self) -> MutexGuard<'_, Pool> {
+        self.pool.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-/// Which targets can have each other's sockets; `None` for one that ties a socket to an interface, or an IPv6 socket to IPv4.
+/// The pool index for a target. `None` for scoped and IPv4-mapped addresses, which tie the socket to an interface or to
+/// IPv4.
 fn family(target: SocketAddr) -> Option<usize> {
     match target {
         SocketAddr::V4(_) => Some(0),
@@ -98,42 +99,46 @@ mod tests {
 
     use super::*;
 
-    /// Both ends of a connection to a new server, which has said something that is not read yet.
+    /// Both ends of a connection to a new server, whose greeting is still unread.
     async fn greeted(sockets: &Sockets, greeting: u8) -> (TcpStream, TcpStream, SocketAddr) {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
         let target = listener.local_addr().expect("its address");
-        let socket = sockets.toward(target).expect("a socket");
+        let socket = sockets.for_target(target).expect("a socket");
         let probe = socket.connect(target).await.expect("a connection");
         let (mut server, _) = listener.accept().await.expect("its other end");
-        server.write_u8(greeting).await.expect("room");
+        server.write_u8(greeting).await.expect("the greeting is sent");
         probe.peek(&mut [0]).await.expect("the greeting");
         (probe, server, target)
     }
 
     #[tokio::test]
-    async fn a_socket_keeps_its_source_and_nothing_else_of_the_probe_before() {
+    async fn reused_socket_keeps_only_source_address() {
         let source = "127.0.0.9".parse().expect("an address");
         let sockets = Sockets::new(Sources {
             v4: Some(source),
             v6: None,
         });
-        sockets.fit(ENDPOINTS_A_SPARE);
+        sockets.resize(ENDPOINTS_PER_SOCKET);
         let (probe, mut server, target) = greeted(&sockets, 1).await;
-        sockets.give_back(probe, target);
-        assert_eq!(sockets.spare(), 1);
-        let end = server.read_u8().await.expect_err("it is over");
+        sockets.release(probe, target);
+        assert_eq!(sockets.pooled(), 1);
+        let end = server.read_u8().await.expect_err("the connection is reset");
         assert_eq!(end.kind(), io::ErrorKind::ConnectionReset);
 
         let (mut probe, server, target) = greeted(&sockets, 2).await;
-        assert_eq!(sockets.spare(), 0);
+        assert_eq!(sockets.pooled(), 0);
         assert_eq!(probe.read_u8().await.expect("a byte"), 2);
         assert_eq!(server.peer_addr().expect("a peer").ip(), source);
-        sockets.give_back(probe, target);
+        sockets.release(probe, target);
 
-        let deaf = TcpSocket::new_v4().expect("a socket");
-        deaf.bind(SocketAddr::new(target.ip(), 0)).expect("a port");
-        let deaf_at = deaf.local_addr().expect("its address");
-        let refused = sockets.toward(deaf_at).expect("a socket").connect(deaf_at).await;
+        let closed = TcpSocket::new_v4().expect("a socket");
+        closed.bind(SocketAddr::new(target.ip(), 0)).expect("a port");
+        let closed_address = closed.local_addr().expect("its address");
+        let refused = sockets
+            .for_target(closed_address)
+            .expect("a socket")
+            .connect(closed_address)
+            .await;
         assert_eq!(
             refused.expect_err("nobody listens").kind(),
             io::ErrorKind::ConnectionRefused
@@ -141,14 +146,14 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn no_more_are_kept_than_the_endpoints_need() {
+    async fn pool_size_follows_endpoint_count() {
         let sockets = Sockets::new(Sources::default());
-        sockets.fit(ENDPOINTS_A_SPARE);
+        sockets.resize(ENDPOINTS_PER_SOCKET);
         for (probe, _, target) in [greeted(&sockets, 1).await, greeted(&sockets, 1).await] {
-            sockets.give_back(probe, target);
+            sockets.release(probe, target);
         }
-        assert_eq!(sockets.spare(), 1);
-        sockets.fit(0);
-        assert_eq!(sockets.spare(), 0);
+        assert_eq!(sockets.pooled(), 1);
+        sockets.resize(0);
+        assert_eq!(sockets.pooled(), 0);
     }
 }

@@ -1,4 +1,4 @@
-//! Probes by TLS: a handshake, and no byte more.
+//! TLS handshake probes.
 
 use std::io;
 use std::net::SocketAddr;
@@ -18,20 +18,20 @@ use super::Failure;
 
 static PROVIDER: LazyLock<Arc<CryptoProvider>> = LazyLock::new(|| Arc::new(aws_lc_rs::default_provider()));
 
-/// Read once: a machine has more than a hundred of them.
+/// The system roots, loaded once because there are more than a hundred.
 static SYSTEM: LazyLock<Arc<RootCertStore>> = LazyLock::new(|| {
     let mut roots = RootCertStore::empty();
     roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
     Arc::new(roots)
 });
 
-/// Makes a handshake, and ends in order.
-pub(super) async fn shake_hands(stream: TcpStream, target: SocketAddr, probe: &TlsProbe) -> Result<(), Failure> {
+/// Completes a handshake and shuts down cleanly.
+pub(super) async fn handshake(stream: TcpStream, target: SocketAddr, probe: &TlsProbe) -> Result<(), Failure> {
     let failed = |source| Failure::Tls { target, source };
     let config = config(&probe.trust).map_err(|error| failed(io::Error::other(error)))?;
     let name = match &probe.server_name {
         Some(name) => ServerName::try_from(name.clone()).map_err(|error| failed(io::Error::other(error)))?,
-        // An address is not sent as a name (RFC 6066, 3), and the certificate must be for it.
+        // An IP address is not sent as SNI (RFC 6066, 3), but the certificate must match it.
         None => ServerName::IpAddress(target.ip().into()),
     };
     let connected = TlsConnector::from(Arc::new(config)).connect(name, stream).await;
@@ -48,7 +48,7 @@ fn config(trust: &Trust) -> Result<ClientConfig, Error> {
     let config = ClientConfig::builder_with_provider(Arc::clone(&PROVIDER)).with_safe_default_protocol_versions()?;
     let config = config.dangerous().with_custom_certificate_verifier(verifier);
     let mut config = config.with_no_client_auth();
-    // Each probe is to find out whether the whole handshake works.
+    // Every probe must test a full handshake.
     config.resumption = Resumption::disabled();
     Ok(config)
 }
