@@ -1,4 +1,4 @@
-//! What the node that leads decides: whom to go on without, and what is over.
+//! The leader's tasks: skipping stalled nodes at the generation barrier, and proposing expiry.
 
 mod progress;
 mod term;

@@ -1,7 +1,7 @@
-//! What a node has to tell the cluster because of what it serves, and what the node that leads has to, because of what the
-//! others do not.
+//! Reconcilers for each node's pins and for the leader's tasks.
 //!
-//! Pure: a state, needs and times go in, commands come out. `node` carries them to the log; a simulation does, too.
+//! They are pure: they take the state, the desired pins and the time, and return commands, which `node` or the
+//! simulation proposes.
 #![forbid(unsafe_code)]
 
 pub mod leader;

@@ -1,5 +1,5 @@
-//! The pins that the sessions of a node need, and those that the cluster has: [`Reconciler`] proposes the difference, and says when
-//! the node has prepared a generation.
+//! Pin reconciliation. [`Reconciler`] proposes the difference between a node's desired and replicated pins, and reports
+//! when the node has prepared a generation.
 
 mod difference;
 #[cfg(test)]

@@ -1,7 +1,6 @@
-//! Which nodes the prepared generation waits for in vain. Pure: time is handed in.
+//! Detects nodes that stall the prepared generation. Pure: time is passed in.
 //!
-//! A leader that was itself stalled has seen no one move, so the time between two looks counts for no more than
-//! [`LONGEST_LOOK`].
+//! A stalled leader cannot observe progress, so the time between two polls is capped at [`MAX_POLL_GAP`].
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -9,79 +8,77 @@ use std::time::{Duration, Instant};
 use guideway_model::NodeId;
 use guideway_model::node::Incarnation;
 
-/// A node that shows no progress for so long is passed over.
-const SILENCE: Duration = Duration::from_secs(1);
+/// A node that makes no progress for this long is skipped.
+const STALL_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// So is one that has not prepared after all this time, whatever it shows.
-const PATIENCE: Duration = Duration::from_secs(30);
+/// A node that has not prepared after this long is skipped even if it makes progress.
+const PREPARE_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Time between two looks that counts at most.
-const LONGEST_LOOK: Duration = Duration::from_millis(250);
+/// Maximum time counted between two polls.
+const MAX_POLL_GAP: Duration = Duration::from_millis(250);
 
-/// Where a node has come to: it moves if this changes.
+/// A node's position. Any change counts as progress.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Mark {
-    /// Its start.
+pub(super) struct Position {
     pub(super) incarnation: Option<Incarnation>,
-    /// Its last pin batch.
+    /// Sequence number of the node's last pin batch.
     pub(super) sequence: u64,
 }
 
-/// The nodes that one generation waits for. One leader, one term: another begins anew.
+/// Tracks the nodes that one generation waits for, within one leader term.
 #[derive(Debug)]
 pub(super) struct Progress {
     generation: u64,
     nodes: BTreeMap<NodeId, Waiting>,
-    looked: Instant,
+    last_poll: Instant,
 }
 
 #[derive(Debug)]
 struct Waiting {
-    mark: Mark,
-    silence: Duration,
+    position: Position,
+    stalled_for: Duration,
     total: Duration,
 }
 
 impl Progress {
-    /// Every node has just moved.
+    /// Starts with all timers at zero.
     pub(super) fn new(generation: u64, now: Instant) -> Progress {
         Progress {
             generation,
             nodes: BTreeMap::new(),
-            looked: now,
+            last_poll: now,
         }
     }
 
-    /// The generation.
     pub(super) fn generation(&self) -> u64 {
         self.generation
     }
 
-    /// Takes where the nodes are that have not prepared; returns those to pass over.
-    pub(super) fn look(&mut self, waiting: &[(NodeId, Mark)], now: Instant) -> Vec<NodeId> {
-        let passed = now.saturating_duration_since(self.looked).min(LONGEST_LOOK);
-        self.looked = now;
+    /// Records the positions of the nodes that have not prepared. Returns the nodes to skip.
+    pub(super) fn poll(&mut self, waiting: &[(NodeId, Position)], now: Instant) -> Vec<NodeId> {
+        let elapsed = now.saturating_duration_since(self.last_poll).min(MAX_POLL_GAP);
+        self.last_poll = now;
         self.nodes
             .retain(|node, _| waiting.iter().any(|(other, _)| other == node));
-        for (node, mark) in waiting {
+        for (node, position) in waiting {
             let before = self.nodes.get(node);
-            // A node that has just come, or come again, begins now.
-            let known = before.filter(|waiting| waiting.mark.incarnation == mark.incarnation);
-            let moved = known.is_none_or(|waiting| waiting.mark != *mark);
-            let add = |time: fn(&Waiting) -> Duration| known.map_or(Duration::ZERO, |waiting| time(waiting) + passed);
+            // The timers of a new or restarted node start now.
+            let known = before.filter(|waiting| waiting.position.incarnation == position.incarnation);
+            let moved = known.is_none_or(|waiting| waiting.position != *position);
+            let add = |time: fn(&Waiting) -> Duration| known.map_or(Duration::ZERO, |waiting| time(waiting) + elapsed);
             let waiting = Waiting {
-                mark: *mark,
-                silence: if moved {
+                position: *position,
+                stalled_for: if moved {
                     Duration::ZERO
                 } else {
-                    add(|waiting| waiting.silence)
+                    add(|waiting| waiting.stalled_for)
                 },
                 total: add(|waiting| waiting.total),
             };
             self.nodes.insert(*node, waiting);
         }
-        let lost = |waiting: &Waiting| waiting.silence >= SILENCE || waiting.total >= PATIENCE;
-        let nodes = self.nodes.iter().filter(|(_, waiting)| lost(waiting));
+        let timed_out = |waiting: &Waiting| waiting.stalled_for >= STALL_TIMEOUT || waiting.total >= PREPARE_TIMEOUT;
+        let nodes = self.nodes.iter().filter(|(_, waiting)| timed_out(waiting));
         nodes.map(|(node, _)| *node).collect()
     }
 }
@@ -93,69 +90,71 @@ mod tests {
     const ONE: NodeId = NodeId(1);
     const TWO: NodeId = NodeId(2);
 
-    fn mark(incarnation: u64, sequence: u64) -> Mark {
-        Mark {
+    fn position(incarnation: u64, sequence: u64) -> Position {
+        Position {
             incarnation: Some(Incarnation(incarnation)),
             sequence,
         }
     }
 
-    /// Looks every 100 ms; `at` says where the nodes are at each.
-    fn watch(until: u64, at: impl Fn(u64) -> Vec<(NodeId, Mark)>) -> Vec<(u64, Vec<NodeId>)> {
+    /// Polls every 100 ms, with the positions that `at` returns.
+    fn watch(until: u64, at: impl Fn(u64) -> Vec<(NodeId, Position)>) -> Vec<(u64, Vec<NodeId>)> {
         let start = Instant::now();
         let mut progress = Progress::new(5, start);
         (0..=until / 100)
-            .map(|look| look * 100)
+            .map(|poll| poll * 100)
             .map(|millis| {
                 (
                     millis,
-                    progress.look(&at(millis), start + Duration::from_millis(millis)),
+                    progress.poll(&at(millis), start + Duration::from_millis(millis)),
                 )
             })
-            .filter(|(_, passed_over)| !passed_over.is_empty())
+            .filter(|(_, skipped)| !skipped.is_empty())
             .collect()
     }
 
     #[test]
-    fn a_node_that_does_not_move_for_a_second_is_passed_over() {
-        let found = watch(1100, |millis| vec![(ONE, mark(1, 7)), (TWO, mark(1, millis / 500))]);
+    fn stalled_node_is_skipped_after_one_second() {
+        let found = watch(1100, |millis| {
+            vec![(ONE, position(1, 7)), (TWO, position(1, millis / 500))]
+        });
         assert_eq!(found, [(1000, vec![ONE]), (1100, vec![ONE])]);
     }
 
     #[test]
-    fn a_node_that_only_shows_itself_is_passed_over_in_the_end() {
-        let found = watch(30_000, |millis| vec![(ONE, mark(1, millis / 500))]);
+    fn progressing_node_is_skipped_at_deadline() {
+        let found = watch(30_000, |millis| vec![(ONE, position(1, millis / 500))]);
         assert_eq!(found, [(30_000, vec![ONE])]);
     }
 
     #[test]
-    fn a_new_start_has_its_own_time() {
+    fn restart_resets_timers() {
         let found = watch(40_000, |millis| {
             let start = u64::from(millis >= 20_000);
-            vec![(ONE, mark(start, millis / 500 % 40))]
+            vec![(ONE, position(start, millis / 500 % 40))]
         });
         assert_eq!(found, []);
     }
 
     #[test]
-    fn a_node_that_prepared_is_forgotten_and_one_that_comes_later_waits_from_then() {
+    fn timers_run_only_while_node_is_awaited() {
         let found = watch(1900, |millis| match millis {
-            0..=900 => vec![(ONE, mark(1, 1))],
-            _ => vec![(TWO, mark(1, 1))],
+            0..=900 => vec![(ONE, position(1, 1))],
+            _ => vec![(TWO, position(1, 1))],
         });
         assert_eq!(found, []);
     }
 
     #[test]
-    fn a_stalled_leader_blames_no_one() {
+    fn leader_stall_is_not_charged_to_nodes() {
         let start = Instant::now();
         let mut progress = Progress::new(5, start);
-        let waiting = [(ONE, mark(1, 1))];
-        assert_eq!(progress.look(&waiting, start), []);
+        let waiting = [(ONE, position(1, 1))];
+        assert_eq!(progress.poll(&waiting, start), []);
         for seconds in [100, 200, 300] {
-            let found = progress.look(&waiting, start + Duration::from_secs(seconds));
+            let found = progress.poll(&waiting, start + Duration::from_secs(seconds));
             assert_eq!(found, [], "after {seconds} s");
         }
-        assert_eq!(progress.look(&waiting, start + Duration::from_secs(400)), [ONE]);
+        assert_eq!(progress.poll(&waiting, start + Duration::from_secs(400)), [ONE]);
     }
 }

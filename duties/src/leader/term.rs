@@ -1,13 +1,13 @@
-//! What a leader decides by looking at the state, within its term. Pure: time is handed in.
+//! Commands that the leader derives from the state. Pure: time is passed in.
 
 use std::time::Instant;
 
 use guideway_model::meta::UnixMillis;
 use guideway_model::{Command, State};
 
-use super::progress::{Mark, Progress};
+use super::progress::{Position, Progress};
 
-/// What a leader remembers within its term.
+/// The leader's in-memory state for one Raft term.
 #[derive(Debug)]
 pub struct Term {
     number: u64,
@@ -15,17 +15,17 @@ pub struct Term {
 }
 
 impl Term {
-    /// Nothing is known at the beginning of a term.
+    /// Starts a term with empty state.
     pub fn new(number: u64) -> Term {
         Term { number, progress: None }
     }
 
-    /// Its number.
+    /// The Raft term number.
     pub fn number(&self) -> u64 {
         self.number
     }
 
-    /// Nodes to go on without.
+    /// Returns a `PassOver` command for each node that stalls the prepared generation.
     pub fn lost(&mut self, state: &State, now: Instant) -> Vec<Command> {
         let Some(generation) = state.prepared_generation() else {
             self.progress = None;
@@ -39,19 +39,20 @@ impl Term {
             .preparing_nodes()
             .into_iter()
             .map(|node| {
-                let mark = Mark {
+                let position = Position {
                     incarnation: state.node(node).and_then(|record| record.incarnation),
                     sequence: state.pin_sequence(node),
                 };
-                (node, mark)
+                (node, position)
             })
             .collect();
-        let lost = progress.look(&waiting, now).into_iter();
-        lost.map(|node| Command::PassOver { node, generation }).collect()
+        let timed_out = progress.poll(&waiting, now).into_iter();
+        timed_out.map(|node| Command::PassOver { node, generation }).collect()
     }
 }
 
-/// What ends by time, if something does. The state's time may be ahead of this node's clock: another led before.
+/// Returns an `Expire` command if one is due. A previous leader may have advanced the state's time beyond this node's
+/// clock.
 pub fn expiry(state: &State, clock: UnixMillis) -> Option<Command> {
     let now = clock.max(state.time());
     let due = state.next_expiry().is_some_and(|next| next <= now);

@@ -1,4 +1,4 @@
-//! The pins that this node's sessions need, beside those that the state says it holds. Pure.
+//! The difference between this node's desired pins and those it holds in the replicated state. Pure.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -6,134 +6,133 @@ use std::ops::Bound;
 
 use guideway_model::pin::{PinBatch, PinChange, PinKey, Pins};
 
-/// Need and hold of each key that has one of the two, and which of them must still be told to the cluster.
+/// The desired and held endpoint of each key, and the changes still to be proposed.
 #[derive(Debug, Default)]
 pub(super) struct Difference {
-    keys: BTreeMap<PinKey, Standing>,
-    /// Differ, and are in no batch that is under way.
-    open: BTreeSet<PinKey>,
-    /// Were told and did not take effect: the pool has no such endpoint any more, or there is no room. Tried again now and
-    /// then, so that one of them costs neither the log nor those that come after it.
-    aside: BTreeSet<PinKey>,
-    /// In the batch that is under way.
+    keys: BTreeMap<PinKey, KeyState>,
+    /// Keys that differ and are not in the in-flight batch.
+    pending: BTreeSet<PinKey>,
+    /// Keys whose change had no effect, because the endpoint left the pool or the pin table is full. They are retried
+    /// only periodically, so that they neither flood the log nor delay other keys.
+    deferred: BTreeSet<PinKey>,
+    /// The in-flight batch.
     sent: Vec<PinChange>,
-    /// The last key of the batch before: the next one goes on behind it, so that every key has its turn.
-    turn: Option<PinKey>,
+    /// The last key of the previous batch. The next batch starts after it, so that no key starves.
+    cursor: Option<PinKey>,
     needed: usize,
     held: usize,
 }
 
-/// What is known of one key.
+/// One key's desired and held endpoint.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-struct Standing {
-    need: Option<SocketAddr>,
+struct KeyState {
+    desired: Option<SocketAddr>,
     hold: Option<SocketAddr>,
 }
 
 impl Difference {
-    /// Sessions of a key need it at `endpoint`, or no more.
-    pub(super) fn need(&mut self, key: PinKey, endpoint: Option<SocketAddr>) {
-        let standing = self.keys.entry(key).or_default();
-        adjust(&mut self.needed, standing.need, endpoint);
-        if standing.need != endpoint {
-            standing.need = endpoint;
-            self.aside.remove(&key);
+    /// Sets or clears a key's desired endpoint.
+    pub(super) fn set_desired(&mut self, key: PinKey, endpoint: Option<SocketAddr>) {
+        let state = self.keys.entry(key).or_default();
+        adjust(&mut self.needed, state.desired, endpoint);
+        if state.desired != endpoint {
+            state.desired = endpoint;
+            self.deferred.remove(&key);
         }
-        self.judge(key);
+        self.update_queues(key);
     }
 
-    /// The state says that this node holds a key at `endpoint`, or no more; `full` if there is room for no more pins.
-    pub(super) fn hold(&mut self, key: PinKey, endpoint: Option<SocketAddr>, full: bool) {
-        let standing = self.keys.entry(key).or_default();
-        let before = standing.hold;
+    /// Sets or clears the endpoint at which this node holds a key. `full` means that the pin table is full.
+    pub(super) fn set_held(&mut self, key: PinKey, endpoint: Option<SocketAddr>, full: bool) {
+        let state = self.keys.entry(key).or_default();
+        let before = state.hold;
         adjust(&mut self.held, before, endpoint);
-        standing.hold = endpoint;
-        let was_shed = full && endpoint.is_none() && before.is_some() && standing.need == before;
-        self.judge(key);
-        if was_shed {
-            // To ask for it again would only shed another one.
-            self.set_aside(key);
+        state.hold = endpoint;
+        let was_evicted = full && endpoint.is_none() && before.is_some() && state.desired == before;
+        self.update_queues(key);
+        if was_evicted {
+            // Retrying now would only evict another pin.
+            self.defer(key);
         }
     }
 
-    /// The next changes to tell, at most [`PinBatch::CHANGES`]. They are under way until [`Difference::settle`] or
+    /// Takes the next batch of at most [`PinBatch::CHANGES`] changes. It is in flight until [`Difference::complete`] or
     /// [`Difference::fail`].
     pub(super) fn take(&mut self) -> Vec<PinChange> {
-        let behind = self.turn.map_or(Bound::Unbounded, Bound::Excluded);
-        let later = self.open.range((behind, Bound::Unbounded));
-        let sooner = self.turn.into_iter().flat_map(|turn| self.open.range(..=turn));
+        let behind = self.cursor.map_or(Bound::Unbounded, Bound::Excluded);
+        let later = self.pending.range((behind, Bound::Unbounded));
+        let sooner = self.cursor.into_iter().flat_map(|cursor| self.pending.range(..=cursor));
         let keys: Vec<PinKey> = later.chain(sooner).copied().take(PinBatch::CHANGES).collect();
-        self.turn = keys.last().copied();
+        self.cursor = keys.last().copied();
         self.sent = keys
             .into_iter()
             .map(|key| {
-                self.open.remove(&key);
-                let endpoint = self.keys.get(&key).and_then(|standing| standing.need);
+                self.pending.remove(&key);
+                let endpoint = self.keys.get(&key).and_then(|state| state.desired);
                 PinChange { key, endpoint }
             })
             .collect();
         self.sent.clone()
     }
 
-    /// The batch under way is committed, and what the state made of it is known here; gives what was in it.
-    pub(super) fn settle(&mut self) -> Vec<PinChange> {
+    /// Completes the in-flight batch once it is applied locally. Returns its changes.
+    pub(super) fn complete(&mut self) -> Vec<PinChange> {
         let sent = std::mem::take(&mut self.sent);
         for change in &sent {
-            let standing = self.keys.get(&change.key).copied().unwrap_or_default();
-            if standing.need == change.endpoint && standing.hold != change.endpoint {
-                self.set_aside(change.key);
+            let state = self.keys.get(&change.key).copied().unwrap_or_default();
+            if state.desired == change.endpoint && state.hold != change.endpoint {
+                self.defer(change.key);
             } else {
-                self.judge(change.key);
+                self.update_queues(change.key);
             }
         }
         sent
     }
 
-    /// The batch under way was refused, or is not known to be committed.
+    /// Requeues the in-flight batch after a rejection or an unknown outcome.
     pub(super) fn fail(&mut self) {
         for change in std::mem::take(&mut self.sent) {
-            self.judge(change.key);
+            self.update_queues(change.key);
         }
     }
 
-    /// So many of those set aside are told again: each one more would have another shed.
-    pub(super) fn bring_back(&mut self, room: usize) {
-        for _ in 0..room {
-            let Some(key) = self.aside.pop_first() else { return };
-            self.open.insert(key);
+    /// Requeues up to `free_slots` deferred keys. Any more would evict other pins.
+    pub(super) fn retry_deferred(&mut self, free_slots: usize) {
+        for _ in 0..free_slots {
+            let Some(key) = self.deferred.pop_first() else { return };
+            self.pending.insert(key);
         }
     }
 
-    /// Whether nothing is left to do for a key now.
+    /// Whether a key is in sync or deferred.
     pub(super) fn is_settled(&self, key: &PinKey) -> bool {
-        let standing = self.keys.get(key).copied().unwrap_or_default();
-        standing.need == standing.hold || self.aside.contains(key)
+        let state = self.keys.get(key).copied().unwrap_or_default();
+        state.desired == state.hold || self.deferred.contains(key)
     }
 
-    /// Keys that are not settled.
+    /// Keys that are neither in sync nor deferred.
     pub(super) fn unsettled(&self) -> BTreeSet<PinKey> {
         let sent = self.sent.iter().map(|change| change.key);
         let mut keys: BTreeSet<PinKey> = sent.filter(|key| !self.is_settled(key)).collect();
-        keys.extend(&self.open);
+        keys.extend(&self.pending);
         keys
     }
 
-    /// Changes that wait to be told.
-    pub(super) fn open(&self) -> usize {
-        self.open.len()
+    /// Number of changes waiting to be proposed.
+    pub(super) fn pending(&self) -> usize {
+        self.pending.len()
     }
 
-    /// Whether some are set aside.
-    pub(super) fn has_aside(&self) -> bool {
-        !self.aside.is_empty()
+    pub(super) fn has_deferred(&self) -> bool {
+        !self.deferred.is_empty()
     }
 
-    /// Pins that sessions need.
+    /// Number of desired pins.
     pub(super) fn needed(&self) -> usize {
         self.needed
     }
 
-    /// Pins that name this start of the node as holder.
+    /// Number of pins that this incarnation holds.
     pub(super) fn held(&self) -> usize {
         self.held
     }
@@ -141,37 +140,37 @@ impl Difference {
     /// Keys that need a pin and do not have it.
     pub(super) fn unpinned(&self) -> usize {
         let sent = self.sent.iter().map(|change| &change.key);
-        let candidates: BTreeSet<&PinKey> = self.open.iter().chain(&self.aside).chain(sent).collect();
+        let candidates: BTreeSet<&PinKey> = self.pending.iter().chain(&self.deferred).chain(sent).collect();
         let lacks = |key: &&&PinKey| {
-            let standing = self.keys.get(**key);
-            standing.is_some_and(|standing| standing.need.is_some() && standing.need != standing.hold)
+            let state = self.keys.get(**key);
+            state.is_some_and(|state| state.desired.is_some() && state.desired != state.hold)
         };
         candidates.iter().filter(lacks).count()
     }
 
-    fn judge(&mut self, key: PinKey) {
-        let standing = self.keys.get(&key).copied().unwrap_or_default();
-        if standing.need != standing.hold {
-            if !self.aside.contains(&key) {
-                self.open.insert(key);
+    fn update_queues(&mut self, key: PinKey) {
+        let state = self.keys.get(&key).copied().unwrap_or_default();
+        if state.desired != state.hold {
+            if !self.deferred.contains(&key) {
+                self.pending.insert(key);
             }
             return;
         }
-        self.open.remove(&key);
-        self.aside.remove(&key);
-        if standing == Standing::default() {
+        self.pending.remove(&key);
+        self.deferred.remove(&key);
+        if state == KeyState::default() {
             self.keys.remove(&key);
         }
     }
 
-    fn set_aside(&mut self, key: PinKey) {
-        self.open.remove(&key);
-        self.aside.insert(key);
+    fn defer(&mut self, key: PinKey) {
+        self.pending.remove(&key);
+        self.deferred.insert(key);
     }
 }
 
-/// How many more pins there is room for, beside so many holds.
-pub(super) fn room(holds: usize) -> usize {
+/// The remaining capacity of the pin table.
+pub(super) fn free_slots(holds: usize) -> usize {
     Pins::MOST.saturating_sub(holds)
 }
 
@@ -190,14 +189,14 @@ mod tests {
     }
 
     #[test]
-    fn only_what_differs_is_told_and_once() {
+    fn only_differences_are_proposed_once() {
         let mut difference = Difference::default();
-        difference.need(key(1), Some(endpoint(1)));
-        difference.need(key(2), Some(endpoint(2)));
-        difference.hold(key(2), Some(endpoint(2)), false);
-        difference.hold(key(3), Some(endpoint(3)), false);
-        difference.need(key(4), Some(endpoint(4)));
-        difference.need(key(4), None);
+        difference.set_desired(key(1), Some(endpoint(1)));
+        difference.set_desired(key(2), Some(endpoint(2)));
+        difference.set_held(key(2), Some(endpoint(2)), false);
+        difference.set_held(key(3), Some(endpoint(3)), false);
+        difference.set_desired(key(4), Some(endpoint(4)));
+        difference.set_desired(key(4), None);
         assert_eq!(
             (difference.needed(), difference.held(), difference.unpinned()),
             (2, 2, 1)
@@ -207,76 +206,76 @@ mod tests {
     }
 
     #[test]
-    fn a_key_that_changes_while_it_is_under_way_is_told_again() {
+    fn key_changed_in_flight_is_requeued() {
         let mut difference = Difference::default();
-        difference.need(key(1), Some(endpoint(1)));
-        difference.need(key(2), Some(endpoint(1)));
+        difference.set_desired(key(1), Some(endpoint(1)));
+        difference.set_desired(key(2), Some(endpoint(1)));
         assert_eq!(difference.take().len(), 2);
-        difference.need(key(1), Some(endpoint(2)));
-        difference.need(key(2), None);
-        difference.hold(key(1), Some(endpoint(1)), false);
-        difference.hold(key(2), Some(endpoint(1)), false);
-        difference.settle();
+        difference.set_desired(key(1), Some(endpoint(2)));
+        difference.set_desired(key(2), None);
+        difference.set_held(key(1), Some(endpoint(1)), false);
+        difference.set_held(key(2), Some(endpoint(1)), false);
+        difference.complete();
         assert_eq!(taken(&mut difference), [(key(1), Some(endpoint(2))), (key(2), None)]);
     }
 
     #[test]
-    fn what_failed_is_told_again_unless_it_is_known_to_be_done() {
+    fn failed_batch_requeues_unapplied_changes() {
         let mut difference = Difference::default();
-        difference.need(key(1), Some(endpoint(1)));
-        difference.need(key(2), Some(endpoint(2)));
+        difference.set_desired(key(1), Some(endpoint(1)));
+        difference.set_desired(key(2), Some(endpoint(2)));
         difference.take();
-        difference.hold(key(1), Some(endpoint(1)), false);
+        difference.set_held(key(1), Some(endpoint(1)), false);
         difference.fail();
         assert_eq!(taken(&mut difference), [(key(2), Some(endpoint(2)))]);
     }
 
     #[test]
-    fn what_took_no_effect_is_set_aside_until_it_changes_or_is_brought_back() {
+    fn ineffective_change_is_deferred() {
         let mut difference = Difference::default();
         for number in 1..=2 {
-            difference.need(key(number), Some(endpoint(1)));
+            difference.set_desired(key(number), Some(endpoint(1)));
         }
         difference.take();
-        difference.settle();
-        assert!(difference.has_aside() && difference.is_settled(&key(1)));
-        assert_eq!((difference.unpinned(), difference.open()), (2, 0));
-        difference.need(key(1), Some(endpoint(2)));
+        difference.complete();
+        assert!(difference.has_deferred() && difference.is_settled(&key(1)));
+        assert_eq!((difference.unpinned(), difference.pending()), (2, 0));
+        difference.set_desired(key(1), Some(endpoint(2)));
         assert_eq!(taken(&mut difference), [(key(1), Some(endpoint(2)))]);
-        difference.bring_back(0);
-        assert!(difference.has_aside());
-        difference.bring_back(1);
+        difference.retry_deferred(0);
+        assert!(difference.has_deferred());
+        difference.retry_deferred(1);
         assert_eq!(taken(&mut difference), [(key(2), Some(endpoint(1)))]);
     }
 
     #[test]
-    fn a_pin_that_was_shed_for_want_of_room_is_not_asked_for_at_once() {
-        for (full, asked) in [(true, 0), (false, 1)] {
+    fn evicted_pin_is_not_retried_immediately() {
+        for (full, pending) in [(true, 0), (false, 1)] {
             let mut difference = Difference::default();
-            difference.need(key(1), Some(endpoint(1)));
-            difference.hold(key(1), Some(endpoint(1)), false);
-            difference.hold(key(1), None, full);
-            assert_eq!(difference.open(), asked);
-            assert_eq!(difference.has_aside(), full);
+            difference.set_desired(key(1), Some(endpoint(1)));
+            difference.set_held(key(1), Some(endpoint(1)), false);
+            difference.set_held(key(1), None, full);
+            assert_eq!(difference.pending(), pending);
+            assert_eq!(difference.has_deferred(), full);
         }
     }
 
     #[test]
-    fn every_key_has_its_turn() {
+    fn no_key_starves() {
         let mut difference = Difference::default();
         let count = u32::try_from(PinBatch::CHANGES).expect("fits");
         for number in 0..count + 10 {
-            difference.need(key(number), Some(endpoint(1)));
+            difference.set_desired(key(number), Some(endpoint(1)));
         }
         let first = taken(&mut difference);
         assert_eq!(first.len(), PinBatch::CHANGES);
         for (key, _) in &first {
-            difference.hold(*key, Some(endpoint(1)), false);
+            difference.set_held(*key, Some(endpoint(1)), false);
         }
-        difference.settle();
-        // The first keys change again before the last have been told.
+        difference.complete();
+        // The first keys change again before the last have been proposed.
         for number in 0..count {
-            difference.need(key(number), Some(endpoint(2)));
+            difference.set_desired(key(number), Some(endpoint(2)));
         }
         let second = taken(&mut difference);
         let last: Vec<PinKey> = (count..count + 10).map(key).collect();

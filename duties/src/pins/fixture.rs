@@ -15,7 +15,7 @@ pub(super) fn key(number: u32) -> PinKey {
     }
 }
 
-/// One of many.
+/// A distinct endpoint for each number.
 pub(super) fn endpoint(number: u8) -> SocketAddr {
     SocketAddr::from(([10, 0, 0, number], 80))
 }

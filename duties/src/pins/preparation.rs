@@ -1,10 +1,10 @@
-//! What this node owes before the prepared generation may become active. Pure.
+//! This node's side of the barrier before a prepared generation becomes active. Pure.
 //!
 //! ```text
 //!            the state has a prepared generation
-//!  (none) ──────────────────────────────────────► walking ── the data plane has walked it ──► settling
+//!  (none) ──────────────────────────────────────► scanning ── the session scan is complete ─► replicating
 //!    ▲                                               │                                           │
-//!    │ it is active: prepared, or passed over        │            every pin of the walk is held, │
+//!    │ it is active: prepared, or skipped            │            every pin of the scan is held, │
 //!    └───────────────────────────────────────────────┴───────────────────────────────────────────┘
 //!                                                                                  `Prepared` is due
 //! ```
@@ -16,7 +16,7 @@ use guideway_model::pin::PinKey;
 
 use super::difference::Difference;
 
-/// One generation on its way in.
+/// This node's progress in preparing one generation.
 #[derive(Debug)]
 pub(super) struct Preparation {
     generation: u64,
@@ -25,24 +25,24 @@ pub(super) struct Preparation {
     /// Whether the cluster waits for this node.
     awaited: bool,
     /// Whether `Prepared` was proposed and did not fail.
-    said: bool,
+    proposed: bool,
 }
 
 #[derive(Debug)]
 enum Step {
-    /// The data plane looks at its sessions.
-    Walking,
-    /// These keys, which differed when it was through, are not known to be settled. Those that come later do not count:
-    /// new sessions must not keep a generation back.
-    Settling(BTreeSet<PinKey>),
+    /// The data plane is scanning its sessions.
+    Scanning,
+    /// Waiting for the keys that differed when the scan ended. Later keys are excluded, so that new sessions cannot
+    /// delay the generation.
+    Replicating(BTreeSet<PinKey>),
 }
 
 /// How the preparation of a generation ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Ended {
-    /// From the moment it was seen prepared until it was seen active.
+    /// Time from seeing the generation prepared to seeing it active.
     pub took: Duration,
-    /// Keys without the pin that they need, if the cluster went on without this node.
+    /// The number of missing pins, if the cluster skipped this node.
     pub passed_over: Option<usize>,
 }
 
@@ -51,9 +51,9 @@ impl Preparation {
         Preparation {
             generation,
             since: now,
-            step: Step::Walking,
+            step: Step::Scanning,
             awaited: false,
-            said: false,
+            proposed: false,
         }
     }
 
@@ -61,7 +61,6 @@ impl Preparation {
         self.generation
     }
 
-    /// Whether the cluster waits for this node.
     pub(super) fn is_awaited(&self) -> bool {
         self.awaited
     }
@@ -70,42 +69,42 @@ impl Preparation {
         self.awaited = awaited;
     }
 
-    /// The data plane has walked a generation, and what it needs is in `difference`.
-    pub(super) fn walked(&mut self, generation: u64, difference: &Difference) {
+    /// Records that the session scan for a generation is complete. `difference` must include its desired pins.
+    pub(super) fn scanned(&mut self, generation: u64, difference: &Difference) {
         match self.step {
-            Step::Walking if generation == self.generation => {
-                self.step = Step::Settling(difference.unsettled());
+            Step::Scanning if generation == self.generation => {
+                self.step = Step::Replicating(difference.unsettled());
             }
-            Step::Walking | Step::Settling(_) => {}
+            Step::Scanning | Step::Replicating(_) => {}
         }
     }
 
     /// Whether `Prepared` is to be proposed now.
     pub(super) fn is_due(&mut self, difference: &Difference) -> bool {
-        let Step::Settling(owed) = &mut self.step else {
+        let Step::Replicating(remaining) = &mut self.step else {
             return false;
         };
-        while owed.first().is_some_and(|key| difference.is_settled(key)) {
-            owed.pop_first();
+        while remaining.first().is_some_and(|key| difference.is_settled(key)) {
+            remaining.pop_first();
         }
-        owed.is_empty() && self.awaited && !self.said
+        remaining.is_empty() && self.awaited && !self.proposed
     }
 
-    /// `Prepared` is proposed, or that has failed.
-    pub(super) fn set_said(&mut self, said: bool) {
-        self.said = said;
+    /// Records that `Prepared` was proposed, or that the proposal failed.
+    pub(super) fn set_proposed(&mut self, proposed: bool) {
+        self.proposed = proposed;
     }
 
-    /// Whether the cluster waits for what it was told.
+    /// Whether the cluster still waits although `Prepared` was proposed.
     pub(super) fn was_ignored(&self) -> bool {
-        self.awaited && self.said
+        self.awaited && self.proposed
     }
 
-    /// The generation is active.
+    /// Ends the preparation when the generation becomes active.
     pub(super) fn end(self, difference: &Difference, now: Instant) -> Ended {
         Ended {
             took: now.saturating_duration_since(self.since),
-            passed_over: (self.awaited && !self.said).then(|| difference.unpinned()),
+            passed_over: (self.awaited && !self.proposed).then(|| difference.unpinned()),
         }
     }
 }

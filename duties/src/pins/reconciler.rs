@@ -1,8 +1,8 @@
-//! Brings the pins that name this start of the node as holder in line with those that its sessions need. Pure: time is
-//! handed in, commands come out.
+//! Reconciles the pins that this incarnation holds with those that its sessions need. Pure: it takes the time and
+//! returns commands.
 //!
-//! Level-triggered: only needs and holds count, never how they came about. So a restart, a snapshot, a lost answer or a
-//! passing over need no case of their own.
+//! It is level-triggered: only the desired and held pins matter. So restarts, snapshots, lost responses and being
+//! skipped need no special cases.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -12,78 +12,78 @@ use guideway_model::Command;
 use guideway_model::pin::{Holder, PinBatch, PinKey, Pins};
 use guideway_model::state::Applied;
 
-use super::difference::{Difference, room};
+use super::difference::{Difference, free_slots};
 use super::preparation::{Ended, Preparation};
 
 /// How long changes are gathered into one batch.
-const GATHERING: Duration = Duration::from_millis(20);
+const BATCH_DELAY: Duration = Duration::from_millis(20);
 
-/// A node that prepares shows itself at least so often; the leader passes over one that is silent for longer.
+/// A preparing node reports progress at least this often, so that the leader does not skip it.
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(500);
 
-/// First and longest pause after a command that was refused or is not known to be committed; it doubles in between.
+/// Initial and maximum exponential backoff after a rejection or an unknown outcome.
 const BACKOFF: [Duration; 2] = [Duration::from_millis(50), Duration::from_secs(1)];
 
 /// Pause before changes that took no effect are tried again.
-const ASIDE_PAUSE: Duration = Duration::from_secs(1);
+const DEFERRED_RETRY_DELAY: Duration = Duration::from_secs(1);
 
-/// What the core decides with.
+/// The pin reconciler of one node incarnation.
 #[derive(Debug)]
 pub struct Reconciler {
     holder: Holder,
     difference: Difference,
     preparation: Option<Preparation>,
-    flight: Option<Flight>,
-    /// The generation that the data plane has walked last, with its needs handed in.
-    walked: Option<u64>,
-    /// The active generation, if the cluster waits to hear that this node has come up to it.
+    in_flight: Option<InFlight>,
+    /// The last generation whose session scan is complete and whose desired pins were received.
+    scanned: Option<u64>,
+    /// The active generation, if this node was skipped and has not yet reported catching up.
     behind: Option<u64>,
     /// The last sequence number used.
     sequence: u64,
     /// Index of the last state seen.
     index: u64,
-    /// Whether the state knows this start of the node; it refuses what others say.
+    /// Whether this incarnation is registered. The state rejects commands from any other.
     known: bool,
-    /// How many more pins the state takes.
-    room: usize,
-    /// Since when the oldest change waits to be told.
-    waiting: Option<Instant>,
+    /// Remaining capacity of the pin table.
+    free_slots: usize,
+    /// When the oldest pending change was queued.
+    pending_since: Option<Instant>,
     /// When the last batch was proposed.
-    shown: Option<Instant>,
+    last_batch_at: Option<Instant>,
     /// Nothing is proposed before this.
-    pause: Option<Instant>,
+    backoff_until: Option<Instant>,
     backoff: Duration,
-    aside_until: Option<Instant>,
-    /// Since when keys need what they do not have. No more than there are keys that need a pin.
-    since: BTreeMap<PinKey, Instant>,
-    /// How long those had to wait that have got it; a batch of them at most.
-    waited: Vec<Duration>,
+    deferred_until: Option<Instant>,
+    /// When each missing pin was first desired. Bounded by the number of desired pins.
+    desired_since: BTreeMap<PinKey, Instant>,
+    /// Pin latencies of the last batch.
+    latencies: Vec<Duration>,
 }
 
-/// What is proposed and not known to be applied here. There is at most one.
+/// The single proposal that is not yet known to be applied locally.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Flight {
-    what: Sent,
-    /// Where it is in the log, once that is known.
+struct InFlight {
+    proposal: Proposal,
+    /// The log index, once known.
     index: Option<u64>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Sent {
+enum Proposal {
     Batch { sequence: u64 },
     Prepared { generation: u64 },
 }
 
-/// What the core needs to know of an applied state.
+/// The parts of an applied state that the reconciler reads.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct View {
     /// Its log index.
     pub index: u64,
-    /// Where this node holds keys whose holds changed since the last view.
+    /// This node's held pins that changed since the last view.
     pub holds: Vec<(PinKey, Option<SocketAddr>)>,
-    /// Holds there are, of all nodes.
+    /// Total number of pin references across all nodes.
     pub all_holds: usize,
-    /// Whether the state knows this start of the node as live.
+    /// Whether this incarnation is registered and live.
     pub known: bool,
     /// The sequence of its last batch.
     pub sequence: u64,
@@ -91,14 +91,14 @@ pub struct View {
     pub prepared: Option<u64>,
     /// Whether the prepared generation waits for this node.
     pub awaited: bool,
-    /// The active generation, if this node was passed over and has not said since that it has come up to it.
+    /// The active generation, if this node was skipped and has not yet reported catching up.
     pub behind: Option<u64>,
 }
 
-/// What became of a proposed command.
+/// The outcome of a proposal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Answer {
-    /// It is applied at this index, on this node perhaps later.
+    /// The command is committed, but may not be applied locally yet.
     Committed {
         /// Its log index.
         index: u64,
@@ -110,7 +110,7 @@ pub enum Answer {
 }
 
 impl View {
-    /// What a state says to `holder`, when `before` were the pins of the last one.
+    /// Builds the view for `holder`. `before` holds the pins of the previous state.
     pub fn of(applied: &Applied, before: &Pins, holder: Holder) -> View {
         let state = &applied.state;
         let Holder { node, incarnation } = holder;
@@ -132,114 +132,114 @@ impl View {
 }
 
 impl Reconciler {
-    /// For one start of a node, which needs no pins yet.
+    /// Creates a reconciler with no desired pins.
     pub fn new(holder: Holder) -> Reconciler {
         Reconciler {
             holder,
             difference: Difference::default(),
             preparation: None,
-            flight: None,
-            walked: None,
+            in_flight: None,
+            scanned: None,
             behind: None,
             sequence: 0,
             index: 0,
             known: false,
-            room: usize::MAX,
-            waiting: None,
-            shown: None,
-            pause: None,
+            free_slots: usize::MAX,
+            pending_since: None,
+            last_batch_at: None,
+            backoff_until: None,
             backoff: BACKOFF[0],
-            aside_until: None,
-            since: BTreeMap::new(),
-            waited: Vec::new(),
+            deferred_until: None,
+            desired_since: BTreeMap::new(),
+            latencies: Vec::new(),
         }
     }
 
-    /// Keys are needed at other endpoints than before, or no more.
+    /// Handles changes to the desired pins. `None` removes a pin.
     pub fn handle_needs(&mut self, changes: Vec<(PinKey, Option<SocketAddr>)>, now: Instant) {
         for (key, endpoint) in changes {
-            self.difference.need(key, endpoint);
+            self.difference.set_desired(key, endpoint);
             if endpoint.is_none() || self.difference.is_settled(&key) {
-                self.since.remove(&key);
+                self.desired_since.remove(&key);
             } else {
-                self.since.entry(key).or_insert(now);
+                self.desired_since.entry(key).or_insert(now);
             }
         }
-        self.note_waiting(now);
+        self.update_timers(now);
     }
 
-    /// The data plane has walked this generation, and its needs up to then were handed in.
+    /// Handles the end of a generation's session scan. Its desired pins must already have been passed in.
     pub fn handle_walked(&mut self, generation: u64) {
-        self.walked = Some(generation);
+        self.scanned = Some(generation);
         if let Some(preparation) = &mut self.preparation {
-            preparation.walked(generation, &self.difference);
+            preparation.scanned(generation, &self.difference);
         }
     }
 
-    /// A newer state is applied here. Tells of a generation that has become active.
+    /// Handles a newly applied state. Returns a summary if a generation became active.
     pub fn handle_view(&mut self, view: View, now: Instant) -> Option<Ended> {
         self.index = view.index;
         self.known = view.known;
-        self.room = room(view.all_holds);
+        self.free_slots = free_slots(view.all_holds);
         self.sequence = self.sequence.max(view.sequence);
         self.behind = view.behind;
         for (key, endpoint) in view.holds {
-            self.difference.hold(key, endpoint, self.room == 0);
+            self.difference.set_held(key, endpoint, self.free_slots == 0);
         }
-        let flight_over = self.flight.is_some_and(|flight| match flight.what {
-            Sent::Batch { sequence } => view.known && view.sequence >= sequence,
-            Sent::Prepared { generation } => {
+        let proposal_applied = self.in_flight.is_some_and(|in_flight| match in_flight.proposal {
+            Proposal::Batch { sequence } => view.known && view.sequence >= sequence,
+            Proposal::Prepared { generation } => {
                 (!view.awaited || view.prepared != Some(generation)) && view.behind != Some(generation)
             }
         });
-        if flight_over || self.is_applied() {
-            self.land(now);
+        if proposal_applied || self.is_applied() {
+            self.complete_proposal(now);
         }
         let ended = self.follow_preparation(view.prepared, view.awaited, now);
         self.retry_prepared(now);
-        self.note_waiting(now);
+        self.update_timers(now);
         ended
     }
 
-    /// The command that was last proposed has its answer.
-    pub fn handle_answer(&mut self, answer: Answer, now: Instant) {
-        let Some(flight) = &mut self.flight else {
+    /// Handles the outcome of the last proposal.
+    pub fn handle_answer(&mut self, outcome: Answer, now: Instant) {
+        let Some(in_flight) = &mut self.in_flight else {
             return;
         };
-        match answer {
+        match outcome {
             Answer::Committed { index } => {
-                flight.index = Some(index);
+                in_flight.index = Some(index);
                 if self.is_applied() {
-                    self.land(now);
+                    self.complete_proposal(now);
                     self.retry_prepared(now);
                 }
             }
             Answer::Refused | Answer::Failed => {
-                if let Sent::Batch { .. } = flight.what {
+                if let Proposal::Batch { .. } = in_flight.proposal {
                     self.difference.fail();
                 }
-                self.flight = None;
+                self.in_flight = None;
                 self.back_off(now);
                 if let Some(preparation) = &mut self.preparation {
-                    preparation.set_said(false);
+                    preparation.set_proposed(false);
                 }
             }
         }
-        self.note_waiting(now);
+        self.update_timers(now);
     }
 
-    /// What to propose now. Until its answer is handed in, or a state shows that it is applied, there is nothing more.
+    /// The next command to propose. No other follows until its outcome is known or a view shows it applied.
     pub fn next_command(&mut self, now: Instant) -> Option<Command> {
-        if !self.may_propose() || self.pause.is_some_and(|pause| now < pause) {
+        if !self.may_propose() || self.backoff_until.is_some_and(|pause| now < pause) {
             return None;
         }
-        self.pause = None;
-        self.retry_aside(now);
+        self.backoff_until = None;
+        self.retry_deferred(now);
         if let Some(preparation) = &mut self.preparation
             && preparation.is_due(&self.difference)
         {
             let generation = preparation.generation();
-            preparation.set_said(true);
+            preparation.set_proposed(true);
             return Some(self.prepared(generation));
         }
         if let Some(generation) = self.caught_up() {
@@ -250,12 +250,12 @@ impl Reconciler {
         }
         let Holder { node, incarnation } = self.holder;
         let changes = self.difference.take();
-        self.waiting = None;
-        self.note_waiting(now);
-        self.shown = Some(now);
+        self.pending_since = None;
+        self.update_timers(now);
+        self.last_batch_at = Some(now);
         self.sequence += 1;
-        self.flight = Some(Flight {
-            what: Sent::Batch {
+        self.in_flight = Some(InFlight {
+            proposal: Proposal::Batch {
                 sequence: self.sequence,
             },
             index: None,
@@ -268,16 +268,16 @@ impl Reconciler {
         }))
     }
 
-    /// The active generation, if the cluster waits for this node to come up to it, and every pin that it asks for is held.
+    /// The active generation, if this node was skipped and now holds every pin that it needs.
     fn caught_up(&self) -> Option<u64> {
-        let is_settled = self.difference.open() == 0 && !self.difference.has_aside();
-        self.behind.filter(|active| is_settled && self.walked >= Some(*active))
+        let is_settled = self.difference.pending() == 0 && !self.difference.has_deferred();
+        self.behind.filter(|active| is_settled && self.scanned >= Some(*active))
     }
 
     fn prepared(&mut self, generation: u64) -> Command {
         let Holder { node, incarnation } = self.holder;
-        self.flight = Some(Flight {
-            what: Sent::Prepared { generation },
+        self.in_flight = Some(InFlight {
+            proposal: Proposal::Prepared { generation },
             index: None,
         });
         Command::Prepared {
@@ -287,70 +287,71 @@ impl Reconciler {
         }
     }
 
-    /// When [`Reconciler::next_command`] may have something without any other input.
+    /// When to call [`Reconciler::next_command`] again if there is no other input.
     pub fn poll_timeout(&self) -> Option<Instant> {
         if !self.may_propose() {
             return None;
         }
-        let aside = self.aside_until.filter(|_| self.difference.has_aside());
-        let due = [self.batch_due(), aside].into_iter().flatten().min();
-        let due = due.map(|due| self.pause.map_or(due, |pause| pause.max(due)));
-        // It may be `Prepared` that waits.
+        let deferred = self.deferred_until.filter(|_| self.difference.has_deferred());
+        let due = [self.batch_due(), deferred].into_iter().flatten().min();
+        let due = due.map(|due| self.backoff_until.map_or(due, |pause| pause.max(due)));
+        // The backoff may be delaying `Prepared`.
         let prepared = self
-            .pause
+            .backoff_until
             .filter(|_| self.preparation.is_some() || self.behind.is_some());
         [due, prepared].into_iter().flatten().min()
     }
 
-    /// What is needed and held, for gauges.
+    /// The number of desired and of held pins, for gauges.
     pub fn figures(&self) -> (usize, usize) {
         (self.difference.needed(), self.difference.held())
     }
 
-    /// How long the keys of the last batch had to wait for their pins, from when they were handed in until that was applied
-    /// here. Empty until the next batch.
+    /// Takes the last batch's pin latencies, measured from the request to the local apply.
     pub fn take_waited(&mut self) -> Vec<Duration> {
-        std::mem::take(&mut self.waited)
+        std::mem::take(&mut self.latencies)
     }
 
     fn may_propose(&self) -> bool {
-        self.known && self.flight.is_none()
+        self.known && self.in_flight.is_none()
     }
 
-    /// When the next batch is to be proposed: a full one at once, others when they have gathered, an empty one as a sign
-    /// of progress.
+    /// When the next batch is due: immediately if it is full, otherwise after the batching delay. An empty batch serves
+    /// as a progress report.
     fn batch_due(&self) -> Option<Instant> {
-        let gathered = self.waiting.map(|since| match self.difference.open() {
-            open if open >= PinBatch::CHANGES => since,
-            _ => since + GATHERING,
+        let gathered = self.pending_since.map(|since| match self.difference.pending() {
+            pending if pending >= PinBatch::CHANGES => since,
+            _ => since + BATCH_DELAY,
         });
         let awaited = self.preparation.as_ref().filter(|preparation| preparation.is_awaited());
-        let progress = awaited.and(self.shown).map(|shown| shown + PROGRESS_INTERVAL);
+        let progress = awaited
+            .and(self.last_batch_at)
+            .map(|last_batch_at| last_batch_at + PROGRESS_INTERVAL);
         [gathered, progress].into_iter().flatten().min()
     }
 
     fn is_applied(&self) -> bool {
-        let index = self.flight.and_then(|flight| flight.index);
+        let index = self.in_flight.and_then(|in_flight| in_flight.index);
         index.is_some_and(|index| index <= self.index)
     }
 
-    /// What was under way is applied here.
-    fn land(&mut self, now: Instant) {
-        let Some(flight) = self.flight.take() else {
+    /// Completes the in-flight proposal once it is applied locally.
+    fn complete_proposal(&mut self, now: Instant) {
+        let Some(in_flight) = self.in_flight.take() else {
             return;
         };
         self.backoff = BACKOFF[0];
-        if let Sent::Batch { .. } = flight.what {
-            let settled = self.difference.settle().into_iter();
-            let waited = settled.filter_map(|change| self.since.remove(&change.key));
-            self.waited = waited.map(|since| now.saturating_duration_since(since)).collect();
+        if let Proposal::Batch { .. } = in_flight.proposal {
+            let settled = self.difference.complete().into_iter();
+            let latencies = settled.filter_map(|change| self.desired_since.remove(&change.key));
+            self.latencies = latencies.map(|since| now.saturating_duration_since(since)).collect();
         }
-        self.note_waiting(now);
+        self.update_timers(now);
     }
 
-    /// The state still waits for what was said and applied: it has since taken this node for lost, and found it again.
+    /// Retries `Prepared` if it was applied but the state waits again, because this node was since marked down and up.
     fn retry_prepared(&mut self, now: Instant) {
-        if self.flight.is_some() {
+        if self.in_flight.is_some() {
             return;
         }
         if let Some(preparation) = self
@@ -358,13 +359,13 @@ impl Reconciler {
             .as_mut()
             .filter(|preparation| preparation.was_ignored())
         {
-            preparation.set_said(false);
+            preparation.set_proposed(false);
             self.back_off(now);
         }
     }
 
     fn back_off(&mut self, now: Instant) {
-        self.pause = Some(now + self.backoff);
+        self.backoff_until = Some(now + self.backoff);
         self.backoff = (self.backoff * 2).min(BACKOFF[1]);
     }
 
@@ -375,8 +376,8 @@ impl Reconciler {
         let ended = before.map(|preparation| preparation.end(&self.difference, now));
         if let Some(generation) = prepared {
             let preparation = self.preparation.get_or_insert_with(|| {
-                // The first sign of life is due one interval from now.
-                self.shown = Some(now);
+                // The first progress report is due one interval from now.
+                self.last_batch_at = Some(now);
                 Preparation::new(generation, now)
             });
             preparation.set_awaited(awaited);
@@ -384,27 +385,27 @@ impl Reconciler {
         ended
     }
 
-    fn retry_aside(&mut self, now: Instant) {
-        if self.aside_until.is_none_or(|until| now < until) {
+    fn retry_deferred(&mut self, now: Instant) {
+        if self.deferred_until.is_none_or(|until| now < until) {
             return;
         }
-        self.aside_until = (self.room == 0).then_some(now + ASIDE_PAUSE);
-        if self.room > 0 {
-            self.difference.bring_back(self.room);
-            self.note_waiting(now);
+        self.deferred_until = (self.free_slots == 0).then_some(now + DEFERRED_RETRY_DELAY);
+        if self.free_slots > 0 {
+            self.difference.retry_deferred(self.free_slots);
+            self.update_timers(now);
         }
     }
 
-    fn note_waiting(&mut self, now: Instant) {
-        if self.difference.open() == 0 {
-            self.waiting = None;
+    fn update_timers(&mut self, now: Instant) {
+        if self.difference.pending() == 0 {
+            self.pending_since = None;
         } else {
-            self.waiting.get_or_insert(now);
+            self.pending_since.get_or_insert(now);
         }
-        if self.difference.has_aside() {
-            self.aside_until.get_or_insert(now + ASIDE_PAUSE);
+        if self.difference.has_deferred() {
+            self.deferred_until.get_or_insert(now + DEFERRED_RETRY_DELAY);
         } else {
-            self.aside_until = None;
+            self.deferred_until = None;
         }
     }
 }
