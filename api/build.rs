@@ -1,14 +1,15 @@
 //! Embeds the dashboard: writes a table of the files that `make ui` has left in `web-ui/dist`.
 //!
-//! Without those files, a release build or `cargo install --git` builds the dashboard with npm, and fails if it cannot. Any other
-//! build warns and embeds a page that says how to get it. `web-ui/dist` always exists (`.gitkeep`), so that Cargo sees it change.
+//! Without those files, a release build or `cargo install --git` builds the dashboard with npm, and fails if it cannot.
+//! Any other build warns and embeds a page that says how to get it. `web-ui/dist` always exists (`.gitkeep`), so that
+//! Cargo sees it change.
 
 use std::fmt::Write;
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode};
 use std::{env, fs, io};
 
-/// Ends the name of what is compressed beside each file that is worth it.
+/// Extension of precompressed files.
 const COMPRESSED: &str = "gz";
 
 /// Set to 1 to allow a binary without the dashboard.
@@ -29,7 +30,8 @@ fn main() -> ExitCode {
     }
 }
 
-/// The directory with the dashboard's files, built if necessary. It has none if this build may go without.
+/// Returns the directory with the dashboard's files, building them if required. It is empty if this build omits the
+/// dashboard.
 fn dashboard(out: &Path) -> io::Result<PathBuf> {
     let repository = PathBuf::from(variable("CARGO_MANIFEST_DIR")?).join("..");
     let dist = repository.join("web-ui/dist");
@@ -124,8 +126,8 @@ fn variable(name: &str) -> io::Result<String> {
     env::var(name).map_err(|error| io::Error::other(format!("{name}: {error}; Cargo sets it")))
 }
 
-fn collect(folder: &Path, files: &mut Vec<PathBuf>) -> io::Result<()> {
-    for entry in fs::read_dir(folder)? {
+fn collect(directory: &Path, files: &mut Vec<PathBuf>) -> io::Result<()> {
+    for entry in fs::read_dir(directory)? {
         let path = entry?.path();
         if path.is_dir() {
             collect(&path, files)?;
@@ -136,7 +138,7 @@ fn collect(folder: &Path, files: &mut Vec<PathBuf>) -> io::Result<()> {
     Ok(())
 }
 
-/// Files whose name begins with a point are for tools; compressed ones go with what they were made of.
+/// Excludes dotfiles, and precompressed files, which are embedded with their originals.
 fn is_served(file: &Path) -> bool {
     let hidden = file
         .file_name()
@@ -144,7 +146,7 @@ fn is_served(file: &Path) -> bool {
     !hidden && file.extension().is_none_or(|extension| extension != COMPRESSED)
 }
 
-/// One line of the table. What it includes is a copy: the dashboard may be built anew while this crate is compiled.
+/// Appends one table entry. It embeds a copy, because the dashboard may be rebuilt while this crate compiles.
 fn entry(root: &Path, file: &Path, copies: &Path, table: &mut String) -> io::Result<()> {
     let name = file.strip_prefix(root).map_err(io::Error::other)?.display().to_string();
     let copy = |suffix: &str| -> io::Result<String> {

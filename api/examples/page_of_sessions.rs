@@ -1,9 +1,8 @@
-//! How long the API takes for a page of 200 000 sessions of three nodes: selected by client and size, sorted, the first
-//! hundred, over HTTP.
+//! Measures the HTTP latency of filtering and sorting 200 000 sessions on three nodes and returning the first 100.
 //!
-//! `cargo run --release -p guideway-api --example page_of_sessions`. The server is the real one; the sessions are rows in memory,
-//! which are copied as relay threads copy theirs, and pages come from nodes as JSON. Collecting rows from relay threads is
-//! measured by the example `list_sessions` of `dataplane`.
+//! `cargo run --release -p guideway-api --example page_of_sessions`. The server is the real one; the sessions are rows
+//! in memory, which are copied as relay threads copy theirs, and pages come from nodes as JSON. Collecting rows from
+//! relay threads is measured by the example `list_sessions` of `dataplane`.
 #![expect(clippy::print_stdout, reason = "a program that says what it has measured")]
 
 #[expect(dead_code, reason = "the tests use the rest of it")]
@@ -21,7 +20,7 @@ use cluster::Server;
 
 const SESSIONS: u32 = 200_000;
 const ROUNDS: usize = 21;
-/// Half of the clients; of those, nearly all.
+/// Matches just under half of the sessions.
 const QUERY: &str = "clientCIDR=10.0.0.0/15&minBytes=64Ki&limit=100&sortBy=";
 
 #[tokio::main(worker_threads = 2)]

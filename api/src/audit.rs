@@ -1,9 +1,9 @@
-//! The audit log: who did what, from where, and what came of it; one JSON line each.
+//! The audit log: one JSON line per action, with its user, source address and outcome.
 //!
-//! Who lives here: one thread, which owns the file. Lines reach it through a bounded queue. A write takes its place in the
-//! queue before it is proposed; while the queue is full it waits, and then it is refused, so that nothing is done that
-//! could not be written down. What was refused or changed nothing has a bounded number of lines. The thread ends, everything
-//! written, when the last [`AuditLog`] is dropped. Whoever reads the log opens the files anew.
+//! One writer thread owns the file and reads a bounded queue. A write request reserves a queue slot before it is
+//! proposed, and is rejected if none frees up in time, so no change goes unaudited. Entries that record no change are
+//! rate limited. The thread drains the queue and exits when the last [`AuditLog`] is dropped. Readers open the files
+//! separately.
 
 mod entry;
 mod file;
@@ -32,18 +32,18 @@ use crate::request::caller::Caller;
 pub(crate) use self::entry::AuditEntry;
 pub(crate) use self::record::{Event, Record};
 
-/// Where the audit log goes.
+/// Audit log configuration.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AuditConfig {
     /// The file that is appended to.
     pub path: PathBuf,
-    /// Bytes at which it is put aside as `PATH.1`, that as `PATH.2`, and so on.
+    /// Size at which the file is rotated to `PATH.1`, that to `PATH.2`, and so on.
     pub max_bytes: u64,
-    /// Files put aside that are kept; older ones are deleted.
+    /// Number of rotated files to keep.
     pub kept_files: u32,
-    /// Lines that wait to be written at most; beyond it requests wait for [`AuditConfig::patience`].
+    /// Queue capacity. When the queue is full, requests wait for up to [`AuditConfig::patience`].
     pub queue: usize,
-    /// How long a request waits for a place in the queue; then it is refused with 503.
+    /// How long a request waits for a queue slot before it fails with 503.
     pub patience: Duration,
     /// Name of the node, in every line.
     pub node: String,
@@ -55,31 +55,31 @@ pub struct AuditConfig {
 pub struct AuditError {
     /// The file.
     pub path: PathBuf,
-    /// Why not.
+    /// The cause.
     pub source: io::Error,
 }
 
 /// The audit log of one server. Clones write to the same file.
 #[derive(Clone, Debug)]
-pub struct AuditLog(Option<Arc<Open>>);
+pub struct AuditLog(Option<Arc<Inner>>);
 
 #[derive(Debug)]
-struct Open {
+struct Inner {
     node: String,
     path: PathBuf,
     kept_files: u32,
     patience: Duration,
-    spare: Arc<RateLimiter>,
-    /// `None` only while it is dropped.
+    limiter: Arc<RateLimiter>,
+    /// `None` only during `drop`.
     lines: Option<mpsc::Sender<String>>,
     writer: Mutex<Option<JoinHandle<()>>>,
 }
 
-/// A place in the queue, for what is said of one request. Of one that has begun something is said in any case.
+/// A queue slot reserved for one request. After [`Slot::begin`], it logs an entry even if it is dropped.
 pub(crate) struct Slot {
-    place: Option<(mpsc::OwnedPermit<String>, Arc<Open>)>,
-    /// Who has begun what.
-    begun: Option<(Arc<Caller>, Vec<Record>)>,
+    reservation: Option<(mpsc::OwnedPermit<String>, Arc<Inner>)>,
+    /// The caller, and the records to write on drop.
+    on_drop: Option<(Arc<Caller>, Vec<Record>)>,
 }
 
 impl AuditLog {
@@ -94,73 +94,75 @@ impl AuditLog {
         };
         let file = RotatedFile::open(&config.path, config.max_bytes, config.kept_files).map_err(failed)?;
         let (lines, queue) = mpsc::channel(config.queue.max(1));
-        let spare = Arc::new(RateLimiter::default());
-        let writer = Writer::new(file, queue, Arc::clone(&spare), config.node.clone());
+        let limiter = Arc::new(RateLimiter::default());
+        let writer = Writer::new(file, queue, Arc::clone(&limiter), config.node.clone());
         let writer = std::thread::Builder::new()
             .name("audit".to_owned())
             .spawn(move || writer.run())
             .map_err(failed)?;
-        Ok(AuditLog(Some(Arc::new(Open {
+        Ok(AuditLog(Some(Arc::new(Inner {
             node: config.node,
             path: config.path,
             kept_files: config.kept_files,
             patience: config.patience,
-            spare,
+            limiter,
             lines: Some(lines),
             writer: Mutex::new(Some(writer)),
         }))))
     }
 
-    /// None: nothing is written.
+    /// A disabled audit log.
     pub fn off() -> AuditLog {
         AuditLog(None)
     }
 
-    /// The newest lines that are asked for; `None` if there is no log. It reads files, a few mebibytes at most.
+    /// The newest matching entries, or `None` if the log is disabled. Blocks while it reads up to a few MiB.
     ///
     /// # Errors
     /// A file cannot be read.
     pub fn newest(&self, query: &AuditQuery) -> io::Result<Option<AuditPage>> {
-        let Some(open) = &self.0 else { return Ok(None) };
-        reader::newest(&open.path, open.kept_files, query).map(Some)
+        let Some(inner) = &self.0 else { return Ok(None) };
+        reader::newest(&inner.path, inner.kept_files, query).map(Some)
     }
 
-    /// A place for the line of a request that is about to be carried out.
+    /// Reserves a queue slot for a request that is about to run.
     pub(crate) async fn admit(&self) -> Result<Slot, Status> {
-        let place = match &self.0 {
+        let reservation = match &self.0 {
             None => None,
-            Some(open) => {
-                let permit = open.place().await.ok_or_else(|| {
+            Some(inner) => {
+                let permit = inner.reservation().await.ok_or_else(|| {
                     metrics::refused(metrics::Bound::Audit);
                     Status::unavailable(
                         "the audit log queue is full, so the request was rejected; nothing was written, try again, \
                          and check the write latency of the audit log's disk",
                     )
                 })?;
-                Some((permit, Arc::clone(open)))
+                Some((permit, Arc::clone(inner)))
             }
         };
-        Ok(Slot { place, begun: None })
+        Ok(Slot {
+            reservation,
+            on_drop: None,
+        })
     }
 
-    /// A place for the line of what a node is asked to do at its peer port, and how to write it; the error says why there is
-    /// no place.
+    /// Reserves a queue slot for an admin RPC on the peer port. Returns the function that writes its entry.
     ///
     /// # Errors
     /// The queue stayed full for [`AuditConfig::patience`].
     pub async fn admit_errand(&self) -> Result<Box<dyn FnOnce(Errand) + Send>, String> {
         let slot = self.admit().await.map_err(|status| status.message().to_owned())?;
-        Ok(Box::new(move |errand| slot.write(Record::of_errand(&errand))))
+        Ok(Box::new(move |request| slot.write(Record::of_admin_request(&request))))
     }
 
-    /// Writes a line about a request that is refused anyway; without a place in time, the line is lost and counted.
-    pub(crate) async fn note(&self, record: Record) {
-        let Some(open) = self.0.as_ref().filter(|open| open.takes(&record)) else {
+    /// Logs a rejected request. If the queue stays full, the entry is dropped and counted.
+    pub(crate) async fn log(&self, record: Record) {
+        let Some(inner) = self.0.as_ref().filter(|inner| inner.allows(&record)) else {
             return;
         };
-        match open.place().await {
+        match inner.reservation().await {
             Some(permit) => {
-                permit.send(record.line(&open.node));
+                permit.send(record.line(&inner.node));
             }
             None => metrics::audit_lost(AuditLoss::Queue),
         }
@@ -168,16 +170,16 @@ impl AuditLog {
 }
 
 impl Slot {
-    /// What the place is for goes out now. If nobody says what came of it, since whoever asked has gone away or the time was over,
-    /// these lines say that it is unknown.
+    /// Marks the operation as started. If the client disconnects or the request times out, `records` are logged with an
+    /// unknown outcome.
     pub(crate) fn begin(&mut self, caller: &Arc<Caller>, records: impl IntoIterator<Item = Record>) {
-        let records = records.into_iter().map(Record::unanswered);
-        self.begun = Some((Arc::clone(caller), records.collect()));
+        let records = records.into_iter().map(Record::unknown_outcome);
+        self.on_drop = Some((Arc::clone(caller), records.collect()));
     }
 
-    /// Gives the place back: nothing was done.
-    pub(crate) fn give_back(mut self) {
-        self.begun = None;
+    /// Releases the slot without logging.
+    pub(crate) fn cancel(mut self) {
+        self.on_drop = None;
     }
 
     /// Writes the line.
@@ -185,18 +187,18 @@ impl Slot {
         self.write_all([record]);
     }
 
-    /// Writes the lines of what was done at one moment, which stay together.
+    /// Writes the entries of one atomic operation on adjacent lines.
     pub(crate) fn write_all(mut self, records: impl IntoIterator<Item = Record>) {
-        self.begun = None;
+        self.on_drop = None;
         self.send(records.into_iter().collect());
     }
 
     fn send(&mut self, records: Vec<Record>) {
-        let Some((permit, open)) = self.place.take() else {
+        let Some((permit, inner)) = self.reservation.take() else {
             return;
         };
-        let written = records.into_iter().filter(|record| open.takes(record));
-        let lines: Vec<String> = written.map(|record| record.line(&open.node)).collect();
+        let written = records.into_iter().filter(|record| inner.allows(record));
+        let lines: Vec<String> = written.map(|record| record.line(&inner.node)).collect();
         if !lines.is_empty() {
             permit.send(lines.join("\n"));
         }
@@ -205,24 +207,24 @@ impl Slot {
 
 impl Drop for Slot {
     fn drop(&mut self) {
-        if let Some((caller, records)) = self.begun.take() {
+        if let Some((caller, records)) = self.on_drop.take() {
             self.send(records);
             caller.set_audited();
         }
     }
 }
 
-impl Open {
-    /// Whether a line is written: that of a change, or of what may be one, always is.
-    fn takes(&self, record: &Record) -> bool {
-        let takes = !record.is_spare() || self.spare.takes(record.whom());
-        if !takes {
+impl Inner {
+    /// Applies the rate limit. Entries for changes, or possible changes, are exempt.
+    fn allows(&self, record: &Record) -> bool {
+        let allowed = !record.is_droppable() || self.limiter.allows(record.key());
+        if !allowed {
             metrics::audit_lost(AuditLoss::Limit);
         }
-        takes
+        allowed
     }
 
-    async fn place(&self) -> Option<mpsc::OwnedPermit<String>> {
+    async fn reservation(&self) -> Option<mpsc::OwnedPermit<String>> {
         let lines = self.lines.clone()?;
         tokio::time::timeout(self.patience, lines.reserve_owned())
             .await
@@ -231,7 +233,7 @@ impl Open {
     }
 }
 
-impl Drop for Open {
+impl Drop for Inner {
     fn drop(&mut self) {
         self.lines = None;
         let writer = self.writer.get_mut().unwrap_or_else(PoisonError::into_inner).take();

@@ -4,7 +4,7 @@ pub(crate) mod selector;
 
 use guideway_model::Kind;
 
-/// One row of discovery: how a resource is called and what works on it.
+/// A served resource, as listed in discovery.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Resource {
     /// API group; empty for the core group.
@@ -34,28 +34,28 @@ pub(crate) struct Resource {
 pub(crate) enum Source {
     /// The replicated state.
     Stored(Kind),
-    /// Computed when it is asked for.
+    /// Computed on request.
     Computed(Computed),
 }
 
-/// A resource that is computed when it is asked for.
+/// A resource that is computed on request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Computed {
-    /// What has happened that no object shows.
+    /// Kubernetes Events.
     Event,
-    /// The members.
+    /// Cluster members.
     Node,
     /// The lines of the nodes' audit logs.
     AuditRecord,
-    /// What the data planes carry.
+    /// Active sessions.
     Session,
-    /// The pins of the state.
+    /// Replicated pins.
     Pin,
-    /// What the data planes carry, added up by what sessions have in common.
+    /// Active sessions, aggregated by common fields.
     SessionGroup,
-    /// The tables, and how much of them each endpoint has.
+    /// Pools and each endpoint's share of the table.
     Pool,
-    /// What is agreed on about endpoints that are checked.
+    /// Cluster-wide health of checked endpoints.
     EndpointHealth,
     /// Traffic statistics of listeners, routes and endpoints.
     TrafficStats,
@@ -63,11 +63,11 @@ pub(crate) enum Computed {
     Certificate,
     /// Sessions that ended recently.
     ClosedSession,
-    /// Where one client would go.
+    /// Predicts the endpoint for one client.
     RouteReview,
-    /// What an object would do to the tables.
+    /// Predicts an object's effect on the tables.
     PoolReview,
-    /// Several objects that are applied at one moment.
+    /// Applies several objects atomically.
     ChangeSet,
     /// The configuration history.
     Revision,
@@ -75,33 +75,33 @@ pub(crate) enum Computed {
     Rollback,
     /// Descriptions of the stored kinds that Kubernetes does not have built in.
     CustomResourceDefinition,
-    /// Who may do what.
+    /// Authentication and authorization reviews.
     Access(AccessReview),
 }
 
-/// A question of who someone is or what they may do. Only ever created, and never kept.
+/// An authentication or authorization query. Create-only and never stored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum AccessReview {
-    /// Whether the caller may do something.
+    /// Checks one of the caller's permissions.
     SelfSubjectAccess,
-    /// Whether someone may do something.
+    /// Checks a permission of any user or group.
     SubjectAccess,
-    /// The same, in one namespace.
+    /// Checks a user's or group's permission in one namespace.
     LocalSubjectAccess,
-    /// All that the caller may do in a namespace.
+    /// Lists the caller's permissions in a namespace.
     SelfSubjectRules,
-    /// Who the caller is.
+    /// Returns the caller's identity.
     SelfSubject,
 }
 
-/// What a request does, in Kubernetes' words.
+/// A Kubernetes API verb.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Verb {
     /// Reads one object.
     Get,
     /// Reads a collection.
     List,
-    /// Follows a collection.
+    /// Streams changes to a collection.
     Watch,
     /// Adds an object.
     Create,
@@ -111,7 +111,7 @@ pub(crate) enum Verb {
     Patch,
     /// Removes an object.
     Delete,
-    /// Removes what a selector finds.
+    /// Deletes the objects that match a selector.
     DeleteCollection,
 }
 
@@ -271,13 +271,13 @@ const STORED_VERBS: &[Verb] = &[
 ];
 
 const READ_VERBS: &[Verb] = &[Verb::Get, Verb::List];
-const FOLLOW_VERBS: &[Verb] = &[Verb::Get, Verb::List, Verb::Watch];
+const WATCH_VERBS: &[Verb] = &[Verb::Get, Verb::List, Verb::Watch];
 const GROUP_VERBS: &[Verb] = &[Verb::List, Verb::Watch];
 const LIST_VERBS: &[Verb] = &[Verb::List];
 const REVIEW_VERBS: &[Verb] = &[Verb::Create];
 const SESSION_VERBS: &[Verb] = &[Verb::Delete, Verb::DeleteCollection, Verb::Get, Verb::List, Verb::Watch];
 
-/// What works on `/status`.
+/// Verbs of the `/status` subresource.
 pub(crate) const STATUS_VERBS: &[Verb] = &[Verb::Get, Verb::Patch, Verb::Update];
 
 impl Resource {
@@ -286,7 +286,7 @@ impl Resource {
         Kind::all().map(Resource::stored).chain(COMPUTED)
     }
 
-    /// The row of a stored kind.
+    /// The resource for a stored kind.
     pub(crate) fn stored(kind: Kind) -> Resource {
         let info = kind.info();
         Resource {
@@ -310,7 +310,7 @@ impl Resource {
         Some((resource, version))
     }
 
-    /// The resource that manifests of an `apiVersion` and kind are of, with the served version as a static string.
+    /// The resource for a manifest's `apiVersion` and `kind`, with the served version as a static string.
     pub(crate) fn of_manifest(api_version: &str, kind: &str) -> Option<(Resource, &'static str)> {
         let (group, version) = api_version.split_once('/').unwrap_or(("", api_version));
         let resource = Resource::all().find(|row| row.group == group && row.name == kind)?;
@@ -323,12 +323,12 @@ impl Resource {
         std::iter::once(self.version).chain(self.accepted_versions.iter().copied())
     }
 
-    /// What works on the resource itself.
+    /// The supported verbs, excluding subresources.
     pub(crate) fn verbs(&self) -> &'static [Verb] {
         match self.source {
             Source::Stored(_) => STORED_VERBS,
             Source::Computed(Computed::Event | Computed::Node | Computed::Pool | Computed::EndpointHealth) => {
-                FOLLOW_VERBS
+                WATCH_VERBS
             }
             Source::Computed(Computed::Pin | Computed::CustomResourceDefinition) => READ_VERBS,
             Source::Computed(Computed::SessionGroup) => GROUP_VERBS,
@@ -344,18 +344,18 @@ impl Resource {
         }
     }
 
-    /// Whether creating one only asks a question and changes nothing.
-    pub(crate) fn is_only_asked(&self) -> bool {
+    /// Whether a create is only a query, with no side effects.
+    pub(crate) fn is_review(&self) -> bool {
         self.verbs() == REVIEW_VERBS
             && !matches!(self.source, Source::Computed(Computed::ChangeSet | Computed::Rollback))
     }
 
-    /// Whether it can be listed and not followed.
+    /// Whether the resource supports list but not watch.
     pub(crate) fn is_read_without_watch(&self) -> bool {
         self.verbs().contains(&Verb::List) && !self.verbs().contains(&Verb::Watch)
     }
 
-    /// `services` or `gateways.gateway.networking.k8s.io`: how messages call the resource.
+    /// The name used in messages, such as `services` or `gateways.gateway.networking.k8s.io`.
     pub(crate) fn qualified(&self) -> String {
         if self.group.is_empty() {
             self.plural.to_owned()
@@ -364,14 +364,14 @@ impl Resource {
         }
     }
 
-    /// Whether a delete answers with the object, as Kubernetes does for a few kinds, and not with a `Status`. Clients
-    /// that are made from Kubernetes' schemas read the one or the other.
-    pub(crate) fn answers_delete_with_object(&self) -> bool {
+    /// Whether a delete returns the object instead of a `Status`. This must match Kubernetes, because generated clients
+    /// decode only one of the two.
+    pub(crate) fn delete_returns_object(&self) -> bool {
         self.group.is_empty() && self.name == "Service"
     }
 
-    /// Whether objects of it are strategic-merge patched. Groups that Kubernetes compiles in are; others never were.
-    pub(crate) fn takes_strategic_merge(&self) -> bool {
+    /// Whether strategic merge patch is supported. As in Kubernetes, only built-in groups support it.
+    pub(crate) fn supports_strategic_merge(&self) -> bool {
         matches!(self.group, "" | "discovery.k8s.io" | "rbac.authorization.k8s.io")
     }
 }
@@ -386,7 +386,7 @@ pub(crate) fn api_version(group: &str, version: &str) -> String {
 }
 
 impl Verb {
-    /// As discovery and metrics write it.
+    /// The name used in discovery and metrics.
     pub(crate) fn as_str(self) -> &'static str {
         match self {
             Verb::Get => "get",
@@ -400,7 +400,7 @@ impl Verb {
         }
     }
 
-    /// Whether it changes the state; a timeout then leaves the outcome open.
+    /// Whether the verb changes state, so that a timeout leaves its outcome unknown.
     pub(crate) fn writes(self) -> bool {
         !matches!(self, Verb::Get | Verb::List | Verb::Watch)
     }

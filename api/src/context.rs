@@ -14,8 +14,8 @@ use tokio::sync::{Mutex, MutexGuard};
 use crate::audit::AuditLog;
 use crate::context::pollers::Pollers;
 use crate::context::session_cache::SessionCache;
-use crate::http::errors::not_read;
-use crate::http::limits::{Exhausted, FairQueue, FairShare, Limits, Permit, Turn};
+use crate::http::errors::read_failed;
+use crate::http::limits::{Exhausted, FairGuard, FairQueue, FairShare, Limits, Permit};
 use crate::http::login_throttle::LoginThrottle;
 use crate::http::metrics::{self, Bound};
 use crate::http::query::Freshness;
@@ -23,41 +23,37 @@ use crate::http::status::Status;
 use crate::ports::Cluster;
 use crate::request::caller::Caller;
 
-/// Locks that spread the objects being patched; two objects may share one, which costs only time.
-const TURNS: usize = 64;
+/// Number of striped write locks. Two objects may share one, which only adds latency.
+const WRITE_LOCKS: usize = 64;
 
 /// Shared by all requests of one router.
 pub(crate) struct Server {
-    /// The cluster.
     pub(crate) cluster: Arc<dyn Cluster>,
     /// Version of the binary.
     pub(crate) version: String,
-    /// Bounds.
     pub(crate) limits: Limits,
-    /// Where what is done is written down.
     pub(crate) audit: AuditLog,
-    /// Failed sign-ins.
-    pub(crate) sign_ins: LoginThrottle,
+    pub(crate) login_throttle: LoginThrottle,
     /// The signing key of dashboard cookies.
     pub(crate) cookie_key: CookieKey,
     /// The cached snapshot of all nodes' sessions, for session groups.
-    pub(crate) census: SessionCache,
+    pub(crate) session_cache: SessionCache,
     /// Pollers of the computed resources that are being watched.
-    pub(crate) looks: Pollers,
+    pub(crate) pollers: Pollers,
     /// Text of `/metrics`.
     pub(crate) metrics: MetricsText,
     requests: FairShare,
     watches: FairShare,
     session_watches: FairShare,
-    turns: Vec<Mutex<()>>,
+    write_locks: Vec<Mutex<()>>,
     computed_watches: FairShare,
-    /// Dry runs go one at a time: each may build the tables of every pool that it touches, and must leave the other cores to the data
-    /// plane.
-    rehearsals: FairQueue,
+    /// Dry runs go one at a time: each may build the tables of every pool that it touches, and must leave the other
+    /// cores to the data plane.
+    dry_runs: FairQueue,
 }
 
 impl Server {
-    /// Over a cluster, with the bounds of `options`.
+    /// Creates the shared state, with the limits in `options`.
     pub(crate) fn new(cluster: Arc<dyn Cluster>, options: Options) -> Server {
         Server {
             cluster,
@@ -66,14 +62,14 @@ impl Server {
             watches: FairShare::new(options.limits.watches),
             session_watches: FairShare::new(options.limits.session_watches),
             computed_watches: FairShare::new(options.limits.looks),
-            rehearsals: FairQueue::default(),
+            dry_runs: FairQueue::default(),
             audit: options.audit,
-            sign_ins: LoginThrottle::new(options.limits.failed_sign_ins, options.limits.failed_sign_in_memory),
+            login_throttle: LoginThrottle::new(options.limits.failed_sign_ins, options.limits.failed_sign_in_memory),
             cookie_key: options.cookie_key,
-            census: SessionCache::default(),
-            looks: Pollers::new(),
+            session_cache: SessionCache::default(),
+            pollers: Pollers::new(),
             metrics: options.metrics,
-            turns: (0..TURNS).map(|_| Mutex::new(())).collect(),
+            write_locks: (0..WRITE_LOCKS).map(|_| Mutex::new(())).collect(),
             limits: options.limits,
         }
     }
@@ -98,7 +94,7 @@ impl Server {
         )
     }
 
-    /// A slot for a query on computed resources that nobody watches yet, or 429.
+    /// A slot for a new poller of a computed resource, or 429.
     pub(crate) fn admit_computed_watch(&self, caller: &Caller) -> Result<Permit, Status> {
         self.admit(
             &self.computed_watches,
@@ -124,9 +120,8 @@ impl Server {
         })
     }
 
-    /// Waits for the turn to read, change and write one object through this node. Without turns, many patches of one
-    /// object would make each other conflict.
-    pub(crate) async fn turn(&self, key: &ObjectKey) -> MutexGuard<'_, ()> {
+    /// Serializes this node's read-modify-write cycles on an object, so that concurrent patches do not conflict.
+    pub(crate) async fn lock_object(&self, key: &ObjectKey) -> MutexGuard<'_, ()> {
         let spread = key
             .namespace
             .bytes()
@@ -134,16 +129,16 @@ impl Server {
             .fold(key.kind as usize, |hash, byte| {
                 hash.wrapping_mul(31).wrapping_add(usize::from(byte))
             });
-        self.turns[spread % TURNS].lock().await
+        self.write_locks[spread % WRITE_LOCKS].lock().await
     }
 
-    /// Waits for the turn to compile plans for a change that is only tried, within the time of the request.
-    pub(crate) async fn rehearsal_turn(&self, caller: &Caller) -> Turn<'_> {
+    /// Waits for exclusive access to compile dry-run plans. The request timeout bounds the wait.
+    pub(crate) async fn lock_dry_run(&self, caller: &Caller) -> FairGuard<'_> {
         let _waiting = metrics::DryRunWait::start();
-        self.rehearsals.turn(caller.account()).await
+        self.dry_runs.lock(caller.account()).await
     }
 
-    /// The state that a read wants.
+    /// A state with the requested freshness.
     pub(crate) async fn state(&self, freshness: Freshness) -> Result<Arc<State>, Status> {
         match freshness {
             Freshness::Linearizable => {
@@ -151,7 +146,7 @@ impl Server {
                     .cluster
                     .linearizable()
                     .await
-                    .map_err(|failure| not_read(&failure))?;
+                    .map_err(|failure| read_failed(&failure))?;
                 Ok(applied.state)
             }
             Freshness::Local => Ok(Arc::clone(&self.cluster.watch().borrow().state)),
@@ -178,9 +173,9 @@ impl Server {
 pub struct Options {
     /// Version of the binary, such as `0.1.0`.
     pub version: String,
-    /// Bounds.
+    /// Resource limits and timeouts.
     pub limits: Limits,
-    /// Where writes, closes, drains, failed sign-ins and refusals are written down.
+    /// Records writes, session closes, drains, and authentication and authorization failures.
     pub audit: AuditLog,
     /// The signing key of dashboard cookies; the same on every node.
     pub cookie_key: CookieKey,
@@ -188,7 +183,7 @@ pub struct Options {
     pub metrics: MetricsText,
 }
 
-/// Gives the metrics of the process as text; `None` serves no `/metrics`.
+/// Renders the process's metrics. `None` disables `/metrics`.
 pub type MetricsText = Option<Arc<dyn Fn() -> String + Send + Sync>>;
 
 /// Whether a caller may do everything to every resource, as `cluster-admin` may.

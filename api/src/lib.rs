@@ -1,7 +1,7 @@
-//! Guideway's REST API: Kubernetes-shaped, so that kubectl and client-go drive it unchanged.
+//! Guideway's Kubernetes-style REST API, which works with unmodified kubectl and client-go.
 //!
-//! Start reading at [`router`]; a request on a resource goes on in `request.rs`. The cluster is seen only through
-//! [`ports::Cluster`], in the model's words.
+//! Start reading at [`router`]; resource requests continue in `server/dispatch.rs`. The API reaches the cluster only
+//! through [`ports::Cluster`].
 #![forbid(unsafe_code)]
 
 mod audit;

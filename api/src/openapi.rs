@@ -1,7 +1,7 @@
 //! `/openapi/v3`: an index and one document for each group and version.
 //!
-//! kubectl looks into the `PATCH` operations for `fieldValidation` before it trusts this server to validate, into their
-//! content types before it sends a strategic merge patch, and into the schemas for `explain`.
+//! kubectl checks `PATCH` operations for `fieldValidation` before it relies on server-side validation, and their
+//! content types before it sends a strategic merge patch. `kubectl explain` reads the schemas.
 
 mod computed;
 pub(crate) mod discovery;
@@ -21,7 +21,7 @@ use serde_json::{Map, Value, json};
 use crate::http::response;
 use crate::http::status::Status;
 
-/// One document, written out once.
+/// A pre-serialized document.
 struct Document {
     bytes: Bytes,
     hash: String,
@@ -79,7 +79,8 @@ pub(crate) fn document(path: &str, headers: &HeaderMap) -> Result<Response<Body>
     Ok(response)
 }
 
-/// Every OpenAPI document as JSON, by its path below `/openapi/v3/`: one object. The types of the dashboard are made from it.
+/// All OpenAPI documents as one JSON object, keyed by path below `/openapi/v3/`. The dashboard's types are generated
+/// from it.
 pub fn openapi_documents() -> String {
     let documents = DOCUMENTS.iter();
     let documents = documents.map(|(path, document)| format!("{path:?}:{}", String::from_utf8_lossy(&document.bytes)));

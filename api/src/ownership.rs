@@ -1,20 +1,20 @@
-//! Who owns which field of an object: what server-side apply needs, and what every other write keeps in step.
+//! Field ownership for server-side apply, which every other write also updates.
 //!
-//! Everything here is a function of values: the object before and after, what was applied, and the entries of
-//! `metadata.managedFields`. The rules are those of Kubernetes (sigs.k8s.io/structured-merge-diff):
+//! These are pure functions of the old and new object, the applied configuration and `metadata.managedFields`. They
+//! follow Kubernetes (sigs.k8s.io/structured-merge-diff):
 //!
 //! | step | file |
 //! |---|---|
-//! | a field's place, and sets of them | `path.rs`, `fields.rs` |
+//! | field paths and field sets | `path.rs`, `fields.rs` |
 //! | how the arrays and maps of a kind merge | `layout.rs` |
-//! | reading what was applied | `config.rs`, `complete.rs` |
-//! | fields of a value; what differs; merging; taking away | `fields_of.rs`, `difference.rs`, `merge.rs`, `prune.rs` |
-//! | the entries, and what a write or an apply does to them | `managers.rs`, `apply.rs` |
+//! | parsing and defaulting the configuration | `config.rs`, `defaults.rs` |
+//! | field extraction, diff, merge and prune | `fields_of.rs`, `difference.rs`, `merge.rs`, `prune.rs` |
+//! | updating `managedFields` | `managers.rs`, `apply.rs` |
 
 mod apply;
-mod complete;
 mod config;
 mod conflict;
+mod defaults;
 mod difference;
 mod fields;
 mod fields_of;

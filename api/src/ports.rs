@@ -1,5 +1,5 @@
-//! What the API needs from the cluster, in the model's words. `node` implements it over consensus; tests over a
-//! [`State`](guideway_model::State) in memory.
+//! The API's interface to the cluster. `node` implements it over consensus, and tests over an in-memory
+//! [`State`](guideway_model::State).
 
 use std::future::ready;
 
@@ -33,19 +33,19 @@ pub trait Cluster: Sessions + Deeds + Probes + AuditLogs {
     /// Replicates a command and waits until it is applied. Implementations bound the wait themselves.
     fn propose(&self, command: Command) -> BoxFuture<'_, Result<Committed, ProposeFailure>>;
 
-    /// Seals and opens Secrets with this node's keys.
+    /// Encrypts and decrypts Secrets with this node's keys.
     fn sealer(&self) -> &dyn Sealer;
 
-    /// The bytes of a backup of this state, piece by piece; each piece is made when it is asked for.
+    /// A backup of this state, as lazily produced chunks.
     fn backup(&self, applied: Applied) -> BackupPieces;
 
     /// A state that holds every write acknowledged before the call, on any node.
     fn linearizable(&self) -> BoxFuture<'_, Result<Applied, ReadFailure>>;
 
-    /// Every member with its own figures, ordered by number.
+    /// Every member and its statistics, ordered by node ID.
     fn nodes(&self) -> BoxFuture<'_, Vec<NodeView>>;
 
-    /// What must hold before this node is ready; `/readyz` is 200 when every result is `Ok`.
+    /// The readiness checks. `/readyz` returns 200 when every result is `Ok`.
     fn readiness(&self) -> Vec<ReadinessCheck>;
 
     /// The traffic statistics of every live node. The default is that of a cluster without a data plane.
@@ -59,7 +59,7 @@ pub trait Cluster: Sessions + Deeds + Probes + AuditLogs {
     }
 }
 
-/// A backup on its way to whoever asked for it.
+/// The chunks of a streamed backup.
 pub type BackupPieces = Box<dyn Iterator<Item = Vec<u8>> + Send>;
 
 /// A command that was committed and applied. Its outcome may be a refusal.
@@ -67,7 +67,7 @@ pub type BackupPieces = Box<dyn Iterator<Item = Vec<u8>> + Send>;
 pub struct Committed {
     /// Log index of the command.
     pub index: u64,
-    /// What applying it gave.
+    /// The result of applying the command.
     pub outcome: Outcome,
 }
 
@@ -82,7 +82,7 @@ pub enum ProposeFailure {
     NoQuorum {
         /// Voters that this node reaches, itself included.
         reachable: u64,
-        /// Voters there are.
+        /// Total number of voters.
         voters: u64,
     },
     /// A majority is reachable, and no leader took the command; nothing was written.
@@ -92,7 +92,7 @@ pub enum ProposeFailure {
     NoLeader {
         /// Voters that this node reaches, itself included.
         reachable: u64,
-        /// Voters there are.
+        /// Total number of voters.
         voters: u64,
         /// The most likely reason.
         cause: String,
@@ -100,7 +100,7 @@ pub enum ProposeFailure {
     /// The deadline passed.
     #[error("the cluster did not confirm the write in time")]
     Timeout {
-        /// Whether the command can have been, or still be, committed.
+        /// Whether the command may have been committed, or may still be.
         may_have_happened: bool,
     },
     /// The leader, or this node, refuses writes to keep the free space its log needs.
@@ -110,11 +110,11 @@ pub enum ProposeFailure {
     DiskFull {
         /// Name of the node whose disk is full.
         node: String,
-        /// Its data folder.
+        /// The node's data directory.
         path: String,
-        /// What is free.
+        /// Free disk space.
         free_bytes: u64,
-        /// What must be free before writes are taken.
+        /// Free space required to accept writes.
         needed_bytes: u64,
     },
     /// The command is larger than one log entry may be.
@@ -122,24 +122,24 @@ pub enum ProposeFailure {
     TooLarge {
         /// Size of the command.
         bytes: u64,
-        /// Largest size that is taken.
+        /// Maximum size of a command.
         limit_bytes: u64,
     },
-    /// Too many writes wait for the log already; nothing was written.
+    /// The proposal queue is full; nothing was written.
     #[error("{limit} writes are already queued for the Raft log; nothing was written")]
     Overloaded {
-        /// How many may wait.
+        /// The queue's capacity.
         limit: u64,
     },
     /// The node shuts down, or its log has stopped after a storage error; nothing was written.
     #[error("this node is not accepting writes: {reason}")]
     Stopped {
-        /// Why, for people.
+        /// A human-readable reason.
         reason: String,
     },
 }
 
-/// A linearizable read that could not be given.
+/// A failed linearizable read.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ReadFailure {
     /// No majority confirms the leader.
@@ -147,7 +147,7 @@ pub enum ReadFailure {
     NoQuorum {
         /// Voters that this node reaches, itself included.
         reachable: u64,
-        /// Voters there are.
+        /// Total number of voters.
         voters: u64,
     },
     /// A majority is reachable, and no leader confirmed the read.
@@ -155,7 +155,7 @@ pub enum ReadFailure {
     NoLeader {
         /// Voters that this node reaches, itself included.
         reachable: u64,
-        /// Voters there are.
+        /// Total number of voters.
         voters: u64,
         /// The most likely reason.
         cause: String,
@@ -166,7 +166,7 @@ pub enum ReadFailure {
     /// The node shuts down, or its log has stopped after a storage error.
     #[error("this node cannot serve linearizable reads: {reason}")]
     Stopped {
-        /// Why, for people.
+        /// A human-readable reason.
         reason: String,
     },
 }
@@ -176,6 +176,6 @@ pub enum ReadFailure {
 pub struct ReadinessCheck {
     /// Short name, such as `caught-up`.
     pub name: &'static str,
-    /// `Err` says what is waited for; `Ok` may have something to tell all the same. Anyone may read it.
+    /// `Err` says why the node is not ready, and `Ok` may carry a note. Both are visible without authentication.
     pub result: Result<String, String>,
 }

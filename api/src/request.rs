@@ -1,4 +1,4 @@
-//! A parsed request: who sent it, what it names, and the form of response that it asks for.
+//! A parsed request: its caller, target and response representation.
 
 pub(crate) mod caller;
 pub(crate) mod cookie;

@@ -1,5 +1,5 @@
-//! The files of the dashboard, embedded by `build.rs`: anyone may load them, since they hold no secret and one signs in
-//! with them.
+//! Serves the dashboard's files, which `build.rs` embeds. They need no authentication: they hold no secrets, and are
+//! needed to sign in.
 
 mod headers;
 
@@ -19,8 +19,8 @@ use crate::http::status::Status;
 use crate::request::caller::Peer;
 
 const INDEX: &str = "index.html";
-/// Names below it change with their contents, so that browsers may keep them for good.
-const LASTING: &str = "assets/";
+/// Files under this prefix have content-hashed names, so browsers may cache them forever.
+const IMMUTABLE_PREFIX: &str = "assets/";
 
 /// One file of the dashboard.
 struct File {
@@ -28,13 +28,13 @@ struct File {
     name: &'static str,
     content_type: &'static str,
     bytes: &'static [u8],
-    /// The same compressed, where that is worth it.
+    /// The precompressed version, if there is one.
     gzip: Option<&'static [u8]>,
 }
 
 static FILES: &[File] = include!(concat!(env!("OUT_DIR"), "/dashboard.rs"));
 
-/// What a binary without the dashboard shows in its place.
+/// The placeholder page of a binary without the dashboard.
 static MISSING: File = File {
     name: INDEX,
     content_type: "text/html; charset=utf-8",
@@ -42,33 +42,33 @@ static MISSING: File = File {
     gzip: None,
 };
 
-/// Whether the dashboard is in this binary: it is, if `make ui` had been run when it was built.
+/// Whether this binary embeds the dashboard.
 pub fn has_dashboard() -> bool {
     find(INDEX).is_some()
 }
 
-/// Leads to the page.
-pub(crate) async fn lead() -> Response<Body> {
+/// Redirects `/ui` to `/ui/`.
+pub(crate) async fn redirect() -> Response<Body> {
     let location = [(LOCATION, HeaderValue::from_static(UI_PATH))];
     (StatusCode::PERMANENT_REDIRECT, location).into_response()
 }
 
-/// The page itself.
+/// Serves `index.html`.
 pub(crate) async fn page(State(server): State<Arc<Server>>, request: Request) -> Response<Body> {
     let (head, _body) = request.into_parts();
-    // Where the other nodes are is told to nobody who has not signed in.
-    let known = login::is_known(&server, head.extensions.get::<Peer>(), &head.headers);
-    let others = match known {
+    // Only signed-in users may learn the other nodes' addresses.
+    let signed_in = login::has_valid_cookie(&server, head.extensions.get::<Peer>(), &head.headers);
+    let others = match signed_in {
         true => headers::origins(&server.cluster.watch().borrow().state),
         false => Vec::new(),
     };
     let index = find(INDEX).unwrap_or(&MISSING);
-    let mut response = answer(index, &head.headers);
+    let mut response = file_response(index, &head.headers);
     headers::secure(response.headers_mut(), &others);
     response
 }
 
-/// A file that the page asks for.
+/// Serves a static asset.
 pub(crate) async fn file(Path(name): Path<String>, headers: HeaderMap) -> Response<Body> {
     let Some(file) = find(&name) else {
         return Status::no_such_path(format!(
@@ -76,7 +76,7 @@ pub(crate) async fn file(Path(name): Path<String>, headers: HeaderMap) -> Respon
         ))
         .into_response();
     };
-    let mut response = answer(file, &headers);
+    let mut response = file_response(file, &headers);
     headers::secure(response.headers_mut(), &[]);
     response
 }
@@ -85,16 +85,16 @@ fn find(name: &str) -> Option<&'static File> {
     FILES.iter().find(|file| file.name == name)
 }
 
-fn answer(file: &File, headers: &HeaderMap) -> Response<Body> {
-    let gzip = file.gzip.filter(|_| takes_gzip(headers));
+fn file_response(file: &File, headers: &HeaderMap) -> Response<Body> {
+    let gzip = file.gzip.filter(|_| accepts_gzip(headers));
     let mut response = Response::new(Body::from(Bytes::from_static(gzip.unwrap_or(file.bytes))));
-    let keep = match file.name.starts_with(LASTING) {
+    let cache_control = match file.name.starts_with(IMMUTABLE_PREFIX) {
         true => "public, max-age=31536000, immutable",
         false => "no-cache",
     };
     let set = response.headers_mut();
     set.insert(CONTENT_TYPE, HeaderValue::from_static(file.content_type));
-    set.insert(CACHE_CONTROL, HeaderValue::from_static(keep));
+    set.insert(CACHE_CONTROL, HeaderValue::from_static(cache_control));
     set.insert(VARY, HeaderValue::from_static("Accept-Encoding"));
     if gzip.is_some() {
         set.insert(CONTENT_ENCODING, HeaderValue::from_static("gzip"));
@@ -103,7 +103,7 @@ fn answer(file: &File, headers: &HeaderMap) -> Response<Body> {
 }
 
 /// Whether `Accept-Encoding` names gzip, and not with a quality of zero (RFC 9110, section 12.5.3).
-fn takes_gzip(headers: &HeaderMap) -> bool {
+fn accepts_gzip(headers: &HeaderMap) -> bool {
     let values = headers.get_all(ACCEPT_ENCODING).iter();
     let mut codings = values
         .filter_map(|value| value.to_str().ok())
@@ -125,7 +125,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn gzip_is_sent_to_those_who_take_it() {
+    fn accept_encoding_selects_gzip() {
         for (accepted, expected) in [
             (None, false),
             (Some("br"), false),
@@ -139,19 +139,19 @@ mod tests {
             if let Some(accepted) = accepted {
                 headers.insert(ACCEPT_ENCODING, HeaderValue::from_static(accepted));
             }
-            assert_eq!(takes_gzip(&headers), expected, "{accepted:?}");
+            assert_eq!(accepts_gzip(&headers), expected, "{accepted:?}");
         }
     }
 
     #[test]
-    fn only_what_never_changes_is_kept() {
+    fn only_hashed_assets_are_cached() {
         for (name, expected) in [
             ("assets/page-1a2b.js", "public, max-age=31536000, immutable"),
             (INDEX, "no-cache"),
         ] {
             let file = File { name, ..MISSING };
             assert_eq!(
-                answer(&file, &HeaderMap::new()).headers()[CACHE_CONTROL],
+                file_response(&file, &HeaderMap::new()).headers()[CACHE_CONTROL],
                 expected,
                 "{name}"
             );

@@ -1,14 +1,14 @@
-//! A file that is only appended to, and put aside when it is full.
+//! An append-only file with size-based rotation.
 
 use std::fs::{File, OpenOptions};
 use std::io::{self, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
-/// Nobody else has to read who did what.
+/// Only the owner may read the audit log.
 const MODE: u32 = 0o600;
 
-/// The file, and those put aside: `PATH.1` is the newest.
+/// A log file and its rotated predecessors, of which `PATH.1` is the newest.
 pub(super) struct RotatedFile {
     path: PathBuf,
     file: File,
@@ -29,25 +29,25 @@ impl RotatedFile {
         })
     }
 
-    /// Appends a line, in a file of its own if it does not fit into this one any more.
+    /// Appends a line, rotating first if it does not fit.
     pub(super) fn append(&mut self, line: &str) -> io::Result<()> {
         let length = u64::try_from(line.len()).unwrap_or(u64::MAX).saturating_add(1);
         if self.bytes > 0 && self.bytes.saturating_add(length) > self.max_bytes {
-            self.put_aside()?;
+            self.rotate()?;
         }
-        // One call, so that no line is torn by a crash between two.
+        // Write line and newline together, so that a crash cannot separate them.
         self.file.write_all(format!("{line}\n").as_bytes())?;
         self.bytes = self.bytes.saturating_add(length);
         Ok(())
     }
 
-    fn put_aside(&mut self) -> io::Result<()> {
+    fn rotate(&mut self) -> io::Result<()> {
         self.file.sync_data()?;
         for number in (1..self.kept).rev() {
             rename(&numbered(&self.path, number), &numbered(&self.path, number + 1))?;
         }
         if self.kept == 0 {
-            unless_gone(std::fs::remove_file(&self.path))?;
+            ignore_not_found(std::fs::remove_file(&self.path))?;
         } else {
             rename(&self.path, &numbered(&self.path, 1))?;
         }
@@ -57,7 +57,7 @@ impl RotatedFile {
     }
 }
 
-/// Where the file is after being put aside so many times.
+/// The file's path after `number` rotations.
 pub(super) fn numbered(path: &Path, number: u32) -> PathBuf {
     let mut name = path.as_os_str().to_owned();
     if number > 0 {
@@ -71,11 +71,11 @@ fn append_to(path: &Path) -> io::Result<File> {
 }
 
 fn rename(from: &Path, to: &Path) -> io::Result<()> {
-    unless_gone(std::fs::rename(from, to))
+    ignore_not_found(std::fs::rename(from, to))
 }
 
-/// There are not that many files yet, or somebody else has taken one away.
-fn unless_gone(done: io::Result<()>) -> io::Result<()> {
+/// A file may not exist yet, or may have been removed externally.
+fn ignore_not_found(done: io::Result<()>) -> io::Result<()> {
     match done {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
         done => done,

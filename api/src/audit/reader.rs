@@ -11,14 +11,14 @@ use serde_json::{Map, Value};
 use super::file::numbered;
 use crate::ports::{AuditLine, AuditPage, AuditPlace, AuditQuery, AuditTest};
 
-/// Bytes that one question looks at; the answer then says where to go on.
-const BYTES: u64 = 4 << 20;
-/// Bytes that are read at once.
-const BLOCK: u64 = 64 << 10;
-/// Longest line that is looked at as one. Those of this log are shorter.
-const LONGEST: usize = 1 << 20;
+/// Maximum bytes scanned per query. The response then has a cursor to continue from.
+const MAX_SCAN_BYTES: u64 = 4 << 20;
+/// Size of one read.
+const BLOCK_BYTES: u64 = 64 << 10;
+/// Longer lines are split. The audit log itself writes none.
+const MAX_LINE_BYTES: usize = 1 << 20;
 
-/// The newest lines that are wanted, in the file and those put aside.
+/// The newest matching lines in the current and rotated files.
 pub(super) fn newest(path: &Path, kept: u32, query: &AuditQuery) -> io::Result<AuditPage> {
     let since = query.since.to_string();
     let mut page = AuditPage::default();
@@ -27,34 +27,37 @@ pub(super) fn newest(path: &Path, kept: u32, query: &AuditQuery) -> io::Result<A
         let Some((file, id, length)) = open(&numbered(path, number))? else {
             continue;
         };
-        // Put aside while it was read, it comes once more.
+        // A file that is rotated during the scan appears twice.
         if last.replace(id) == Some(id) {
             continue;
         }
         let end = match before {
-            Some(place) if place.file != id => continue,
-            Some(place) => place.offset.min(length),
+            Some(position) if position.file != id => continue,
+            Some(position) => position.offset.min(length),
             None => length,
         };
         before = None;
-        let mut lines = Backward::new(file, end);
+        let mut lines = ReverseLines::new(file, end);
         while let Some((offset, line)) = lines.next()? {
-            let place = AuditPlace { file: id, offset };
+            let position = AuditPlace { file: id, offset };
             if let Ok(fields) = serde_json::from_slice::<Map<String, Value>>(&line) {
-                let line = AuditLine { place, fields };
+                let line = AuditLine {
+                    place: position,
+                    fields,
+                };
                 if line.time() < since.as_str() {
                     return Ok(page);
                 }
-                // A clock can have been set back.
+                // The clock may have stepped backwards.
                 if page.reached.is_empty() || line.time() < page.reached.as_str() {
                     line.time().clone_into(&mut page.reached);
                 }
-                if query.tests.iter().all(|test| holds(test, &line.fields)) {
+                if query.tests.iter().all(|test| matches_filter(test, &line.fields)) {
                     page.lines.push(line);
                 }
             }
-            if page.lines.len() >= query.limit || read + (end - lines.begin) >= BYTES {
-                page.next = Some(place);
+            if page.lines.len() >= query.limit || read + (end - lines.begin) >= MAX_SCAN_BYTES {
+                page.next = Some(position);
                 return Ok(page);
             }
         }
@@ -63,7 +66,7 @@ pub(super) fn newest(path: &Path, kept: u32, query: &AuditQuery) -> io::Result<A
     Ok(page)
 }
 
-/// A file with its number and its length; `None` if there is none, or if it is no file that could be read again.
+/// Opens a file and returns it with its inode and length; `None` if it is missing or not a regular file.
 fn open(path: &Path) -> io::Result<Option<(File, u64, u64)>> {
     let found = match std::fs::metadata(path) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
@@ -80,7 +83,7 @@ fn open(path: &Path) -> io::Result<Option<(File, u64, u64)>> {
     Ok(Some((file, metadata.ino(), metadata.len())))
 }
 
-fn holds(test: &AuditTest, fields: &Map<String, Value>) -> bool {
+fn matches_filter(test: &AuditTest, fields: &Map<String, Value>) -> bool {
     let found = match fields.get(&test.field) {
         None => Cow::default(),
         Some(Value::String(text)) => Cow::from(text),
@@ -95,25 +98,25 @@ fn holds(test: &AuditTest, fields: &Map<String, Value>) -> bool {
     (found == test.value || short == Some(test.value.as_str())) == test.equal
 }
 
-/// The lines of a file, the last one first.
-struct Backward {
+/// Reads a file's lines in reverse.
+struct ReverseLines {
     file: File,
-    /// Bytes of the file before those that are read.
+    /// File offset of the buffered bytes.
     begin: u64,
-    /// What is read and not given out.
+    /// Bytes read but not yet returned.
     rest: Vec<u8>,
 }
 
-impl Backward {
-    fn new(file: File, end: u64) -> Backward {
-        Backward {
+impl ReverseLines {
+    fn new(file: File, end: u64) -> ReverseLines {
+        ReverseLines {
             file,
             begin: end,
             rest: Vec::new(),
         }
     }
 
-    /// A line without its end, and where it begins. Behind the last end of a line there is an empty one.
+    /// The previous line's offset and contents, without the newline. A trailing newline yields an empty line.
     fn next(&mut self) -> io::Result<Option<(u64, Vec<u8>)>> {
         loop {
             if let Some(end) = self.rest.iter().rposition(|byte| *byte == b'\n') {
@@ -121,11 +124,11 @@ impl Backward {
                 self.rest.truncate(end);
                 return Ok(Some((self.begin + end as u64 + 1, line)));
             }
-            if self.begin == 0 || self.rest.len() > LONGEST {
+            if self.begin == 0 || self.rest.len() > MAX_LINE_BYTES {
                 let line = std::mem::take(&mut self.rest);
                 return Ok((!line.is_empty()).then_some((self.begin, line)));
             }
-            let size = self.begin.min(BLOCK);
+            let size = self.begin.min(BLOCK_BYTES);
             let mut block = vec![0; usize::try_from(size).unwrap_or_default()];
             self.file.read_exact_at(&mut block, self.begin - size)?;
             self.begin -= size;

@@ -1,4 +1,4 @@
-//! What one line of the audit log says.
+//! Builds audit log entries.
 
 use std::net::SocketAddr;
 
@@ -6,53 +6,53 @@ use axum::http::StatusCode;
 use guideway_model::admin_request::Errand;
 
 use super::entry::{AuditEntry, EntryOutcome, EntryType};
-use super::rate_limit::{LINES, LINES_IN_ALL, Whom};
+use super::rate_limit::{CallerKey, MAX_LINES, MAX_LINES_PER_CALLER};
 use crate::catalog::Verb;
-use crate::http::client_address::counted_address;
+use crate::http::client_address::limit_key;
 use crate::http::clock::now;
 use crate::http::status::Status;
 use crate::request::caller::Caller;
 use crate::request::target::Target;
 
-/// Bytes of one text in a line. Of a longer one the beginning is kept, and how long it was.
-const TEXT: usize = 512;
+/// Maximum length of a text field. Longer values are truncated and annotated with their length.
+const MAX_TEXT_BYTES: usize = 512;
 
-/// What happened.
+/// The type of audited event.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Event {
-    /// Something was written, drained or closed, or was to be.
+    /// An attempted write, drain or session close.
     Write,
-    /// A backup was taken: everything was read.
+    /// A backup, which reads all data.
     Backup,
-    /// Someone may not do what they asked for.
+    /// Authorization was denied.
     Refused,
     /// A dashboard signed in.
     SignIn,
     /// A dashboard signed out.
     SignOut,
-    /// Nobody could be signed in.
+    /// Authentication failed.
     SignInFailed,
 }
 
-/// One line.
+/// An audit log entry under construction.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Record {
     entry: AuditEntry,
-    whom: Whom,
-    /// It says of no change, so that others like it may stand for it.
-    spare: bool,
+    key: CallerKey,
+    /// The entry records no change, so the rate limit may drop it.
+    droppable: bool,
 }
 
 impl Record {
-    /// What a caller did.
+    /// Starts an entry for a caller's action.
     pub(crate) fn of(event: Event, caller: &Caller) -> Record {
         let mut record = Record {
             entry: AuditEntry::default(),
-            whom: Whom {
-                user: shortened(&caller.user.name),
-                address: caller.source.map(|source| counted_address(source.ip())),
+            key: CallerKey {
+                user: truncated(&caller.user.name),
+                address: caller.source.map(|source| limit_key(source.ip())),
             },
-            spare: match event {
+            droppable: match event {
                 Event::Write | Event::Backup => false,
                 Event::Refused | Event::SignIn | Event::SignOut | Event::SignInFailed => true,
             },
@@ -79,25 +79,25 @@ impl Record {
         record
     }
 
-    /// What a node was asked to do at its peer port.
-    pub(super) fn of_errand(errand: &Errand) -> Record {
+    /// The entry for an admin RPC on the peer port.
+    pub(super) fn of_admin_request(request: &Errand) -> Record {
         let mut record = Record::default();
         record.entry.event = Some(EntryType::Membership);
-        record.entry.user = text(format!("system:node:{}", errand.by));
+        record.entry.user = text(format!("system:node:{}", request.by));
         record.entry.groups = Some(vec!["system:nodes".to_owned()]);
-        record.entry.source = text(errand.from.to_canonical().to_string());
-        record.entry.verb = text(errand.act.verb());
+        record.entry.source = text(request.from.to_canonical().to_string());
+        record.entry.verb = text(request.act.verb());
         record.entry.resource = text("nodes.guideway.dev");
-        if let Some(token) = errand.act.token() {
+        if let Some(token) = request.act.token() {
             record.entry.join_token = text(token);
         }
-        if let Some(node) = errand.act.node() {
+        if let Some(node) = request.act.node() {
             record.entry.number = Some(node.0);
         }
-        if let Some(index) = errand.index {
+        if let Some(index) = request.index {
             record.entry.index = Some(index);
         }
-        match &errand.outcome {
+        match &request.outcome {
             Ok(()) => record.entry.outcome = Some(EntryOutcome::Done),
             Err(problem) => {
                 record.entry.outcome = Some(EntryOutcome::Failed);
@@ -107,23 +107,23 @@ impl Record {
         record
     }
 
-    /// How many lines about someone were left out.
-    pub(super) fn left_out(whom: &Whom, lines: u64) -> Record {
+    /// The entry that reports how many of a caller's lines were dropped.
+    pub(super) fn left_out(key: &CallerKey, lines: u64) -> Record {
         let mut record = Record::default();
         record.entry.event = Some(EntryType::LeftOut);
-        record.entry.user = text(whom.user.as_str());
-        if let Some(address) = whom.address {
+        record.entry.user = text(key.user.as_str());
+        if let Some(address) = key.address {
             record.entry.source = text(address.to_string());
         }
         record.entry.left_out = Some(lines);
         record.entry.message = text(format!(
             "rate limit reached: entries for denied or failed requests, sign-ins and sign-outs are limited to \
-                 {LINES} per caller and {LINES_IN_ALL} in total every ten minutes"
+                 {MAX_LINES_PER_CALLER} per caller and {MAX_LINES} in total every ten minutes"
         ));
         record
     }
 
-    /// On a resource.
+    /// Sets the verb and target resource.
     pub(crate) fn on_target(mut self, verb: Verb, target: &Target) -> Record {
         self.entry.verb = text(verb.as_str());
         self.entry.resource = text(target.resource.qualified());
@@ -139,76 +139,76 @@ impl Record {
         self
     }
 
-    /// On a path.
+    /// Sets the verb and non-resource path.
     pub(crate) fn on_path(mut self, verb: &str, path: &str) -> Record {
         self.entry.verb = text(verb);
         self.entry.path = text(path);
         self
     }
 
-    /// On this object, whatever the path named.
+    /// Overrides the object name from the path.
     pub(crate) fn named(mut self, name: &str) -> Record {
         self.entry.name = text(name);
         self
     }
 
-    /// With the object's `resourceVersion` before and after, where it had one.
+    /// Sets the object's `resourceVersion` before and after the write.
     pub(crate) fn versions(mut self, before: Option<u64>, after: Option<u64>) -> Record {
         self.entry.before = before.or(self.entry.before);
         self.entry.after = after.or(self.entry.after);
         self
     }
 
-    /// At this index of the log.
+    /// Sets the Raft log index.
     pub(crate) fn at(mut self, index: u64) -> Record {
         self.entry.index = Some(index);
         self
     }
 
-    /// Done.
+    /// Records success.
     pub(crate) fn done(mut self, code: StatusCode) -> Record {
         self.entry.outcome = Some(EntryOutcome::Done);
         self.entry.code = Some(code.as_u16());
         self
     }
 
-    /// Not done, with the answer that the client got. Of a write without an answer in time nobody knows.
-    pub(crate) fn answered(mut self, status: &Status) -> Record {
+    /// Records an error response. A timeout leaves the outcome unknown.
+    pub(crate) fn with_error(mut self, status: &Status) -> Record {
         let outcome = match status.code() {
             StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN | StatusCode::TOO_MANY_REQUESTS => EntryOutcome::Refused,
             StatusCode::GATEWAY_TIMEOUT => EntryOutcome::Unknown,
             _ => EntryOutcome::Failed,
         };
-        self.spare |= outcome != EntryOutcome::Unknown;
+        self.droppable |= outcome != EntryOutcome::Unknown;
         self.entry.outcome = Some(outcome);
         self.entry.code = Some(status.code().as_u16());
         self.entry.message = text(status.message());
         self
     }
 
-    /// The same of a write that had not begun: nothing can have come of it.
-    pub(crate) fn not_begun(mut self) -> Record {
-        if !self.spare {
+    /// Turns an unknown outcome into a failure, for a write that was never proposed.
+    pub(crate) fn not_proposed(mut self) -> Record {
+        if !self.droppable {
             self.entry.outcome = Some(EntryOutcome::Failed);
-            self.spare = true;
+            self.droppable = true;
         }
         self
     }
 
-    /// Nobody has said what came of it.
-    pub(super) fn unanswered(mut self) -> Record {
+    /// Marks the outcome as unknown.
+    pub(super) fn unknown_outcome(mut self) -> Record {
         self.entry.outcome = Some(EntryOutcome::Unknown);
         self.entry.message = text("the client disconnected or the request timed out; the operation may have succeeded");
         self
     }
 
-    /// With what the client is not told.
-    pub(crate) fn because(mut self, why: String) -> Record {
-        self.entry.message = text(why);
+    /// Sets a cause that is withheld from the client.
+    pub(crate) fn with_cause(mut self, reason: String) -> Record {
+        self.entry.message = text(reason);
         self
     }
 
-    /// The line, without its end.
+    /// Serializes the entry, without a newline.
     pub(super) fn line(self, node: &str) -> String {
         let entry = AuditEntry {
             time: now(),
@@ -218,27 +218,27 @@ impl Record {
         serde_json::to_string(&entry).unwrap_or_default()
     }
 
-    /// Whom it is about.
-    pub(super) fn whom(&self) -> &Whom {
-        &self.whom
+    /// The rate limit key.
+    pub(super) fn key(&self) -> &CallerKey {
+        &self.key
     }
 
-    /// Whether it says of no change: something was refused or failed, or someone signed in or out.
-    pub(super) fn is_spare(&self) -> bool {
-        self.spare
+    /// Whether the entry records no change: a denial, failure, sign-in or sign-out.
+    pub(super) fn is_droppable(&self) -> bool {
+        self.droppable
     }
 }
 
-/// The value of a text field, truncated to [`TEXT`] bytes.
+/// The value of a text field, truncated to [`MAX_TEXT_BYTES`] bytes.
 fn text(value: impl AsRef<str>) -> Option<String> {
-    Some(shortened(value.as_ref()))
+    Some(truncated(value.as_ref()))
 }
 
-fn shortened(text: &str) -> String {
-    if text.len() <= TEXT {
+fn truncated(text: &str) -> String {
+    if text.len() <= MAX_TEXT_BYTES {
         return text.to_owned();
     }
-    let end = (0..=TEXT).rev().find(|end| text.is_char_boundary(*end));
+    let end = (0..=MAX_TEXT_BYTES).rev().find(|end| text.is_char_boundary(*end));
     format!("{}... (cut: {} bytes)", &text[..end.unwrap_or_default()], text.len())
 }
 

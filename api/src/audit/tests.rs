@@ -1,4 +1,4 @@
-//! The file grows, is put aside and is bounded, whoever else touches it; a full queue refuses.
+//! Tests of audit log rotation, backpressure, rate limiting and reading.
 
 use std::path::Path;
 
@@ -24,17 +24,20 @@ fn record(name: &str) -> Record {
 }
 
 #[tokio::test]
-async fn lines_are_appended_in_order_and_files_put_aside() {
-    let folder = tempfile::tempdir().expect("a folder");
-    let path = folder.path().join("audit.log");
+async fn lines_stay_ordered_across_rotation() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let path = directory.path().join("audit.log");
     let mut config = config(&path);
     config.patience = Duration::from_secs(60);
     for number in 0..40 {
-        // Opened anew, as by a node that starts again.
+        // Reopen the log, as after a restart.
         let log = AuditLog::open(config.clone()).expect("opened");
-        log.admit().await.expect("a place").write(record(&format!("{number}")));
+        log.admit()
+            .await
+            .expect("a queue slot")
+            .write(record(&format!("{number}")));
     }
-    let mut names: Vec<String> = std::fs::read_dir(folder.path())
+    let mut names: Vec<String> = std::fs::read_dir(directory.path())
         .expect("read")
         .map(|entry| entry.expect("entry").file_name().to_string_lossy().into_owned())
         .collect();
@@ -42,7 +45,7 @@ async fn lines_are_appended_in_order_and_files_put_aside() {
     assert_eq!(names, ["audit.log", "audit.log.1", "audit.log.2"]);
     let mut numbers = Vec::new();
     for name in ["audit.log.2", "audit.log.1", "audit.log"] {
-        let text = std::fs::read_to_string(folder.path().join(name)).expect("read");
+        let text = std::fs::read_to_string(directory.path().join(name)).expect("read");
         assert!(text.len() <= 600, "{name}");
         for line in text.lines() {
             let line: serde_json::Value = serde_json::from_str(line).expect("JSON");
@@ -50,68 +53,68 @@ async fn lines_are_appended_in_order_and_files_put_aside() {
             numbers.push(line["name"].as_str().expect("a name").parse::<u32>().expect("a number"));
         }
     }
-    let last: Vec<u32> = (40 - u32::try_from(numbers.len()).expect("few")..40).collect();
+    let last: Vec<u32> = (40 - u32::try_from(numbers.len()).expect("fits in u32")..40).collect();
     assert_eq!(numbers, last, "the newest lines, in order");
 }
 
 #[tokio::test]
-async fn without_a_place_in_time_a_request_is_refused() {
-    let folder = tempfile::tempdir().expect("a folder");
-    let log = AuditLog::open(config(&folder.path().join("audit.log"))).expect("opened");
-    let mut places = Vec::new();
+async fn full_queue_rejects_request() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let log = AuditLog::open(config(&directory.path().join("audit.log"))).expect("opened");
+    let mut slots = Vec::new();
     for _ in 0..4 {
-        places.push(log.admit().await.expect("a place"));
+        slots.push(log.admit().await.expect("a queue slot"));
     }
     let refused = log.admit().await.err().expect("the queue is full");
     assert_eq!(refused.code(), 503);
-    places.pop();
-    assert!(log.admit().await.is_ok(), "a place that was not used is free again");
+    slots.pop();
+    assert!(log.admit().await.is_ok(), "dropping a slot frees it");
 }
 
 #[tokio::test]
-async fn each_line_of_a_set_that_failed_counts() {
-    let folder = tempfile::tempdir().expect("a folder");
-    let path = folder.path().join("audit.log");
+async fn failed_change_set_lines_are_rate_limited() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let path = directory.path().join("audit.log");
     let mut config = config(&path);
     config.max_bytes = 1 << 20;
     let log = AuditLog::open(config).expect("opened");
     let failed = Status::bad_request("no");
-    let set = (0..200).map(|number| record(&format!("{number}")).answered(&failed));
-    log.admit().await.expect("a place").write_all(set);
-    // What may have been done is written in any case.
-    let unknown = record("last").answered(&Status::timeout("late"));
-    log.admit().await.expect("a place").write(unknown);
+    let set = (0..200).map(|number| record(&format!("{number}")).with_error(&failed));
+    log.admit().await.expect("a queue slot").write_all(set);
+    // Unknown outcomes are exempt from the limit.
+    let unknown = record("last").with_error(&Status::timeout("late"));
+    log.admit().await.expect("a queue slot").write(unknown);
     drop(log);
     let text = std::fs::read_to_string(&path).expect("read");
     let lines: Vec<serde_json::Value> = text
         .lines()
         .map(|line| serde_json::from_str(line).expect("JSON"))
         .collect();
-    let written = rate_limit::LINES as usize;
+    let written = rate_limit::MAX_LINES_PER_CALLER as usize;
     assert_eq!(lines.len(), written + 2);
     assert_eq!(lines[written]["name"], "last");
     assert_eq!(lines[written + 1]["leftOut"], 200 - written);
 }
 
 #[test]
-fn a_file_that_somebody_took_away_is_begun_anew_when_it_is_full() {
-    let folder = tempfile::tempdir().expect("a folder");
-    let path = folder.path().join("audit.log");
+fn deleted_file_is_recreated_on_rotation() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let path = directory.path().join("audit.log");
     let mut file = RotatedFile::open(&path, 10, 0).expect("opened");
     file.append("twelve bytes").expect("written");
-    std::fs::remove_file(&path).expect("there");
+    std::fs::remove_file(&path).expect("the file exists");
     file.append("after it").expect("written to a new file");
     assert_eq!(std::fs::read_to_string(&path).expect("there"), "after it\n");
 }
 
 #[test]
-fn a_page_looks_at_so_many_bytes_and_says_where_to_go_on() {
-    let folder = tempfile::tempdir().expect("a folder");
-    let path = folder.path().join("audit.log");
+fn scan_limit_returns_cursor() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let path = directory.path().join("audit.log");
     let mut file = RotatedFile::open(&path, 5 << 20, 3).expect("opened");
     let line = |name: &str| record(name).line("one");
     file.append(&line("wanted")).expect("written");
-    // What somebody else has written there is passed by, also where it never ends.
+    // Lines that are not JSON are skipped, even oversized ones.
     file.append(&"x".repeat(2 << 20)).expect("written");
     let others = (9 << 20) / line("other").len();
     for _ in 0..others {
@@ -136,5 +139,5 @@ fn a_page_looks_at_so_many_bytes_and_says_where_to_go_on() {
             break;
         }
     }
-    assert_eq!(pages, [0, 0, 1], "11 MiB, at most 4 and a block at once");
+    assert_eq!(pages, [0, 0, 1], "11 MiB in pages of at most 4 MiB plus a block");
 }

@@ -12,14 +12,14 @@ use super::rate_limit::RateLimiter;
 use super::record::Record;
 use crate::http::metrics::{self, AuditLoss};
 
-/// A span of [`RateLimiter`].
-const SPAN: Duration = Duration::from_secs(600);
+/// The window of the [`RateLimiter`].
+const WINDOW: Duration = Duration::from_secs(600);
 
-/// Writes lines to the file, and after each span how many were left out in it.
+/// Writes queued lines to the file, and the drop counts after each window.
 pub(super) struct Writer {
     file: RotatedFile,
     queue: mpsc::Receiver<String>,
-    spare: Arc<RateLimiter>,
+    limiter: Arc<RateLimiter>,
     node: String,
     failing: bool,
 }
@@ -37,28 +37,28 @@ impl Writer {
     pub(super) fn new(
         file: RotatedFile,
         queue: mpsc::Receiver<String>,
-        spare: Arc<RateLimiter>,
+        limiter: Arc<RateLimiter>,
         node: String,
     ) -> Writer {
         Writer {
             file,
             queue,
-            spare,
+            limiter,
             node,
             failing: false,
         }
     }
 
-    /// Writes until nobody is left who could send a line.
+    /// Runs until all senders are dropped.
     pub(super) fn run(mut self) {
         let waker = Waker::from(Arc::new(Unpark(thread::current())));
         let mut context = Context::from_waker(&waker);
-        let mut end = Instant::now() + SPAN;
+        let mut end = Instant::now() + WINDOW;
         loop {
             let left = end.saturating_duration_since(Instant::now());
             if left.is_zero() {
-                self.end_span();
-                end = Instant::now() + SPAN;
+                self.end_window();
+                end = Instant::now() + WINDOW;
                 continue;
             }
             match self.queue.poll_recv(&mut context) {
@@ -67,12 +67,12 @@ impl Writer {
                 Poll::Pending => thread::park_timeout(left),
             }
         }
-        self.end_span();
+        self.end_window();
     }
 
-    fn end_span(&mut self) {
-        for (whom, lines) in self.spare.end_span() {
-            let line = Record::left_out(&whom, lines).line(&self.node);
+    fn end_window(&mut self) {
+        for (key, lines) in self.limiter.end_window() {
+            let line = Record::left_out(&key, lines).line(&self.node);
             self.write(&line);
         }
     }

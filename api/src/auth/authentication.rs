@@ -11,16 +11,16 @@ use crate::http::clock::now;
 use crate::http::metrics::AuthFailureKind;
 use crate::request::caller::{Caller, Peer};
 
-use self::origin::{Origin, PAGE};
+use self::origin::{CSRF_HEADER, Origin};
 use crate::http::auth_failure::Refused;
 use crate::request::cookie::{self, Cookie};
 use crate::request::credential::{self, Credential};
 
-/// Who sends a request with this head through a connection of this peer.
+/// Authenticates a request.
 ///
-/// A certificate goes before a token, as in Kubernetes: who has proved to hold a key needs nothing more. A token goes
-/// before a cookie: it is shown on purpose.
-pub(crate) fn sign_in(
+/// A client certificate takes precedence over a token, as in Kubernetes. A token takes precedence over a cookie,
+/// because it is sent deliberately.
+pub(crate) fn authenticate(
     server: &Server,
     peer: Option<&Peer>,
     (method, uri, headers): (&Method, &Uri, &HeaderMap),
@@ -32,29 +32,29 @@ pub(crate) fn sign_in(
     };
     check_origin(&credential, method, Origin::of(uri, headers), headers)?;
     let user = credential.user(&state, now())?;
-    let other = impersonation::wanted(&state, &user, headers)?;
+    let other = impersonation::requested_user(&state, &user, headers)?;
     Ok(Caller::signed_in(user, other, credential, peer))
 }
 
-/// Who shows a token, whatever else there is: only that starts a cookie.
+/// Authenticates by bearer token only, which is required to start a cookie session.
 pub(crate) fn by_token(server: &Server, peer: Option<&Peer>, headers: &HeaderMap) -> Result<Caller, Refused> {
     let state = server.cluster.watch().borrow().state.clone();
-    let credential = limited(server, peer, || match credential::bearer(&state, headers) {
-        Some(shown) => confirmed(&state, shown?),
-        None => Err(nothing()),
+    let credential = throttled(server, peer, || match credential::bearer(&state, headers) {
+        Some(presented) => validated(&state, presented?),
+        None => Err(no_credentials()),
     })?;
     let user = credential.user(&state, now())?;
     Ok(Caller::signed_in(user, None, credential, peer))
 }
 
-/// Who shows a pass instead of a token, at a node where they have no cookie yet; `None` if none is shown.
-pub(crate) fn by_pass(server: &Server, peer: Option<&Peer>, headers: &HeaderMap) -> Option<Result<Caller, Refused>> {
-    let shown = credential::pass(headers)?;
+/// Authenticates by a hand-off ticket from another node; `None` if the request has none.
+pub(crate) fn by_ticket(server: &Server, peer: Option<&Peer>, headers: &HeaderMap) -> Option<Result<Caller, Refused>> {
+    let presented = credential::ticket(headers)?;
     let state = server.cluster.watch().borrow().state.clone();
-    Some(limited(server, peer, || {
-        let cookie = Cookie::of_pass(&server.cookie_key, shown).ok_or_else(|| {
-            let why = "the hand-off ticket was not signed by a member of this cluster".to_owned();
-            Refused::unauthorized(AuthFailureKind::Unknown, why)
+    Some(throttled(server, peer, || {
+        let cookie = Cookie::from_ticket(&server.cookie_key, presented).ok_or_else(|| {
+            let cause = "the hand-off ticket was not signed by a member of this cluster".to_owned();
+            Refused::unauthorized(AuthFailureKind::Unknown, cause)
         })?;
         let credential = Credential::Cookie { cookie, secure: false };
         let user = credential.user(&state, now())?;
@@ -62,10 +62,10 @@ pub(crate) fn by_pass(server: &Server, peer: Option<&Peer>, headers: &HeaderMap)
     }))
 }
 
-/// Whether a caller would still be signed in, now and in this state: for what goes on after its request was judged.
-pub(crate) fn confirm(state: &State, caller: &Caller) -> Result<(), Refused> {
+/// Checks that a caller's credential is still valid, for long-running requests.
+pub(crate) fn revalidate(state: &State, caller: &Caller) -> Result<(), Refused> {
     let Some(credential) = &caller.credential else {
-        return Err(nothing());
+        return Err(no_credentials());
     };
     let user = credential.user(state, now())?;
     match caller.impersonator {
@@ -80,15 +80,15 @@ fn by_token_or_cookie(
     state: &State,
     headers: &HeaderMap,
 ) -> Result<Credential, Refused> {
-    if let Some(shown) = credential::bearer(state, headers) {
-        return limited(server, peer, || confirmed(state, shown?));
+    if let Some(presented) = credential::bearer(state, headers) {
+        return throttled(server, peer, || validated(state, presented?));
     }
     let sent = cookie::sent(headers, peer.is_some_and(|peer| peer.tls));
-    let (value, secure) = sent.ok_or_else(nothing)?;
+    let (value, secure) = sent.ok_or_else(no_credentials)?;
     if let Some(peer) = peer {
         peer.connection.note_cookie();
     }
-    limited(server, peer, || match Cookie::verify(&server.cookie_key, value) {
+    throttled(server, peer, || match Cookie::verify(&server.cookie_key, value) {
         Some(cookie) => Ok(Credential::Cookie { cookie, secure }),
         None => Err(Refused::unauthorized(
             AuthFailureKind::Unknown,
@@ -97,47 +97,48 @@ fn by_token_or_cookie(
     })
 }
 
-fn confirmed(state: &State, credential: Credential) -> Result<Credential, Refused> {
+fn validated(state: &State, credential: Credential) -> Result<Credential, Refused> {
     credential.user(state, now())?;
     Ok(credential)
 }
 
-/// Counts a failure for the address, and says that there were too many. What is right is let in all the same: none of it can be
-/// guessed, and at one address there are many people behind a proxy. Who shows nothing has tried nothing.
-fn limited<T>(
+/// Applies the per-address throttle to failed attempts. Valid credentials always pass: they cannot be guessed, and many
+/// users may share a proxy's address. A request without credentials is not an attempt.
+fn throttled<T>(
     server: &Server,
     peer: Option<&Peer>,
     sign_in: impl FnOnce() -> Result<T, Refused>,
 ) -> Result<T, Refused> {
     let address = peer.map(|peer| peer.address.ip());
     sign_in().or_else(|refused| {
-        if refused.fault != AuthFailureKind::Nothing {
-            server.sign_ins.check(address)?;
-            server.sign_ins.failed(address);
+        if refused.kind != AuthFailureKind::Nothing {
+            server.login_throttle.check(address)?;
+            server.login_throttle.failed(address);
         }
         Err(refused)
     })
 }
 
-/// What a browser adds by itself opens nothing to other pages than ours, and a cookie alone changes nothing.
+/// CSRF protection: rejects cross-origin use of ambient credentials, and cookie-authenticated writes without the
+/// dashboard's header.
 fn check_origin(credential: &Credential, method: &Method, origin: Origin, headers: &HeaderMap) -> Result<(), Refused> {
     if !credential.is_ambient() {
         return Ok(());
     }
-    if origin == Origin::Foreign {
+    if origin == Origin::Cross {
         return Err(Refused::foreign());
     }
     let by_cookie = matches!(credential, Credential::Cookie { .. });
-    if !by_cookie || method.is_safe() || (origin == Origin::Own && origin::is_from_page(headers)) {
+    if !by_cookie || method.is_safe() || (origin == Origin::Same && origin::has_csrf_header(headers)) {
         return Ok(());
     }
     Err(Refused::cross_site(format!(
-        "a write authenticated by cookie must send the header {PAGE} from a page of this node; programs should use a \
+        "a write authenticated by cookie must send the header {CSRF_HEADER} from a page of this node; programs should use a \
          token"
     )))
 }
 
-fn nothing() -> Refused {
+fn no_credentials() -> Refused {
     Refused::unauthorized(
         AuthFailureKind::Nothing,
         "no client certificate, token or cookie".to_owned(),

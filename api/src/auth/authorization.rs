@@ -12,15 +12,15 @@ use crate::http::status::Status;
 use crate::request::caller::Caller;
 use crate::request::target::Target;
 
-pub(crate) use self::watch::Right;
+pub(crate) use self::watch::WatchAuthorization;
 
-/// Checks a request on a resource, before anything is looked up: a refusal says nothing of what is there.
+/// Authorizes a resource request before any lookup, so that a denial does not reveal whether the object exists.
 pub(crate) fn check(server: &Server, target: &Target, verb: Verb, parameters: &Parameters) -> Result<(), Status> {
-    check_verb(server, target, verb.as_str(), asked_name(target, verb, parameters))
+    check_verb(server, target, verb.as_str(), requested_name(target, verb, parameters))
 }
 
-/// The name of the one object that is asked for; empty for a collection.
-fn asked_name<'a>(target: &'a Target, verb: Verb, parameters: &'a Parameters) -> &'a str {
+/// The requested object's name; empty for a collection.
+fn requested_name<'a>(target: &'a Target, verb: Verb, parameters: &'a Parameters) -> &'a str {
     match &target.name {
         Some(name) => name,
         None if verb == Verb::Create => "",
@@ -34,10 +34,10 @@ pub(crate) fn check_verb(server: &Server, target: &Target, verb: &str, name: &st
     check_in(&state, target, verb, name)
 }
 
-/// [`check_verb`] by the roles and bindings of this state.
+/// Like [`check_verb`], against the given state.
 fn check_in(state: &State, target: &Target, verb: &str, name: &str) -> Result<(), Status> {
     let namespace = match target.resource.source {
-        // A namespace is a place to those who may look into it.
+        // A Namespace object is authorized within its own namespace.
         Source::Stored(Kind::Namespace) => name,
         Source::Stored(_) | Source::Computed(_) => target.namespace.as_deref().unwrap_or_default(),
     };
@@ -52,11 +52,11 @@ fn check_in(state: &State, target: &Target, verb: &str, name: &str) -> Result<()
     if authorize(state, &target.caller.user, &attributes).allowed {
         return Ok(());
     }
-    Err(refusal(&target.resource, name, &target.caller, &attributes))
+    Err(forbidden(&target.resource, name, &target.caller, &attributes))
 }
 
-/// Whether a caller may get the routes of a namespace whose listeners share ports with those of others.
-pub(crate) fn sees_routes(state: &State, caller: &Caller, namespace: &str) -> bool {
+/// Whether a caller may get a namespace's TLSRoutes, which can share a port with other namespaces.
+pub(crate) fn can_get_routes(state: &State, caller: &Caller, namespace: &str) -> bool {
     let info = Kind::TlsRoute.info();
     let on = ResourceAttributes {
         group: info.group,
@@ -67,7 +67,7 @@ pub(crate) fn sees_routes(state: &State, caller: &Caller, namespace: &str) -> bo
     authorize(state, &caller.user, &Attributes::resource("get", on)).allowed
 }
 
-/// Checks a method on a path that is no resource.
+/// Authorizes a request for a non-resource path.
 pub(crate) fn check_path(server: &Server, caller: &Caller, verb: &str, path: &str) -> Result<(), Status> {
     let state = server.cluster.watch().borrow().state.clone();
     let attributes = Attributes::path(verb, path);
@@ -80,7 +80,7 @@ pub(crate) fn check_path(server: &Server, caller: &Caller, verb: &str, path: &st
     )))
 }
 
-/// Checks that nobody gives what they do not hold: the rules of a role, the role of a binding, the user of a token.
+/// Prevents privilege escalation through a role's rules, a binding's role or a token's user.
 pub(crate) fn check_grant(state: &State, target: &Target, object: &Object) -> Result<(), Status> {
     let user = &target.caller.user;
     let refused = |refusal: GrantRefusal| {
@@ -119,20 +119,20 @@ pub(crate) fn check_grant(state: &State, target: &Target, object: &Object) -> Re
     Ok(())
 }
 
-/// Checks that the caller could write `object` of another kind, which a request about something else brings along.
-pub(crate) fn check_brought(server: &Server, target: &Target, kind: Kind, object: &Object) -> Result<(), Status> {
+/// Checks that the caller may update an object of another kind that is embedded in the request.
+pub(crate) fn check_embedded(server: &Server, target: &Target, kind: Kind, object: &Object) -> Result<(), Status> {
     let meta = object.meta();
-    let brought = Target {
+    let embedded = Target {
         resource: Resource::stored(kind),
         namespace: Some(meta.namespace.clone()).filter(|namespace| !namespace.is_empty()),
         name: Some(meta.name.clone()),
         status: false,
         ..target.clone()
     };
-    check_verb(server, &brought, Verb::Update.as_str(), &meta.name)
+    check_verb(server, &embedded, Verb::Update.as_str(), &meta.name)
 }
 
-/// `metadata.name=x` in a field selector: whoever may read one object may list and watch it alone.
+/// The name in a `metadata.name=x` field selector, which lets a rule for a single object authorize a list or watch.
 fn named_by_selector(parameters: &Parameters) -> &str {
     let selector = parameters.get("fieldSelector").unwrap_or_default();
     let name = selector.strip_prefix("metadata.name=").unwrap_or_default();
@@ -140,14 +140,14 @@ fn named_by_selector(parameters: &Parameters) -> &str {
     if name.contains([',', '=', '!']) { "" } else { name }
 }
 
-fn refusal(resource: &Resource, name: &str, caller: &Caller, attributes: &Attributes<'_>) -> Status {
-    let shown = if name.is_empty() {
+fn forbidden(resource: &Resource, name: &str, caller: &Caller, attributes: &Attributes<'_>) -> Status {
+    let quoted_name = if name.is_empty() {
         String::new()
     } else {
         format!(" {name:?}")
     };
     Status::forbidden(format!(
-        "{}{shown} is forbidden: user {:?} may not {attributes}",
+        "{}{quoted_name} is forbidden: user {:?} may not {attributes}",
         resource.qualified(),
         caller.user.name
     ))

@@ -1,8 +1,8 @@
 //! Dashboard login: exchanges a token for an HttpOnly cookie.
 //!
-//! `POST /sign-in` with a bearer token gives the cookie, `GET` says who one is and renews it, `DELETE` ends every cookie
-//! of the token, on every node. `POST /sign-in/pass` gives what takes the page to another node when this one is lost: there
-//! it stands for the token, once, for a short time.
+//! `POST /sign-in` with a bearer token sets the cookie. `GET` returns the current user and renews it. `DELETE` revokes
+//! all of the token's cookies on every node. `POST /sign-in/pass` issues a short-lived hand-off ticket, with which the
+//! dashboard signs in at another node if this one fails.
 
 use std::sync::Arc;
 
@@ -31,28 +31,27 @@ use crate::request::caller::{Caller, Peer};
 use crate::request::cookie::{self, Cookie};
 use crate::request::credential::Credential;
 
-/// Where.
 pub(crate) const PATH: &str = "/sign-in";
-/// Where a pass is given.
-pub(crate) const PASS_PATH: &str = "/sign-in/pass";
+/// The path that issues hand-off tickets.
+pub(crate) const TICKET_PATH: &str = "/sign-in/pass";
 
-/// On the record of a token: when its cookies were last ended, and by which version of it.
+/// Token annotation with the time and `resourceVersion` of the last sign-out.
 const SIGNED_OUT: &str = "guideway.dev/signed-out";
 
-/// Signs in with the token, or the pass, in `Authorization`.
+/// Signs in with the token or hand-off ticket in `Authorization`.
 pub(crate) async fn sign_in(State(server): State<Arc<Server>>, request: Request) -> Response<Body> {
     let (head, _body) = request.into_parts();
     let peer = head.extensions.get::<Peer>();
     let signed_in = match Origin::of(&head.uri, &head.headers) {
-        Origin::Foreign => Err(Refused::foreign()),
-        Origin::Own | Origin::Unsaid => authentication::by_pass(&server, peer, &head.headers)
+        Origin::Cross => Err(Refused::foreign()),
+        Origin::Same | Origin::Unspecified => authentication::by_ticket(&server, peer, &head.headers)
             .unwrap_or_else(|| authentication::by_token(&server, peer, &head.headers)),
     };
     let caller = match signed_in {
         Ok(caller) => caller,
-        Err(refused) => return middleware::turned_away(&server, &head, refused).await,
+        Err(refused) => return middleware::reject(&server, &head, refused).await,
     };
-    let secure = peer.is_some_and(|peer| peer.tls) || origin::is_by_tls(&head.headers);
+    let secure = peer.is_some_and(|peer| peer.tls) || origin::is_https(&head.headers);
     begin(&server, caller, secure)
         .await
         .unwrap_or_else(IntoResponse::into_response)
@@ -67,37 +66,37 @@ async fn begin(server: &Server, caller: Caller, secure: bool) -> Result<Response
         .and_then(|id| crate::request::credential::record(&state, id));
     let token = record.ok_or_else(Status::unauthorized)?;
     let cookie = match &caller.credential {
-        // The day of a pass began when the token was shown.
+        // A ticket keeps the original login time, so it cannot extend the maximum session lifetime.
         Some(Credential::Cookie { cookie, .. }) => cookie.renewed(token, now(), &server.limits),
         _ => Cookie::begin(token, now(), &server.limits),
     };
     metrics::signed_in();
     let line = Record::of(Event::SignIn, &caller).on_path("post", PATH);
     slot.write(line.done(StatusCode::OK));
-    Ok(with_cookie(server, who(&caller, Some(&cookie)), &cookie, secure))
+    Ok(with_cookie(server, user_info(&caller, Some(&cookie)), &cookie, secure))
 }
 
-/// Says who one is, and renews the cookie, if that is what says it.
+/// Returns the current user, and renews the cookie if one authenticated the request.
 pub(crate) async fn show(State(server): State<Arc<Server>>, request: Request) -> Response<Body> {
     let (head, _body) = request.into_parts();
     let peer = head.extensions.get::<Peer>();
-    let caller = match authentication::sign_in(&server, peer, (&head.method, &head.uri, &head.headers)) {
+    let caller = match authentication::authenticate(&server, peer, (&head.method, &head.uri, &head.headers)) {
         Ok(caller) => caller,
-        Err(refused) => return middleware::turned_away(&server, &head, refused).await,
+        Err(refused) => return middleware::reject(&server, &head, refused).await,
     };
     match renewed(&server, &caller) {
-        Some((cookie, secure)) => with_cookie(&server, who(&caller, Some(&cookie)), &cookie, secure),
-        None => private(response::json(StatusCode::OK, &who(&caller, None))),
+        Some((cookie, secure)) => with_cookie(&server, user_info(&caller, Some(&cookie)), &cookie, secure),
+        None => no_store(response::json(StatusCode::OK, &user_info(&caller, None))),
     }
 }
 
-/// Gives who is signed in by a cookie a pass to another node.
-pub(crate) async fn give_pass(State(server): State<Arc<Server>>, request: Request) -> Response<Body> {
+/// Issues a hand-off ticket to a caller authenticated by cookie.
+pub(crate) async fn issue_ticket(State(server): State<Arc<Server>>, request: Request) -> Response<Body> {
     let (head, _body) = request.into_parts();
     let peer = head.extensions.get::<Peer>();
-    let caller = match authentication::sign_in(&server, peer, (&head.method, &head.uri, &head.headers)) {
+    let caller = match authentication::authenticate(&server, peer, (&head.method, &head.uri, &head.headers)) {
         Ok(caller) => caller,
-        Err(refused) => return middleware::turned_away(&server, &head, refused).await,
+        Err(refused) => return middleware::reject(&server, &head, refused).await,
     };
     let Some(Credential::Cookie { cookie, .. }) = &caller.credential else {
         return Status::bad_request(
@@ -105,15 +104,15 @@ pub(crate) async fn give_pass(State(server): State<Arc<Server>>, request: Reques
         )
         .into_response();
     };
-    let (pass, ends) = cookie.pass(&server.cookie_key, now(), &server.limits);
-    private(response::json(
+    let (ticket, expires) = cookie.ticket(&server.cookie_key, now(), &server.limits);
+    no_store(response::json(
         StatusCode::OK,
-        &json!({ "pass": pass, "ends": ends.to_string() }),
+        &json!({ "pass": ticket, "ends": expires.to_string() }),
     ))
 }
 
-/// Whether a good cookie was sent. Whatever else was sent is not looked at, and that there is none is no failure.
-pub(crate) fn is_known(server: &Server, peer: Option<&Peer>, headers: &HeaderMap) -> bool {
+/// Whether the request has a valid cookie. Ignores other credentials and counts no failure.
+pub(crate) fn has_valid_cookie(server: &Server, peer: Option<&Peer>, headers: &HeaderMap) -> bool {
     let sent = cookie::sent(headers, peer.is_some_and(|peer| peer.tls));
     let verified = sent.and_then(|(value, secure)| {
         let cookie = Cookie::verify(&server.cookie_key, value)?;
@@ -123,7 +122,7 @@ pub(crate) fn is_known(server: &Server, peer: Option<&Peer>, headers: &HeaderMap
     verified.is_some_and(|credential| credential.user(&state, now()).is_ok())
 }
 
-/// Ends every cookie of the token whose cookie is sent, and has the browser forget it.
+/// Revokes all cookies of the session's token, and clears the browser's cookie.
 pub(crate) async fn sign_out(State(server): State<Arc<Server>>, request: Request) -> Response<Body> {
     let (head, _body) = request.into_parts();
     let peer = head.extensions.get::<Peer>();
@@ -133,22 +132,22 @@ pub(crate) async fn sign_out(State(server): State<Arc<Server>>, request: Request
         )
         .into_response();
     };
-    let caller = match authentication::sign_in(&server, peer, (&head.method, &head.uri, &head.headers)) {
+    let caller = match authentication::authenticate(&server, peer, (&head.method, &head.uri, &head.headers)) {
         Ok(caller) => Arc::new(caller),
-        Err(refused) => return middleware::turned_away(&server, &head, refused).await,
+        Err(refused) => return middleware::reject(&server, &head, refused).await,
     };
-    let mut response = match end(&server, &caller).await {
+    let mut response = match revoke_cookies(&server, &caller).await {
         Ok(()) => response::json(StatusCode::OK, &json!({"status": "signed out"})),
         Err(status) => status.into_response(),
     };
-    if let Some(forget) = cookie::forget(secure) {
-        response.headers_mut().append(SET_COOKIE, forget);
+    if let Some(clear) = cookie::clear(secure) {
+        response.headers_mut().append(SET_COOKIE, clear);
     }
-    private(response)
+    no_store(response)
 }
 
-/// Raises the version of the token's record: cookies of an older one open nothing.
-async fn end(server: &Server, caller: &Arc<Caller>) -> Result<(), Status> {
+/// Bumps the token's `resourceVersion`, which invalidates cookies issued for older versions.
+async fn revoke_cookies(server: &Server, caller: &Arc<Caller>) -> Result<(), Status> {
     let Some(Credential::Cookie { cookie, .. }) = &caller.credential else {
         return Err(Status::bad_request(
             "the request was authenticated by a client certificate or token, so its cookie was ignored; send only \
@@ -163,8 +162,8 @@ async fn end(server: &Server, caller: &Arc<Caller>) -> Result<(), Status> {
     };
     let before = token.metadata.resource_version;
     let mut changed = token.clone();
-    let mark = format!("{} {before}", now());
-    changed.metadata.annotations.insert(SIGNED_OUT.to_owned(), mark);
+    let annotation = format!("{} {before}", now());
+    changed.metadata.annotations.insert(SIGNED_OUT.to_owned(), annotation);
     let command = Command::Replace {
         uid: Some(changed.metadata.uid.clone()),
         object: Object::ApiToken(Arc::new(changed)),
@@ -185,13 +184,13 @@ async fn end(server: &Server, caller: &Arc<Caller>) -> Result<(), Status> {
             Ok(())
         }
         Err(status) => {
-            slot.write(line.versions(Some(before), None).answered(&status));
+            slot.write(line.versions(Some(before), None).with_error(&status));
             Err(status)
         }
     }
 }
 
-/// A newer cookie for who was signed in by one, and whether it is for TLS alone.
+/// The renewed cookie and its `Secure` flag, if a cookie authenticated the caller.
 fn renewed(server: &Server, caller: &Caller) -> Option<(Cookie, bool)> {
     let Some(Credential::Cookie { cookie, secure }) = &caller.credential else {
         return None;
@@ -201,31 +200,31 @@ fn renewed(server: &Server, caller: &Caller) -> Option<(Cookie, bool)> {
     Some((cookie.renewed(token, now(), &server.limits), *secure))
 }
 
-/// The header that brings a newer cookie, when the one that was sent is about to end.
+/// The `Set-Cookie` value that renews a cookie close to expiry.
 pub(crate) fn renewal(server: &Server, caller: &Caller) -> Option<HeaderValue> {
     match &caller.credential {
-        Some(Credential::Cookie { cookie, .. }) if cookie.is_ageing(now(), &server.limits) => {
+        Some(Credential::Cookie { cookie, .. }) if cookie.needs_renewal(now(), &server.limits) => {
             let (newer, secure) = renewed(server, caller)?;
-            // Near the end of the token or of the day there is no newer one to be had.
-            (newer.ends > cookie.ends).then(|| header(server, &newer, secure))?
+            // Renewal cannot go beyond the token's expiry or the maximum session lifetime.
+            (newer.expires > cookie.expires).then(|| header(server, &newer, secure))?
         }
         _ => None,
     }
 }
 
-/// The header that has a browser forget the cookie which was not good enough.
-pub(crate) fn forgotten(peer: Option<&Peer>, headers: &HeaderMap) -> Option<HeaderValue> {
+/// The `Set-Cookie` value that clears a rejected cookie.
+pub(crate) fn clear_cookie(peer: Option<&Peer>, headers: &HeaderMap) -> Option<HeaderValue> {
     let (_, secure) = cookie::sent(headers, peer.is_some_and(|peer| peer.tls))?;
-    cookie::forget(secure)
+    cookie::clear(secure)
 }
 
-fn who(caller: &Caller, cookie: Option<&Cookie>) -> Value {
-    let mut who = json!({ "user": caller.user.name, "groups": caller.user.groups });
+fn user_info(caller: &Caller, cookie: Option<&Cookie>) -> Value {
+    let mut info = json!({ "user": caller.user.name, "groups": caller.user.groups });
     if let Some(cookie) = cookie {
-        who["token"] = Value::from(cookie.token.as_str());
-        who["ends"] = Value::from(cookie.ends.to_string());
+        info["token"] = Value::from(cookie.token.as_str());
+        info["ends"] = Value::from(cookie.expires.to_string());
     }
-    who
+    info
 }
 
 fn with_cookie(server: &Server, body: Value, cookie: &Cookie, secure: bool) -> Response<Body> {
@@ -233,24 +232,24 @@ fn with_cookie(server: &Server, body: Value, cookie: &Cookie, secure: bool) -> R
     if let Some(set) = header(server, cookie, secure) {
         response.headers_mut().append(SET_COOKIE, set);
     }
-    private(response)
+    no_store(response)
 }
 
 fn header(server: &Server, cookie: &Cookie, secure: bool) -> Option<HeaderValue> {
-    let left = cookie.ends.unix_seconds.saturating_sub(now().unix_seconds).max(0);
+    let left = cookie.expires.unix_seconds.saturating_sub(now().unix_seconds).max(0);
     cookie::set(&cookie.signed(&server.cookie_key), left, secure)
 }
 
-/// For nobody's cache.
-fn private(mut response: Response<Body>) -> Response<Body> {
+/// Responses may hold secrets, so forbid caching.
+fn no_store(mut response: Response<Body>) -> Response<Body> {
     response
         .headers_mut()
         .insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));
     response
 }
 
-/// The same as people type it.
+/// The dashboard's path without the trailing slash.
 pub(crate) const BARE_PATH: &str = "/ui";
 
-/// Where they are.
+/// The path prefix of the dashboard's files.
 pub(crate) const UI_PATH: &str = "/ui/";

@@ -17,12 +17,12 @@ use crate::http::auth_failure::Refused;
 use crate::http::metrics;
 use crate::request::caller::{Caller, Peer};
 
-/// Paths that anyone may get. The files of the dashboard hold no secret, and it must be loaded to sign in with it.
+/// Paths that need no credentials. The dashboard's files hold no secrets, and are needed to sign in.
 const ANONYMOUS: [&str; 5] = ["/healthz", "/livez", "/readyz", "/version", login::BARE_PATH];
-/// Where who asks is found out by the handlers themselves: signing in is for those who are not.
-const SIGN_IN: [&str; 2] = [login::PATH, login::PASS_PATH];
+/// Paths whose handlers do their own authentication.
+const SIGN_IN: [&str; 2] = [login::PATH, login::TICKET_PATH];
 
-/// Lets a request through with its [`Caller`], or answers it.
+/// Authenticates a request and attaches its [`Caller`], or rejects it.
 pub(crate) async fn admit(State(server): State<Arc<Server>>, request: Request, next: Next) -> Response<Body> {
     let path = request.uri().path();
     if ANONYMOUS.contains(&path.trim_end_matches('/')) || path.starts_with(login::UI_PATH) || SIGN_IN.contains(&path) {
@@ -30,17 +30,17 @@ pub(crate) async fn admit(State(server): State<Arc<Server>>, request: Request, n
     }
     let (mut head, body) = request.into_parts();
     let peer = head.extensions.get::<Peer>();
-    let caller = match authentication::sign_in(&server, peer, (&head.method, &head.uri, &head.headers)) {
+    let caller = match authentication::authenticate(&server, peer, (&head.method, &head.uri, &head.headers)) {
         Ok(caller) => Arc::new(caller),
-        Err(refused) => return turned_away(&server, &head, refused).await,
+        Err(refused) => return reject(&server, &head, refused).await,
     };
     let path = head.uri.path();
-    // Requests on resources are judged where their path is read.
-    if !is_on_resource(path) {
+    // Resource requests are authorized later, once their path is parsed.
+    if !is_resource_path(path) {
         let verb = head.method.as_str().to_ascii_lowercase();
         if let Err(status) = authorization::check_path(&server, &caller, &verb, path) {
             let record = Record::of(Event::Refused, &caller).on_path(&verb, path);
-            server.audit.note(record.answered(&status)).await;
+            server.audit.log(record.with_error(&status)).await;
             return status.into_response();
         }
     }
@@ -52,33 +52,33 @@ pub(crate) async fn admit(State(server): State<Arc<Server>>, request: Request, n
     response
 }
 
-/// The answer for whom nobody could be signed in for; it is counted and written down.
-pub(crate) async fn turned_away(server: &Server, head: &Parts, refused: Refused) -> Response<Body> {
+/// Counts and audits an authentication failure, and builds its response.
+pub(crate) async fn reject(server: &Server, head: &Parts, refused: Refused) -> Response<Body> {
     let peer = head.extensions.get::<Peer>();
-    metrics::sign_in_failed(refused.fault);
-    // A dashboard that is opened asks who is signed in; nobody has tried anything.
-    let only_asks = refused.fault == metrics::AuthFailureKind::Nothing
+    metrics::sign_in_failed(refused.kind);
+    // The dashboard queries the current user on load, which is not a login attempt.
+    let is_user_query = refused.kind == metrics::AuthFailureKind::Nothing
         && head.method == Method::GET
         && SIGN_IN.contains(&head.uri.path());
-    // What is over the limit is only counted, or the limit would be one for others and not for the audit log.
-    if refused.fault != metrics::AuthFailureKind::Limited && !only_asks {
+    // Throttled attempts are only counted, so that they cannot flood the audit log.
+    if refused.kind != metrics::AuthFailureKind::Limited && !is_user_query {
         let caller = Caller::anonymous(peer.map(|peer| peer.address));
         let record = Record::of(Event::SignInFailed, &caller)
             .on_path(&head.method.as_str().to_ascii_lowercase(), head.uri.path())
-            .answered(&refused.status)
-            .because(refused.why);
-        server.audit.note(record).await;
+            .with_error(&refused.status)
+            .with_cause(refused.cause);
+        server.audit.log(record).await;
     }
     let is_unknown = refused.status.code() == StatusCode::UNAUTHORIZED;
     let mut response = refused.status.into_response();
-    if is_unknown && let Some(forget) = login::forgotten(peer, &head.headers) {
-        response.headers_mut().append(SET_COOKIE, forget);
+    if is_unknown && let Some(clear) = login::clear_cookie(peer, &head.headers) {
+        response.headers_mut().append(SET_COOKIE, clear);
     }
     response
 }
 
-/// Whether the routes of resources answer this path: something below a version.
-fn is_on_resource(path: &str) -> bool {
+/// Whether the path is below an API version, and so belongs to the resource routes.
+fn is_resource_path(path: &str) -> bool {
     let segments: Vec<&str> = path.split('/').skip(1).collect();
     match segments.as_slice() {
         ["api", _, rest @ ..] | ["apis", _, _, rest @ ..] => rest.iter().any(|segment| !segment.is_empty()),
@@ -88,7 +88,7 @@ fn is_on_resource(path: &str) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use super::is_on_resource;
+    use super::is_resource_path;
 
     #[test]
     fn resources_are_below_a_version() {
@@ -103,7 +103,7 @@ mod tests {
             ("/openapi/v3/apis/guideway.dev/v1alpha1", false),
             ("/", false),
         ] {
-            assert_eq!(is_on_resource(path), expected, "{path}");
+            assert_eq!(is_resource_path(path), expected, "{path}");
         }
     }
 }

@@ -1,4 +1,4 @@
-//! `labelSelector` and `fieldSelector`: which objects a request is about.
+//! Label and field selectors.
 
 mod fields;
 mod labels;
@@ -17,19 +17,17 @@ pub(crate) struct Selector {
     fields: FieldSelector,
 }
 
-/// A selector that cannot be read.
+/// An invalid selector.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum SelectorError {
-    /// In `labelSelector`.
     #[error("labelSelector: {0}")]
     Labels(#[from] LabelSelectorError),
-    /// In `fieldSelector`.
     #[error("fieldSelector: {0}")]
     Fields(#[from] FieldSelectorError),
 }
 
 impl Selector {
-    /// Reads both; an empty one selects everything.
+    /// Parses both selectors. An empty one matches everything.
     pub(crate) fn parse(labels: &str, fields: &str) -> Result<Selector, SelectorError> {
         Ok(Selector {
             labels: LabelSelector::parse(labels)?,

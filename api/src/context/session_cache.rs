@@ -1,9 +1,9 @@
 //! A cached snapshot of the cluster's sessions, for session groups.
 //!
-//! Asking every node for every session is work, so a look is taken only when somebody asks, serves all who ask soon after,
-//! and takes about one part in [`SHARE`] of the time, however many sessions there are: a dashboard must not cost what it
-//! shows. It is taken in a task of its own, which goes on when whoever asked has gone away: else each of those who give up would
-//! have the next one begin anew. The one before is kept to tell what has passed between them. The bound of both is [`MOST`] sessions, some 50 MB.
+//! Listing every node's sessions is expensive. Snapshots are therefore taken on demand, shared between requests, and
+//! cached so that refreshing takes about 1/[`TTL_FACTOR`] of the time. A refresh runs in its own task, so that a
+//! cancelled request does not force the next to start over. Rates come from the difference to the previous snapshot. A
+//! snapshot holds at most [`MAX_SESSIONS`] sessions, about 50 MB.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -13,101 +13,104 @@ use guideway_model::session::{SessionId, SessionPage, SessionQuery, SessionRow};
 use guideway_model::{NodeId, State};
 use tokio::sync::Mutex;
 
-use crate::http::names::{MISSING, not_answered};
+use crate::http::names::{MISSING, unresponsive_warning};
 use crate::ports::{Cluster, FoundSessions};
 
-/// A look is good for at least so long.
-const SHORTEST: Duration = Duration::from_secs(1);
-/// And for so many times what it took.
-const SHARE: u32 = 20;
-/// But no longer: a node that gives no answer makes a look slow, and that is when people look.
-const LONGEST: Duration = Duration::from_secs(10);
-/// A look that is older tells no rates.
-const STALE: Duration = Duration::from_secs(120);
-/// Sessions that are looked at; those beyond are not counted, and the look says how many they are.
-const MOST: usize = 200_000;
+/// Minimum time for which a snapshot is cached.
+const MIN_TTL: Duration = Duration::from_secs(1);
+/// A snapshot is cached for this multiple of the time that it took.
+const TTL_FACTOR: u32 = 20;
+/// Caps the TTL, because an unresponsive node slows refreshes just when operators need fresh data.
+const MAX_TTL: Duration = Duration::from_secs(10);
+/// An older snapshot is not used to compute rates.
+const MAX_RATE_WINDOW: Duration = Duration::from_secs(120);
+/// Maximum sessions in a snapshot. Only the number of further ones is recorded.
+const MAX_SESSIONS: usize = 200_000;
 
-/// The last look.
+/// Holds the latest snapshot.
 #[derive(Default)]
 pub(crate) struct SessionCache {
-    last: Arc<Mutex<Option<Kept>>>,
+    last: Arc<Mutex<Option<Cached>>>,
 }
 
-struct Kept {
-    look: Arc<SessionSnapshot>,
+struct Cached {
+    snapshot: Arc<SessionSnapshot>,
     taken: Instant,
     took: Duration,
 }
 
-/// What all nodes carried at one moment.
+/// The sessions of all nodes at one time.
 #[derive(Debug, Default)]
 pub(crate) struct SessionSnapshot {
-    /// The sessions.
-    pub(crate) sessions: Vec<Counted>,
-    /// Sessions beyond [`MOST`].
-    pub(crate) beyond: u64,
-    /// Nodes that did not answer: their sessions are missing.
+    pub(crate) sessions: Vec<SessionSample>,
+    /// Sessions beyond [`MAX_SESSIONS`].
+    pub(crate) omitted: u64,
+    /// Nodes that did not respond, whose sessions are missing.
     pub(crate) silent: Vec<NodeId>,
-    /// Time between this look and the one before it, over which rates were measured; `None` for a first look.
-    pub(crate) over: Option<Duration>,
+    /// Time since the previous snapshot, over which rates were measured; `None` for the first.
+    pub(crate) rate_window: Option<Duration>,
 }
 
-/// One session with what passes through it.
+/// A session and its throughput.
 #[derive(Debug)]
-pub(crate) struct Counted {
-    /// Its name.
+pub(crate) struct SessionSample {
     pub(crate) id: SessionId,
-    /// What lists show.
     pub(crate) row: SessionRow,
-    /// Bytes in a second from the client, from the endpoint: since the look before; of a session that was not there then, on
-    /// average since it was accepted.
+    /// Bytes per second from the client and from the endpoint, since the previous snapshot or, for a new session, since
+    /// it was accepted.
     pub(crate) rates: [u64; 2],
 }
 
 impl SessionCache {
-    /// The last look, or a new one if it is old enough. Who asks meanwhile waits for that one.
-    pub(crate) async fn look(&self, cluster: &Arc<dyn Cluster>) -> Arc<SessionSnapshot> {
+    /// Returns the cached snapshot, refreshing it if it has expired. Concurrent callers wait for the same refresh.
+    pub(crate) async fn snapshot(&self, cluster: &Arc<dyn Cluster>) -> Arc<SessionSnapshot> {
         let mut last = Arc::clone(&self.last).lock_owned().await;
         let now = Instant::now();
-        if let Some(kept) = &*last
-            && now.duration_since(kept.taken) < kept.took.saturating_mul(SHARE).clamp(SHORTEST, LONGEST)
+        if let Some(cached) = &*last
+            && now.duration_since(cached.taken) < cached.took.saturating_mul(TTL_FACTOR).clamp(MIN_TTL, MAX_TTL)
         {
-            return Arc::clone(&kept.look);
+            return Arc::clone(&cached.snapshot);
         }
         let cluster = Arc::clone(cluster);
-        let looking = tokio::spawn(async move {
-            let before = last.take().filter(|kept| now.duration_since(kept.taken) < STALE);
-            let over = before.as_ref().map(|kept| now.duration_since(kept.taken));
-            let seen = before.map(|kept| bytes_of(&kept.look)).unwrap_or_default();
-            let look = Arc::new(take(&*cluster, &seen, over).await);
-            *last = Some(Kept {
-                look: Arc::clone(&look),
+        let refresh = tokio::spawn(async move {
+            let before = last
+                .take()
+                .filter(|cached| now.duration_since(cached.taken) < MAX_RATE_WINDOW);
+            let rate_window = before.as_ref().map(|cached| now.duration_since(cached.taken));
+            let seen = before.map(|cached| bytes_of(&cached.snapshot)).unwrap_or_default();
+            let snapshot = Arc::new(take(&*cluster, &seen, rate_window).await);
+            *last = Some(Cached {
+                snapshot: Arc::clone(&snapshot),
                 taken: now,
                 took: now.elapsed(),
             });
-            look
+            snapshot
         });
-        // It fails only with the server.
-        looking.await.unwrap_or_default()
+        // The task fails only at shutdown.
+        refresh.await.unwrap_or_default()
     }
 }
 
-fn bytes_of(look: &SessionSnapshot) -> BTreeMap<SessionId, [u64; 2]> {
-    let sessions = look.sessions.iter();
-    sessions.map(|counted| (counted.id, counted.row.bytes)).collect()
+fn bytes_of(snapshot: &SessionSnapshot) -> BTreeMap<SessionId, [u64; 2]> {
+    let sessions = snapshot.sessions.iter();
+    sessions.map(|sample| (sample.id, sample.row.bytes)).collect()
 }
 
-/// Asks page by page.
-async fn take(cluster: &dyn Cluster, seen: &BTreeMap<SessionId, [u64; 2]>, over: Option<Duration>) -> SessionSnapshot {
+/// Fetches all sessions, page by page.
+async fn take(
+    cluster: &dyn Cluster,
+    seen: &BTreeMap<SessionId, [u64; 2]>,
+    rate_window: Option<Duration>,
+) -> SessionSnapshot {
     let mut query = SessionQuery {
         limit: SessionQuery::MOST,
         ..SessionQuery::default()
     };
-    let mut look = SessionSnapshot {
-        over,
+    let mut snapshot = SessionSnapshot {
+        rate_window,
         ..SessionSnapshot::default()
     };
-    let (mut silent, mut texts) = (BTreeSet::new(), Texts::default());
+    let (mut silent, mut interner) = (BTreeSet::new(), Interner::default());
     loop {
         let FoundSessions { page, silent: missing } = cluster.sessions(query.clone()).await;
         silent.extend(missing);
@@ -116,45 +119,45 @@ async fn take(cluster: &dyn Cluster, seen: &BTreeMap<SessionId, [u64; 2]>, over:
         } = page;
         for found in sessions {
             let mut row = found.row;
-            texts.share(&mut row);
-            let rates = rates(&row, seen.get(&found.id), over);
-            look.sessions.push(Counted {
+            interner.intern(&mut row);
+            let rates = rates(&row, seen.get(&found.id), rate_window);
+            snapshot.sessions.push(SessionSample {
                 id: found.id,
                 row,
                 rates,
             });
         }
-        if next.is_none() || look.sessions.len() >= MOST {
-            look.beyond = left;
+        if next.is_none() || snapshot.sessions.len() >= MAX_SESSIONS {
+            snapshot.omitted = left;
             break;
         }
         query.after = next;
     }
-    look.silent = silent.into_iter().collect();
-    look
+    snapshot.silent = silent.into_iter().collect();
+    snapshot
 }
 
-fn rates(row: &SessionRow, before: Option<&[u64; 2]>, over: Option<Duration>) -> [u64; 2] {
-    let (before, over) = match (before, over) {
-        (Some(before), Some(over)) => (*before, over),
-        _ => ([0; 2], row.age.max(SHORTEST)),
+fn rates(row: &SessionRow, before: Option<&[u64; 2]>, rate_window: Option<Duration>) -> [u64; 2] {
+    let (before, rate_window) = match (before, rate_window) {
+        (Some(before), Some(rate_window)) => (*before, rate_window),
+        _ => ([0; 2], row.age.max(MIN_TTL)),
     };
-    let millis = over.as_millis().max(1);
+    let millis = rate_window.as_millis().max(1);
     [0, 1].map(|side: usize| {
-        let passed = u128::from(row.bytes[side].saturating_sub(before[side]));
-        u64::try_from(passed * 1000 / millis).unwrap_or(u64::MAX)
+        let transferred = u128::from(row.bytes[side].saturating_sub(before[side]));
+        u64::try_from(transferred * 1000 / millis).unwrap_or(u64::MAX)
     })
 }
 
-/// Texts that many sessions have, once each.
+/// Deduplicates route and listener names.
 #[derive(Default)]
-struct Texts {
+struct Interner {
     routes: BTreeSet<Arc<str>>,
     listeners: BTreeSet<Arc<guideway_model::plan::ListenerName>>,
 }
 
-impl Texts {
-    fn share(&mut self, row: &mut SessionRow) {
+impl Interner {
+    fn intern(&mut self, row: &mut SessionRow) {
         match self.routes.get(&row.route) {
             Some(known) => row.route = Arc::clone(known),
             None => {
@@ -170,13 +173,15 @@ impl Texts {
     }
 }
 
-/// What is to be said of a look that is not whole.
-pub(crate) fn missing(state: &State, look: &SessionSnapshot) -> Vec<String> {
-    let mut warnings: Vec<String> = not_answered(state, &look.silent, MISSING).into_iter().collect();
-    if look.beyond > 0 {
+/// Warnings about an incomplete snapshot.
+pub(crate) fn missing(state: &State, snapshot: &SessionSnapshot) -> Vec<String> {
+    let mut warnings: Vec<String> = unresponsive_warning(state, &snapshot.silent, MISSING)
+        .into_iter()
+        .collect();
+    if snapshot.omitted > 0 {
         warnings.push(format!(
-            "{} sessions beyond the first {MOST} are not counted; `kubectl get sessions` with a field selector shows them",
-            look.beyond
+            "{} sessions beyond the first {MAX_SESSIONS} are not counted; `kubectl get sessions` with a field selector shows them",
+            snapshot.omitted
         ));
     }
     warnings

@@ -3,47 +3,47 @@
 use crate::http::metrics::{self, AuthFailureKind};
 use crate::http::status::Status;
 
-/// Why nobody was signed in.
+/// An authentication failure.
 #[derive(Debug)]
 pub(crate) struct Refused {
-    /// Class, for the metric.
-    pub(crate) fault: AuthFailureKind,
-    /// For the audit log; the client is not told which of its parts is wrong.
-    pub(crate) why: String,
-    /// For the client.
+    /// The metric label.
+    pub(crate) kind: AuthFailureKind,
+    /// The cause, for the audit log only. The client is not told what is wrong with its credential.
+    pub(crate) cause: String,
+    /// The response to the client.
     pub(crate) status: Status,
 }
 
 impl Refused {
-    /// Nobody is known.
-    pub(crate) fn unauthorized(fault: AuthFailureKind, why: String) -> Refused {
+    /// The credential is missing or invalid.
+    pub(crate) fn unauthorized(kind: AuthFailureKind, cause: String) -> Refused {
         Refused {
-            fault,
-            why,
+            kind,
+            cause,
             status: Status::unauthorized(),
         }
     }
 
-    /// Someone may not act as someone else.
+    /// Impersonation was denied.
     pub(crate) fn forbidden(status: Status) -> Refused {
         Refused {
-            fault: AuthFailureKind::Impersonation,
-            why: status.message().to_owned(),
+            kind: AuthFailureKind::Impersonation,
+            cause: status.message().to_owned(),
             status,
         }
     }
 
-    /// A page of someone else's has a browser ask.
+    /// The request came from a cross-origin page.
     pub(crate) fn foreign() -> Refused {
         Refused::cross_site("cross-origin request rejected; only pages served by this node are allowed".to_owned())
     }
 
-    /// A browser's own credentials do not open this.
-    pub(crate) fn cross_site(why: String) -> Refused {
+    /// The request failed a CSRF check.
+    pub(crate) fn cross_site(cause: String) -> Refused {
         Refused {
-            fault: AuthFailureKind::CrossSite,
-            status: Status::forbidden(format!("forbidden: {why}")),
-            why,
+            kind: AuthFailureKind::CrossSite,
+            status: Status::forbidden(format!("forbidden: {cause}")),
+            cause,
         }
     }
 
@@ -51,8 +51,8 @@ impl Refused {
     pub(crate) fn limited(status: Status) -> Refused {
         metrics::refused(metrics::Bound::SignIns);
         Refused {
-            fault: AuthFailureKind::Limited,
-            why: "too many failed sign-ins from this address".to_owned(),
+            kind: AuthFailureKind::Limited,
+            cause: "too many failed sign-ins from this address".to_owned(),
             status,
         }
     }

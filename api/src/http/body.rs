@@ -19,10 +19,10 @@ pub(crate) struct Payload {
     content_type: String,
 }
 
-/// The object in a body of this media type, as a request's is read: for tests that give it any bytes at all.
+/// Parses a request body of the given media type, for fuzzing.
 ///
 /// # Errors
-/// What the client is told.
+/// The error message that the client would get.
 pub fn read_body(media_type: &str, bytes: &[u8]) -> Result<Value, String> {
     let payload = Payload {
         bytes: Bytes::copy_from_slice(bytes),
@@ -32,7 +32,7 @@ pub fn read_body(media_type: &str, bytes: &[u8]) -> Result<Value, String> {
     read.map_err(|status| status.message().to_owned())
 }
 
-/// Bytes beyond the limit that are read and dropped before the connection is given up.
+/// Bytes beyond the limit that are drained before the connection is abandoned.
 const DISCARDED_BYTES: usize = 64 * 1024 * 1024;
 
 const JSON: &str = "application/json";
@@ -71,7 +71,7 @@ impl Payload {
         self.bytes.is_empty()
     }
 
-    /// The object in the body. Fields that are there twice are refused, warned about or ignored.
+    /// Parses the body as an object. `fields` decides how duplicate fields are handled.
     pub(crate) fn object(&self, fields: FieldValidation, warnings: &mut Vec<String>) -> Result<Value, Status> {
         let document = match self.media_type() {
             protobuf::MEDIA_TYPE => return self.protobuf(),
@@ -102,7 +102,7 @@ impl Payload {
         })
     }
 
-    /// What a server-side apply sends: YAML, of which JSON is a part.
+    /// Parses a server-side apply body, in YAML or JSON.
     pub(crate) fn applied(&self, fields: FieldValidation, warnings: &mut Vec<String>) -> Result<Value, Status> {
         let is_object = self.bytes.iter().find(|byte| !byte.is_ascii_whitespace()) == Some(&b'{');
         let json = is_object
@@ -120,14 +120,14 @@ impl Payload {
         }
     }
 
-    /// The patch in the body, whatever its content type says.
+    /// Parses the body as JSON, regardless of its content type.
     pub(crate) fn patch(&self, fields: FieldValidation, warnings: &mut Vec<String>) -> Result<Value, Status> {
         single(document::from_json(&self.bytes), fields, warnings)
     }
 }
 
-/// The whole body, or `None` if it is over the limit. What is over is read and dropped, within bounds, because a client
-/// that still writes when its connection closes never sees the answer.
+/// Reads the whole body, or returns `None` if it exceeds the limit. A bounded excess is drained, because a client that
+/// is still writing when the connection closes never sees the response.
 async fn bounded(mut body: Body, limit: usize) -> Result<Option<Bytes>, axum::Error> {
     let mut kept = BytesMut::new();
     let mut total = 0;

@@ -2,8 +2,8 @@
 
 use std::net::IpAddr;
 
-/// The address whose failures are counted together: IPv6 clients have a whole /64 to themselves.
-pub(crate) fn counted_address(address: IpAddr) -> IpAddr {
+/// The key for per-address limits. IPv6 addresses are truncated to /64, which one client usually controls.
+pub(crate) fn limit_key(address: IpAddr) -> IpAddr {
     match address.to_canonical() {
         IpAddr::V6(v6) => {
             let [a, b, c, d, ..] = v6.segments();

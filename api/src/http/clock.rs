@@ -4,7 +4,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use guideway_model::meta::Timestamp;
 
-/// The wall clock. It is only shown: which write was later is told by versions.
+/// The wall-clock time. Writes are ordered by resource version, never by this.
 pub(crate) fn now() -> Timestamp {
     let elapsed = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     Timestamp {

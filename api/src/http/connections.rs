@@ -1,6 +1,8 @@
-//! The bounded table of open connections. When it is full an idle one is closed, so that idle clients cannot lock others out.
+//! The bounded table of open connections. When it is full an idle one is closed, so that idle clients cannot lock
+//! others out.
 //!
-//! A connection is in use while it carries a request or watch that holds a slot, and those slots are shared fairly between users.
+//! A connection is in use while it carries a request or watch that holds a slot, and those slots are shared fairly
+//! between users.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -12,7 +14,7 @@ use std::time::Duration;
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
 use tokio::time::{Instant, timeout};
 
-use crate::http::client_address::counted_address;
+use crate::http::client_address::limit_key;
 
 /// A connection this young is not closed: it may not have sent its first request yet.
 const MIN_AGE: Duration = Duration::from_secs(1);
@@ -65,7 +67,7 @@ impl Connections {
             self.open.retain(|connection| connection.strong_count() > 0);
         }
         let connection = Arc::new(Connection {
-            address: counted_address(address),
+            address: limit_key(address),
             accepted: Instant::now(),
             uses: AtomicUsize::new(0),
             used_cookie: AtomicBool::new(false),

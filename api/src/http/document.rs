@@ -1,4 +1,4 @@
-//! One JSON or YAML document from a client, read into a [`Value`] with the fields that it holds twice.
+//! Parses a JSON or YAML document into a [`Value`], and detects duplicate fields.
 
 use std::cell::RefCell;
 use std::fmt;
@@ -6,36 +6,34 @@ use std::fmt;
 use serde::de::{DeserializeSeed, Deserializer, Error, MapAccess, SeqAccess, Visitor};
 use serde_json::{Map, Number, Value};
 
-/// How deep arrays and objects may be nested; deeper documents are refused, so that no later walk is deep.
+/// Maximum nesting depth, which bounds all later recursion.
 pub(crate) const MAX_DEPTH: usize = 100;
 
-/// Most fields named in one answer about fields that are there twice.
+/// Maximum number of duplicate fields reported.
 const MAX_DUPLICATES_NAMED: usize = 20;
 
 /// The error message for a body with more than one object.
 pub(crate) const SEVERAL_DOCUMENTS: &str = "the request body must contain one object, but has several; send each in its own request, use `guideway apply \
      -f` or `kubectl apply -f`, or POST them as spec.objects of a ChangeSet";
 
-/// What was read. The last of several fields of one name wins.
+/// A parsed document. For duplicate fields, the last value wins.
 #[derive(Debug, PartialEq)]
 pub(crate) struct Document {
-    /// The content.
     pub(crate) value: Value,
-    /// Paths of fields that are there twice, such as `spec.ports[0].port`.
+    /// Paths of duplicate fields, such as `spec.ports[0].port`.
     pub(crate) duplicates: Vec<String>,
 }
 
-/// Text that is not a document: where and why.
+/// A syntax error and its location.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{format} is malformed at line {line}, column {column}: {problem}")]
 pub(crate) struct Malformed {
     /// `JSON` or `YAML`.
     pub(crate) format: &'static str,
-    /// From 1; 0 if unknown.
+    /// 1-based; 0 if unknown.
     pub(crate) line: u64,
-    /// From 1; 0 if unknown.
+    /// 1-based; 0 if unknown.
     pub(crate) column: u64,
-    /// What is wrong there.
     pub(crate) problem: String,
 }
 
@@ -114,15 +112,15 @@ fn has_several_documents(text: &str) -> bool {
         .any(|line| !is_marker(&line))
 }
 
-/// Reads one node of the document and knows where it is.
+/// Deserializes one node while tracking its path and depth.
 #[derive(Clone, Copy)]
 struct Node<'a> {
     duplicates: &'a RefCell<Vec<String>>,
-    place: Position<'a>,
+    position: Position<'a>,
     depth: usize,
 }
 
-/// Where a node hangs; a chain on the stack, written out only for a duplicate.
+/// A node's path, as a linked list on the stack. It is formatted only for duplicates.
 #[derive(Clone, Copy)]
 enum Position<'a> {
     Root,
@@ -134,12 +132,12 @@ impl<'a> Node<'a> {
     fn root(duplicates: &'a RefCell<Vec<String>>) -> Node<'a> {
         Node {
             duplicates,
-            place: Position::Root,
+            position: Position::Root,
             depth: 0,
         }
     }
 
-    fn below<'b, E: Error>(&'b self, place: Position<'b>) -> Result<Node<'b>, E>
+    fn child<'b, E: Error>(&'b self, position: Position<'b>) -> Result<Node<'b>, E>
     where
         'a: 'b,
     {
@@ -148,7 +146,7 @@ impl<'a> Node<'a> {
         }
         Ok(Node {
             duplicates: self.duplicates,
-            place,
+            position,
             depth: self.depth + 1,
         })
     }
@@ -220,7 +218,7 @@ impl<'de> Visitor<'de> for Node<'_> {
 
     fn visit_seq<A: SeqAccess<'de>>(self, mut items: A) -> Result<Value, A::Error> {
         let mut values = Vec::new();
-        while let Some(value) = items.next_element_seed(self.below(Position::Item(&self.place, values.len()))?)? {
+        while let Some(value) = items.next_element_seed(self.child(Position::Item(&self.position, values.len()))?)? {
             values.push(value);
         }
         Ok(Value::Array(values))
@@ -229,12 +227,12 @@ impl<'de> Visitor<'de> for Node<'_> {
     fn visit_map<A: MapAccess<'de>>(self, mut entries: A) -> Result<Value, A::Error> {
         let mut fields = Map::new();
         while let Some(name) = entries.next_key::<String>()? {
-            let place = Position::Field(&self.place, &name);
-            let value = entries.next_value_seed(self.below(place)?)?;
+            let position = Position::Field(&self.position, &name);
+            let value = entries.next_value_seed(self.child(position)?)?;
             if fields.contains_key(&name) {
                 let mut duplicates = self.duplicates.borrow_mut();
                 if duplicates.len() < MAX_DUPLICATES_NAMED {
-                    duplicates.push(place.to_string());
+                    duplicates.push(position.to_string());
                 }
             }
             fields.insert(name, value);
@@ -250,7 +248,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn fields_that_are_there_twice_are_named_and_the_last_wins() {
+    fn duplicate_fields_are_reported_and_last_wins() {
         let expected = Document {
             value: json!({"spec": {"ports": [{"port": 81}]}}),
             duplicates: vec!["spec.ports[0].port".to_owned()],
@@ -292,7 +290,7 @@ mod tests {
     }
 
     #[test]
-    fn aliases_cannot_blow_a_document_up() {
+    fn alias_expansion_is_bounded() {
         let mut bomb = "a0: &a0 [x, x, x, x, x, x, x, x, x]\n".to_owned();
         for level in 1..10 {
             let before = level - 1;

@@ -1,4 +1,4 @@
-//! Turns what the cluster says into the `Status` that clients understand.
+//! Converts cluster errors to Kubernetes `Status` responses.
 
 use guideway_model::object::ObjectKey;
 use guideway_model::outcome::Refusal;
@@ -8,7 +8,7 @@ use crate::catalog::Resource;
 use crate::http::status::Status;
 use crate::ports::{ProposeFailure, ReadFailure};
 
-/// The answer for a command that changed nothing.
+/// The response for a command that the state machine rejected.
 pub(crate) fn refused(refusal: Refusal) -> Status {
     match refusal {
         Refusal::NotFound(key) => Status::not_found(&Resource::stored(key.kind), &key.name),
@@ -51,7 +51,7 @@ fn unexpected(reason: &str) -> Status {
     ))
 }
 
-/// The answer for a write that is not known to be committed.
+/// The response for a write that is not known to be committed.
 pub(crate) fn not_committed(failure: &ProposeFailure) -> Status {
     let text = failure.to_string();
     match failure {
@@ -74,8 +74,8 @@ pub(crate) fn not_committed(failure: &ProposeFailure) -> Status {
     }
 }
 
-/// The answer for a linearizable read that could not be given.
-pub(crate) fn not_read(failure: &ReadFailure) -> Status {
+/// The response for a failed linearizable read.
+pub(crate) fn read_failed(failure: &ReadFailure) -> Status {
     let text = format!("{failure}; use resourceVersion=0 to read this node's local state");
     match failure {
         ReadFailure::NoQuorum { .. } | ReadFailure::NoLeader { .. } | ReadFailure::Stopped { .. } => {
@@ -86,7 +86,7 @@ pub(crate) fn not_read(failure: &ReadFailure) -> Status {
 }
 
 fn conflict(key: &ObjectKey, expected: Option<u64>, actual: u64) -> Status {
-    let why = match expected {
+    let reason = match expected {
         Some(expected) if expected != actual => format!(
             "the object has been modified; please apply your changes to the latest version and try again \
              (resourceVersion was {expected}, it is {actual})"
@@ -94,7 +94,7 @@ fn conflict(key: &ObjectKey, expected: Option<u64>, actual: u64) -> Status {
         _ => "Precondition failed: the UID does not match; the object was deleted and recreated with the same name"
             .to_owned(),
     };
-    Status::conflict(&Resource::stored(key.kind), &key.name, &why)
+    Status::conflict(&Resource::stored(key.kind), &key.name, &reason)
 }
 
 /// The object in an outcome, or the refusal as a `Status`.
@@ -113,10 +113,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_write_that_needs_a_higher_level_names_the_command_that_raises_it() {
-        let said = format!("{:?}", refused(Refusal::LevelTooLow { needed: 7, level: 6 }));
+    fn level_error_suggests_finalize() {
+        let message = format!("{:?}", refused(Refusal::LevelTooLow { needed: 7, level: 6 }));
         for part in ["503", "needs cluster level 7", "`guideway cluster finalize`"] {
-            assert!(said.contains(part), "{said}");
+            assert!(message.contains(part), "{message}");
         }
     }
 }

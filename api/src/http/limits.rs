@@ -1,67 +1,67 @@
-//! Bounds of what one API server takes, each with what happens beyond it.
+//! API server limits, and the behaviour when each is exceeded.
 
 mod fair_queue;
 mod fair_share;
 
 use std::time::Duration;
 
-pub(crate) use self::fair_queue::{FairQueue, Turn};
+pub(crate) use self::fair_queue::{FairGuard, FairQueue};
 pub(crate) use self::fair_share::{Exhausted, FairShare, Permit};
 
-/// Bounds of one API server. Requests, watches, watches of sessions and looks are shared between users: one user gets at most half
-/// of what the others leave, and an eighth is reserved for administrators.
+/// Limits of one API server. Requests, watches, session watches and pollers are shared between users: one user gets at
+/// most half of the capacity that others leave, and an eighth is reserved for administrators.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Limits {
-    /// Bytes of a request body; beyond it 413.
+    /// Maximum request body size. Larger requests get 413.
     pub body_bytes: usize,
-    /// Bytes of a request's head; beyond it 431 and the connection is closed.
+    /// Maximum size of the request headers. Larger requests get 431 and the connection is closed.
     pub head_bytes: usize,
-    /// Open connections; beyond it an idle one is closed, and without one new ones wait.
+    /// Maximum open connections. At the limit an idle one is closed; if none is idle, new ones wait.
     pub connections: usize,
-    /// Requests at work at once, watches not counted; beyond it 429 with `Retry-After`.
+    /// Maximum concurrent requests, excluding watches. Further ones get 429 with `Retry-After`.
     pub requests: usize,
-    /// Open watches; beyond it 429 with `Retry-After`.
+    /// Maximum open watches. Further ones get 429 with `Retry-After`.
     pub watches: usize,
-    /// Open watches of sessions, which ask every node again and again; beyond it 429 with `Retry-After`.
+    /// Maximum open session watches, each of which polls every node. Further ones get 429 with `Retry-After`.
     pub session_watches: usize,
-    /// Time between two such rounds of questions.
+    /// Poll interval of a session watch.
     pub session_watch_interval: Duration,
-    /// Time that a node may give no answer to them; then the watch ends with 410.
+    /// How long a node may be unresponsive before a session watch ends with 410.
     pub session_watch_silence: Duration,
-    /// Different questions about what is computed whose answers are watched; beyond it 429 with `Retry-After`. Who asks the same
-    /// shares one.
+    /// Maximum pollers of computed resources; watches with the same query share one. Further queries get 429 with
+    /// `Retry-After`.
     pub looks: usize,
-    /// Time between two looks at such an answer.
+    /// Poll interval for watches of computed resources.
     pub look_interval: Duration,
-    /// Time for one request that is not a watch; beyond it 504.
+    /// Timeout for requests other than watches, after which they get 504.
     pub request_timeout: Duration,
-    /// Time to receive a request's head; beyond it the connection is closed.
+    /// Timeout for receiving the request headers, after which the connection is closed.
     pub head_timeout: Duration,
-    /// Time in which a client must take some of the bytes sent to it; beyond it the connection is closed.
+    /// How long a write to a client may make no progress before the connection is closed.
     pub write_stall_timeout: Duration,
-    /// Objects in one list answer; more come with `continue`.
+    /// Maximum objects in a list response. The rest is fetched with `continue`.
     pub list_page: usize,
-    /// Longest life of a watch; it then ends cleanly and the client asks again.
+    /// Maximum duration of a watch. It then ends cleanly and the client reconnects.
     pub watch_duration: Duration,
     /// Time between two bookmarks of a watch that asked for them.
     pub bookmark_interval: Duration,
-    /// Time to wait for a `resourceVersion` that is not applied yet; beyond it 504.
+    /// How long to wait for a `resourceVersion` to be applied before returning 504.
     pub version_wait: Duration,
-    /// TLS handshakes at once; further ones wait within their time.
+    /// Maximum concurrent TLS handshakes. Further ones wait, up to the handshake timeout.
     pub handshakes: usize,
-    /// Connections from one address that have not shaken hands; beyond it new ones are closed.
+    /// Maximum pending handshakes per client address. Further connections are closed.
     pub handshakes_per_address: usize,
-    /// Time for a TLS handshake; beyond it the connection is closed.
+    /// TLS handshake timeout, after which the connection is closed.
     pub handshake_timeout: Duration,
-    /// Sign-ins that may fail at once from one address; beyond it failures are answered with 429 until some are forgotten.
+    /// Allowed burst of authentication failures per address. Further failures get 429 until the count decays.
     pub failed_sign_ins: u32,
-    /// Time after which one failed sign-in is forgotten.
+    /// Time for the failure count to decay by one.
     pub failed_sign_in_memory: Duration,
-    /// Life of a dashboard's cookie; while it is in use a newer one follows it.
+    /// Lifetime of a dashboard cookie, which is renewed while in use.
     pub cookie_life: Duration,
-    /// Time after which the token must be shown again, however much its cookies are in use.
+    /// Maximum lifetime of a dashboard session, after which the token must be presented again.
     pub cookie_longest: Duration,
-    /// Life of the pass with which a page of the dashboard goes to another node.
+    /// Lifetime of the hand-off ticket with which the dashboard fails over to another node.
     pub pass_life: Duration,
     /// Time that open connections get to finish at shutdown; then they are closed.
     pub shutdown_grace: Duration,

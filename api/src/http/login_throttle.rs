@@ -1,7 +1,7 @@
 //! Rate limit on failed authentication, per client address.
 //!
-//! How many sign-ins may fail from one address until it is told to wait. A secret has 256 random bits, so it is no guess that this
-//! keeps out, but programs that go on with what is wrong.
+//! Secrets have 256 random bits and cannot be guessed, so this only slows down clients that keep retrying bad
+//! credentials.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -9,47 +9,47 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use crate::http::auth_failure::Refused;
-use crate::http::client_address::counted_address;
+use crate::http::client_address::limit_key;
 use crate::http::status::Status;
 
-/// Addresses that failures are remembered of; beyond it the one that failed longest ago is forgotten.
-const ADDRESSES: usize = 4096;
+/// Maximum tracked addresses. At the limit, the one with the oldest failure is evicted.
+const MAX_ADDRESSES: usize = 4096;
 
 /// Failed sign-ins by address.
 pub(crate) struct LoginThrottle {
-    /// Failures at once, after which the address waits.
+    /// Failures allowed before an address is throttled.
     burst: u32,
-    /// Time after which one failure is forgotten.
-    forget: Duration,
+    /// Time for the failure count to decay by one.
+    decay_interval: Duration,
     failures: Mutex<BTreeMap<IpAddr, Failures>>,
 }
 
-/// Failures that are not forgotten yet.
+/// An address's decaying failure count.
 struct Failures {
     count: u32,
     last: Instant,
 }
 
 impl LoginThrottle {
-    /// `burst` failures at once, and one more each `forget`.
-    pub(crate) fn new(burst: u32, forget: Duration) -> LoginThrottle {
+    /// Allows `burst` failures, then one per `decay_interval`.
+    pub(crate) fn new(burst: u32, decay_interval: Duration) -> LoginThrottle {
         LoginThrottle {
             burst,
-            forget,
+            decay_interval,
             failures: Mutex::new(BTreeMap::new()),
         }
     }
 
-    /// Whether one more failure of the address is told as such; 429 if not.
+    /// Fails with 429 if the address is throttled.
     pub(crate) fn check(&self, address: Option<IpAddr>) -> Result<(), Refused> {
-        let Some(address) = address.map(counted_address) else {
+        let Some(address) = address.map(limit_key) else {
             return Ok(());
         };
         let mut table = self.lock();
         let Some(failures) = table.get_mut(&address) else {
             return Ok(());
         };
-        failures.forget(self.forget);
+        failures.decay(self.decay_interval);
         match failures.count {
             0 => {
                 table.remove(&address);
@@ -60,20 +60,20 @@ impl LoginThrottle {
                 Status::too_many_requests(format!(
                     "authentication failed, and there have been too many failures from {address}; retry at most once \
                      every {} seconds, or use valid credentials",
-                    self.forget.as_secs().max(1)
+                    self.decay_interval.as_secs().max(1)
                 ))
-                .retry_after(self.forget),
+                .retry_after(self.decay_interval),
             )),
         }
     }
 
-    /// A sign-in from the address has failed.
+    /// Records a failure.
     pub(crate) fn failed(&self, address: Option<IpAddr>) {
-        let Some(address) = address.map(counted_address) else {
+        let Some(address) = address.map(limit_key) else {
             return;
         };
         let mut table = self.lock();
-        if !table.contains_key(&address) && table.len() >= ADDRESSES {
+        if !table.contains_key(&address) && table.len() >= MAX_ADDRESSES {
             let oldest = table.iter().min_by_key(|(_, failures)| failures.last);
             if let Some(oldest) = oldest.map(|(address, _)| *address) {
                 table.remove(&oldest);
@@ -92,7 +92,7 @@ impl LoginThrottle {
 }
 
 impl Failures {
-    fn forget(&mut self, each: Duration) {
+    fn decay(&mut self, each: Duration) {
         let passed = self.last.elapsed().as_nanos() / each.as_nanos().max(1);
         if passed > 0 {
             self.count = self.count.saturating_sub(u32::try_from(passed).unwrap_or(u32::MAX));
@@ -110,7 +110,7 @@ mod tests {
     }
 
     #[test]
-    fn an_address_waits_after_its_burst_and_others_do_not() {
+    fn throttle_applies_per_address_after_burst() {
         let limit = LoginThrottle::new(3, Duration::from_secs(3600));
         for _ in 0..3 {
             assert!(limit.check(address("192.0.2.1")).is_ok());
@@ -122,7 +122,7 @@ mod tests {
     }
 
     #[test]
-    fn a_network_of_one_client_counts_as_one() {
+    fn ipv6_prefix_shares_one_limit() {
         let limit = LoginThrottle::new(1, Duration::from_secs(3600));
         limit.failed(address("2001:db8::1"));
         assert!(limit.check(address("2001:db8::ffff:1")).is_err());
@@ -130,7 +130,7 @@ mod tests {
     }
 
     #[test]
-    fn failures_are_forgotten() {
+    fn failure_count_decays() {
         let limit = LoginThrottle::new(1, Duration::from_nanos(1));
         limit.failed(address("192.0.2.1"));
         assert!(limit.check(address("192.0.2.1")).is_ok());
@@ -139,10 +139,13 @@ mod tests {
     #[test]
     fn the_table_is_bounded() {
         let limit = LoginThrottle::new(1, Duration::from_secs(3600));
-        for number in 0..u32::try_from(ADDRESSES).expect("fits") + 10 {
+        for number in 0..u32::try_from(MAX_ADDRESSES).expect("fits") + 10 {
             limit.failed(Some(IpAddr::from(number.to_be_bytes())));
         }
-        assert_eq!(limit.lock().len(), ADDRESSES);
-        assert!(limit.check(address("0.0.0.0")).is_ok(), "the first was forgotten");
+        assert_eq!(limit.lock().len(), MAX_ADDRESSES);
+        assert!(
+            limit.check(address("0.0.0.0")).is_ok(),
+            "the oldest address was evicted"
+        );
     }
 }

@@ -9,7 +9,7 @@ const DURATION: &str = "guideway_api_request_duration_seconds";
 const WATCHES_REVOKED: &str = "guideway_api_watches_revoked_total";
 const WATCHES: &str = "guideway_api_watches_active";
 const REFUSED: &str = "guideway_api_requests_refused_total";
-const REHEARSALS: &str = "guideway_api_rehearsals_waiting";
+const DRY_RUNS_WAITING: &str = "guideway_api_rehearsals_waiting";
 const SIGN_INS: &str = "guideway_api_sign_ins_total";
 const SIGN_INS_FAILED: &str = "guideway_api_sign_ins_failed_total";
 const HANDSHAKES_FAILED: &str = "guideway_api_handshakes_failed_total";
@@ -17,22 +17,22 @@ const AUDIT_LINES: &str = "guideway_api_audit_lines_total";
 const AUDIT_LOST: &str = "guideway_api_audit_lines_lost_total";
 const CONNECTIONS: &str = "guideway_api_connections_active";
 
-/// A bound that a request ran into.
+/// A limit that a request exceeded.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Bound {
     /// Open connections: an idle one was closed.
     Connections,
-    /// Requests at work.
+    /// Concurrent requests.
     Requests,
     /// Open watches.
     Watches,
     /// Open watches of sessions.
     SessionWatches,
-    /// Questions about what is computed whose answers are watched.
+    /// Pollers of computed resources.
     Pollers,
-    /// Bytes of a body.
+    /// Request body size.
     Body,
-    /// Time of a request.
+    /// Request timeout.
     Time,
     /// Managers of one object, or bytes of its managed fields.
     Managers,
@@ -40,43 +40,43 @@ pub(crate) enum Bound {
     ChangeSet,
     /// Failed sign-ins from one address.
     SignIns,
-    /// Lines that wait for the audit log.
+    /// Audit log queue length.
     Audit,
 }
 
-/// Why nobody could be signed in.
+/// The reason for an authentication failure.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum AuthFailureKind {
     /// Neither a certificate nor a token.
     Nothing,
-    /// An Authorization header that holds no token of ours.
+    /// The `Authorization` header has no Guideway token.
     Malformed,
     /// No such token, or the wrong secret.
     Unknown,
-    /// A token whose time is over.
+    /// An expired token or cookie.
     Expired,
-    /// A certificate that is not of this cluster, or whose time is over.
+    /// An expired certificate, or one from another CA.
     Certificate,
-    /// Someone who may not act as someone else.
+    /// Impersonation was denied.
     Impersonation,
-    /// What a browser adds by itself was used by another page, or used alone for a change.
+    /// A CSRF check failed.
     CrossSite,
     /// Too many failures from the address.
     Limited,
 }
 
-/// Why a line of the audit log is lost.
+/// Why an audit log entry was dropped.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum AuditLoss {
-    /// It waited for the queue too long.
+    /// The queue stayed full.
     Queue,
-    /// The file took it not.
+    /// Writing the file failed.
     Write,
-    /// It says of no change, and there are enough such lines.
+    /// The rate limit was reached.
     Limit,
 }
 
-/// Registers what the metrics mean.
+/// Registers the metric descriptions.
 pub fn describe() {
     describe_counter!(
         REQUESTS,
@@ -100,7 +100,11 @@ pub fn describe() {
         "Requests rejected by a limit (requests, watches, session_watches, looks, body, time, managers, change_set, \
          sign-ins, audit), and idle connections closed at the connection limit (connections)"
     );
-    describe_gauge!(REHEARSALS, Unit::Count, "Dry runs queued behind the one in progress");
+    describe_gauge!(
+        DRY_RUNS_WAITING,
+        Unit::Count,
+        "Dry runs queued behind the one in progress"
+    );
     describe_counter!(SIGN_INS, Unit::Count, "Dashboard sign-ins that issued a session cookie");
     describe_counter!(
         SIGN_INS_FAILED,
@@ -124,7 +128,7 @@ pub fn describe() {
     describe_gauge!(CONNECTIONS, Unit::Count, "Open connections to the API");
 }
 
-/// A request was answered. A watch's duration says nothing, so it is not recorded.
+/// Records a response. Watches are excluded from the latency histogram.
 pub(crate) fn answered(verb: &'static str, resource: &'static str, code: u16, took: Duration) {
     counter!(REQUESTS, "verb" => verb, "resource" => resource, "code" => code.to_string()).increment(1);
     if verb != "watch" {
@@ -155,9 +159,9 @@ pub(crate) fn signed_in() {
     counter!(SIGN_INS).increment(1);
 }
 
-/// Nobody could be signed in.
-pub(crate) fn sign_in_failed(fault: AuthFailureKind) {
-    let reason = match fault {
+/// Counts an authentication failure.
+pub(crate) fn sign_in_failed(kind: AuthFailureKind) {
+    let reason = match kind {
         AuthFailureKind::Nothing => "nothing",
         AuthFailureKind::Malformed => "malformed",
         AuthFailureKind::Unknown => "unknown",
@@ -180,7 +184,7 @@ pub(crate) fn audit_written(lines: usize) {
     counter!(AUDIT_LINES).increment(lines as u64);
 }
 
-/// A line of the audit log is lost.
+/// Counts a dropped audit log entry.
 pub(crate) fn audit_lost(loss: AuditLoss) {
     let reason = match loss {
         AuditLoss::Queue => "queue",
@@ -190,7 +194,7 @@ pub(crate) fn audit_lost(loss: AuditLoss) {
     counter!(AUDIT_LOST, "reason" => reason).increment(1);
 }
 
-/// A watch was ended for want of the right.
+/// Counts a watch that was closed because it lost authorization.
 pub(crate) fn watch_revoked() {
     counter!(WATCHES_REVOKED).increment(1);
 }
@@ -199,7 +203,6 @@ pub(crate) fn watch_revoked() {
 pub(crate) struct WatchCount(metrics::Gauge);
 
 impl WatchCount {
-    /// One more.
     pub(crate) fn start(resource: &'static str) -> WatchCount {
         let active = gauge!(WATCHES, "resource" => resource);
         active.increment(1);
@@ -213,13 +216,12 @@ impl Drop for WatchCount {
     }
 }
 
-/// Counts a change that waits to be tried, until it is dropped.
+/// Counts a queued dry run until dropped.
 pub(crate) struct DryRunWait(metrics::Gauge);
 
 impl DryRunWait {
-    /// One more.
     pub(crate) fn start() -> DryRunWait {
-        let waiting = gauge!(REHEARSALS);
+        let waiting = gauge!(DRY_RUNS_WAITING);
         waiting.increment(1);
         DryRunWait(waiting)
     }
@@ -235,7 +237,6 @@ impl Drop for DryRunWait {
 pub(crate) struct ConnectionCount(metrics::Gauge);
 
 impl ConnectionCount {
-    /// One more.
     pub(crate) fn start() -> ConnectionCount {
         let active = gauge!(CONNECTIONS);
         active.increment(1);

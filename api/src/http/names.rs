@@ -4,7 +4,7 @@ use guideway_model::meta::Uid;
 use guideway_model::node::Protocol;
 use guideway_model::{NodeId, State};
 
-/// The name of a member; the number of one that is gone.
+/// A member's name, or its ID if it was removed.
 pub(crate) fn node_name(state: &State, id: NodeId) -> String {
     match state.node(id) {
         Some(record) => record.facts.name.clone(),
@@ -20,7 +20,7 @@ pub(crate) fn protocol_name(protocol: Protocol) -> &'static str {
     }
 }
 
-/// Identity of the `Node` of a member: its number is never given twice.
+/// The UID of a member's `Node` object. Node IDs are never reused.
 pub(crate) fn uid(id: NodeId) -> Uid {
     Uid(format!("node-{id}"))
 }
@@ -29,7 +29,7 @@ pub(crate) fn uid(id: NodeId) -> Uid {
 pub(crate) const MISSING: &str = "their sessions are missing";
 
 /// The warning that names the nodes that did not respond.
-pub(crate) fn not_answered(state: &State, nodes: &[NodeId], consequence: &str) -> Option<String> {
+pub(crate) fn unresponsive_warning(state: &State, nodes: &[NodeId], consequence: &str) -> Option<String> {
     let names: Vec<String> = nodes.iter().map(|node| node_name(state, *node)).collect();
     (!names.is_empty()).then(|| format!("no response from {}: {consequence}", names.join(", ")))
 }

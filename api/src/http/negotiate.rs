@@ -1,11 +1,11 @@
-//! `Accept`: answers are JSON, in one of three forms.
+//! Content negotiation. Responses are JSON in one of three representations.
 
 use axum::http::HeaderMap;
 use axum::http::header::ACCEPT;
 
 use crate::http::status::Status;
 
-/// The first form in `Accept` that is made here; 406 if none is. Clients list what they like best first.
+/// The first supported representation in `Accept`, which clients order by preference; 406 if there is none.
 pub(crate) fn form(headers: &HeaderMap) -> Result<Form, Status> {
     let values: Vec<String> = headers
         .get_all(ACCEPT)
@@ -21,7 +21,7 @@ pub(crate) fn form(headers: &HeaderMap) -> Result<Form, Status> {
         .ok_or_else(|| Status::not_acceptable(&all))
 }
 
-/// The form that one entry asks for, if it is made here.
+/// The representation for one `Accept` entry, if it is supported.
 fn served(entry: &str) -> Option<Form> {
     let mut parts = entry.split(';').map(str::trim);
     let media_type = parts.next().unwrap_or_default().to_ascii_lowercase();
@@ -54,10 +54,10 @@ fn is_zero_quality(parameter: &str) -> bool {
         .is_some_and(|quality| quality.parse() == Ok(0.0_f32))
 }
 
-/// A form of objects.
+/// The representation of objects in a response.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum Form {
-    /// As they are.
+    /// Full objects.
     #[default]
     Object,
     /// `PartialObjectMetadata`
@@ -73,7 +73,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_first_form_that_is_made_here() {
+    fn first_supported_representation_is_chosen() {
         const TABLES: &str = "application/json;as=Table;v=v1;g=meta.k8s.io,\
             application/json;as=Table;v=v1beta1;g=meta.k8s.io,application/json";
         const METADATA: &str = "application/vnd.kubernetes.protobuf;as=PartialObjectMetadataList;g=meta.k8s.io;v=v1,\

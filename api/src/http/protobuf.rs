@@ -1,6 +1,6 @@
-//! Kubernetes protobuf, as typed clients send the kinds that Kubernetes compiles in: kubectl 1.32 and newer for `create
-//! service`, `create secret` and the like, and client-go. Only read, and only for the messages in [`tables`]; answers stay
-//! JSON, which these clients take too.
+//! Decodes the Kubernetes protobuf that client-go and kubectl 1.32 or newer (`create service`, `create secret`) send
+//! for built-in kinds. Only the messages in [`tables`] are supported. Responses are always JSON, which these clients
+//! also accept.
 
 mod access;
 mod tables;
@@ -13,27 +13,26 @@ use serde_json::{Map, Value, json};
 use self::tables::{Field, Kind, Message};
 use self::wire::{Reader, Scalar, WireError};
 
-/// Content type of such bodies.
+/// Content type of protobuf bodies.
 pub(crate) const MEDIA_TYPE: &str = "application/vnd.kubernetes.protobuf";
 
 /// First bytes of every body.
 const MAGIC: &[u8] = b"k8s\0";
 
-/// A body that is not such an object.
+/// An invalid protobuf body.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum ProtobufError {
-    /// The first bytes are others.
+    /// The magic prefix is missing.
     #[error("the protobuf body does not begin with the bytes \"k8s\" and 0")]
     NoMagic,
     /// The bytes are not protobuf.
     #[error("the protobuf body is malformed: {0}")]
     Malformed(#[from] WireError),
-    /// A field holds another type.
+    /// A field has the wrong wire type.
     #[error("the protobuf body is malformed: field {field} is not {expected}")]
     Type {
         /// Name of the field in JSON.
         field: &'static str,
-        /// What it should be.
         expected: &'static str,
     },
     /// There is no table for this kind.
@@ -46,7 +45,7 @@ pub(crate) enum ProtobufError {
     },
 }
 
-/// Reads one object into the JSON that a client would have sent.
+/// Decodes an object into its JSON equivalent.
 pub(crate) fn decode(body: &[u8]) -> Result<Value, ProtobufError> {
     let body = body.strip_prefix(MAGIC).ok_or(ProtobufError::NoMagic)?;
     let envelope = message(body, &tables::ENVELOPE)?;
@@ -88,7 +87,7 @@ fn bytes_of(message: &[u8], wanted: u64) -> Result<&[u8], ProtobufError> {
     Ok(&[])
 }
 
-/// Reads a message by its table. Fields without a row are passed over, as protobuf wants it.
+/// Decodes a message by its table, skipping unknown fields as protobuf requires.
 fn message(bytes: &[u8], table: &Message) -> Result<Value, ProtobufError> {
     let mut fields = Map::new();
     let mut reader = Reader::new(bytes);
@@ -116,7 +115,7 @@ fn message(bytes: &[u8], table: &Message) -> Result<Value, ProtobufError> {
     Ok(Value::Object(fields))
 }
 
-/// One value of a field; `None` where Kubernetes writes a zero for what is absent.
+/// Decodes a field value. Returns `None` for a zero value that means unset.
 fn value(field: &Field, scalar: Scalar<'_>) -> Result<Option<Value>, ProtobufError> {
     let expects = |expected| ProtobufError::Type {
         field: field.name,

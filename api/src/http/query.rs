@@ -11,12 +11,12 @@ use guideway_model::object::FieldValidation;
 use crate::catalog::selector::Selector;
 use crate::http::status::Status;
 
-/// The parameters of one request, first of each name.
+/// A request's query parameters. The first value of a repeated name wins.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Parameters(Vec<(String, String)>);
 
-/// Parameters that say which objects are wanted, and not how they are sent.
-const OF_OBJECTS: [&str; 12] = [
+/// Parameters that select objects, as opposed to controlling their delivery.
+const SELECTION_PARAMETERS: [&str; 12] = [
     "fieldSelector",
     "labelSelector",
     "limit",
@@ -31,10 +31,10 @@ const OF_OBJECTS: [&str; 12] = [
     "minBytes",
 ];
 
-/// Which state a read wants.
+/// The consistency that a read requires.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Freshness {
-    /// Every write acknowledged before the read.
+    /// Includes every write acknowledged before the read.
     Linearizable,
     /// Whatever this node has applied (`resourceVersion=0`).
     Local,
@@ -44,54 +44,49 @@ pub(crate) enum Freshness {
     Exact(u64),
 }
 
-/// Where a list starts and how much of it is wanted.
+/// Parameters of a list request.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct ListParameters {
-    /// Which state is listed.
     pub(crate) freshness: Freshness,
-    /// What is in the list.
     pub(crate) selector: Selector,
-    /// Objects in the answer; `None` for all.
+    /// Page size; `None` for no limit.
     pub(crate) limit: Option<usize>,
-    /// Token of the page before.
+    /// The token from the previous page.
     pub(crate) continue_token: Option<String>,
 }
 
-/// What a watch wants.
+/// Parameters of a watch request.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct WatchParameters {
-    /// Where it starts.
     pub(crate) start: WatchStart,
-    /// What is watched.
     pub(crate) selector: Selector,
-    /// Whether bookmarks are wanted.
+    /// `allowWatchBookmarks`
     pub(crate) bookmarks: bool,
-    /// Longest life asked for.
+    /// `timeoutSeconds`
     pub(crate) timeout: Option<Duration>,
 }
 
 /// Where a watch starts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum WatchStart {
-    /// With every object of a state, as `ADDED`; then `mark_end` sends the bookmark that ends them.
+    /// Starts with an `ADDED` event for each existing object, followed by an end bookmark if `mark_end` is set.
     Objects {
-        /// Which state.
         freshness: Freshness,
         /// `sendInitialEvents=true`.
         mark_end: bool,
     },
-    /// With the first change after a state.
+    /// Starts with the first change after a state.
     ChangesAfter(Freshness),
 }
 
-/// How a write is done.
+/// Parameters of a write request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct WriteParameters {
-    /// Everything but the write itself.
+    /// Evaluate the write without persisting it.
     pub(crate) dry_run: bool,
-    /// What happens to unknown fields.
+    /// Handling of unknown and duplicate fields.
     pub(crate) fields: FieldValidation,
-    /// Who writes: `fieldManager`, or the program in `User-Agent`.
+    /// The manager name: `fieldManager`, or the program in `User-Agent`.
     pub(crate) writer: String,
     /// `fieldManager`, if it was given; an apply needs it.
     pub(crate) field_manager: Option<String>,
@@ -113,15 +108,15 @@ impl Parameters {
         Some(value.as_str()).filter(|value| !value.is_empty())
     }
 
-    /// Whether a parameter is there at all, such as `?verbose`.
+    /// Whether a parameter is present, even without a value, such as `?verbose`.
     pub(crate) fn has(&self, name: &str) -> bool {
         self.0.iter().any(|(found, _)| found == name)
     }
 
-    /// Those that say which objects are wanted, in one order, to be read from what this node has.
-    pub(crate) fn of_objects(&self) -> Parameters {
-        // The first value of each is the one that the caller's rights were looked up for.
-        let given = OF_OBJECTS.map(|name| (name, self.get(name)));
+    /// The selection parameters in canonical order, with `resourceVersion=0` for a local read.
+    pub(crate) fn for_polling(&self) -> Parameters {
+        // Use the first value of each, because that is the one that was authorized.
+        let given = SELECTION_PARAMETERS.map(|name| (name, self.get(name)));
         let given = given.into_iter().filter_map(|(name, value)| Some((name, value?)));
         let pairs = given.chain([("resourceVersion", "0")]);
         Parameters(pairs.map(|(name, value)| (name.to_owned(), value.to_owned())).collect())
@@ -205,7 +200,7 @@ impl Parameters {
         Ok(self.number("timeoutSeconds")?.map(Duration::from_secs))
     }
 
-    /// Where a watch starts whose `resourceVersion` has been read.
+    /// Determines a watch's start from its parsed `resourceVersion`.
     pub(crate) fn watch_start(&self, freshness: Freshness, bookmarks: bool) -> Result<WatchStart, Status> {
         let initial = self
             .get("sendInitialEvents")
@@ -278,7 +273,7 @@ impl Parameters {
         .map_err(|error| Status::bad_request(error.to_string()))
     }
 
-    /// `limit`; 0 is none.
+    /// `limit`, where 0 means unlimited.
     pub(crate) fn limit(&self) -> Result<Option<usize>, Status> {
         Ok(self.number::<usize>("limit")?.filter(|limit| *limit > 0))
     }
@@ -314,19 +309,19 @@ impl Parameters {
 }
 
 /// Longest name of a manager, in characters.
-pub(crate) const MANAGER_MOST: usize = 128;
+pub(crate) const MAX_MANAGER_CHARS: usize = 128;
 
-/// Name of a writer that gives none.
+/// The default manager name.
 pub(crate) const UNNAMED: &str = "unknown";
 
-/// `fieldManager`, if it was given and is fit to be shown.
+/// The validated `fieldManager`, if present.
 pub(crate) fn field_manager(parameters: &Parameters) -> Result<Option<String>, Status> {
     let Some(name) = parameters.get("fieldManager") else {
         return Ok(None);
     };
-    if name.chars().count() > MANAGER_MOST || name.chars().any(char::is_control) {
+    if name.chars().count() > MAX_MANAGER_CHARS || name.chars().any(char::is_control) {
         return Err(Status::bad_request(format!(
-            "fieldManager: must have at most {MANAGER_MOST} characters and no control characters"
+            "fieldManager: must have at most {MAX_MANAGER_CHARS} characters and no control characters"
         )));
     }
     Ok(Some(name.to_owned()))
@@ -344,7 +339,7 @@ pub(crate) fn writer(parameters: &Parameters, headers: &HeaderMap) -> Result<Str
     let program = agent.split('/').next().unwrap_or_default().chars();
     let name: String = program
         .filter(|character| !character.is_control())
-        .take(MANAGER_MOST)
+        .take(MAX_MANAGER_CHARS)
         .collect();
     Ok(if name.is_empty() { UNNAMED.to_owned() } else { name })
 }
@@ -360,7 +355,7 @@ mod tests {
     }
 
     #[test]
-    fn freshness_of_lists() {
+    fn parses_list_freshness() {
         let table = [
             ("", Ok(Freshness::Linearizable)),
             ("resourceVersion=", Ok(Freshness::Linearizable)),
@@ -394,7 +389,7 @@ mod tests {
     }
 
     #[test]
-    fn start_of_watches() {
+    fn parses_watch_start() {
         let objects = |freshness, mark_end| WatchStart::Objects { freshness, mark_end };
         let table = [
             ("watch=1", objects(Freshness::Linearizable, false)),
@@ -427,7 +422,7 @@ mod tests {
     }
 
     #[test]
-    fn writes() {
+    fn parses_write_parameters() {
         let mut headers = HeaderMap::new();
         let write = |query: &str| parameters(query).write(&headers);
         let strict = write("dryRun=All&fieldValidation=Strict&fieldManager=ci&force=true").expect("valid");

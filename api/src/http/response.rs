@@ -7,8 +7,8 @@ use serde_json::Value;
 
 /// Longest text of one `Warning:` header; longer ones are cut.
 const WARNING_BYTES: usize = 512;
-/// Most `Warning:` headers of one answer; the last says how many more there were.
-const WARNINGS: usize = 16;
+/// Maximum `Warning:` headers per response. The last one counts those omitted.
+const MAX_WARNINGS: usize = 16;
 
 /// JSON with a status code.
 pub(crate) fn json(code: StatusCode, body: &Value) -> Response<Body> {
@@ -17,7 +17,7 @@ pub(crate) fn json(code: StatusCode, body: &Value) -> Response<Body> {
     response
 }
 
-/// JSON that is made while it is sent.
+/// A streaming JSON response.
 pub(crate) fn stream(body: Body) -> Response<Body> {
     let mut response = Response::new(body);
     response
@@ -34,15 +34,15 @@ pub(crate) fn warn(response: &mut Response<Body>, warnings: &[String]) {
             headers.append(WARNING, value);
         }
     };
-    if warnings.len() <= WARNINGS {
+    if warnings.len() <= MAX_WARNINGS {
         warnings.iter().for_each(|warning| add(warning));
     } else {
-        warnings[..WARNINGS - 1].iter().for_each(|warning| add(warning));
-        add(&format!("and {} more warnings", warnings.len() - (WARNINGS - 1)));
+        warnings[..MAX_WARNINGS - 1].iter().for_each(|warning| add(warning));
+        add(&format!("and {} more warnings", warnings.len() - (MAX_WARNINGS - 1)));
     }
 }
 
-/// Cut to size, without control characters, and with quotes and backslashes escaped.
+/// Truncates, replaces control characters, and escapes quotes and backslashes.
 fn quotable(text: &str) -> String {
     let mut quoted = String::with_capacity(text.len());
     for character in text.chars() {
@@ -76,7 +76,7 @@ mod tests {
         let mut response = json(StatusCode::OK, &Value::Null);
         warn(&mut response, &vec!["w".to_owned(); 40]);
         let found: Vec<_> = response.headers().get_all(WARNING).iter().collect();
-        assert_eq!(found.len(), WARNINGS);
-        assert_eq!(found[WARNINGS - 1], r#"299 - "and 25 more warnings""#);
+        assert_eq!(found.len(), MAX_WARNINGS);
+        assert_eq!(found[MAX_WARNINGS - 1], r#"299 - "and 25 more warnings""#);
     }
 }

@@ -2,18 +2,18 @@
 
 use tokio::sync::watch;
 
-/// Tells requests that the server stops; watches end on it.
+/// Signals server shutdown, which ends watches.
 #[derive(Clone, Debug)]
 pub(crate) struct ShutdownSignal(pub(crate) watch::Receiver<bool>);
 
 impl ShutdownSignal {
     /// Completes when the server stops.
     pub(crate) async fn raised(&mut self) {
-        // A closed channel means that the server is gone, which is the same.
+        // A closed channel also means shutdown.
         let _closed = self.0.wait_for(|raised| *raised).await.is_err();
     }
 
-    /// Whether the server stops.
+    /// Whether shutdown has begun.
     pub(crate) fn is_raised(&self) -> bool {
         *self.0.borrow()
     }

@@ -1,4 +1,4 @@
-//! `Status`, the answer of a request that failed, exactly as client-go reads it.
+//! `Status`, the Kubernetes error response, in the format that client-go expects.
 
 use std::time::Duration;
 
@@ -59,7 +59,7 @@ impl Status {
         Status::new(StatusCode::BAD_REQUEST, "BadRequest", message)
     }
 
-    /// 401: nobody is known to ask. What is wrong with a credential is not told.
+    /// 401: authentication failed. The cause is not disclosed.
     pub(crate) fn unauthorized() -> Status {
         Status::new(
             StatusCode::UNAUTHORIZED,
@@ -100,8 +100,8 @@ impl Status {
         status
     }
 
-    /// 405: objects of this resource come and go without a version, so there is nothing to follow them by.
-    pub(crate) fn not_watched(resource: &Resource) -> Status {
+    /// 405: the resource's objects have no versions, so it cannot be watched.
+    pub(crate) fn watch_unsupported(resource: &Resource) -> Status {
         Status::new(
             StatusCode::METHOD_NOT_ALLOWED,
             "MethodNotAllowed",
@@ -113,7 +113,7 @@ impl Status {
         .about(resource.group, resource.plural, "")
     }
 
-    /// 406: the client takes nothing that is made here.
+    /// 406: no acceptable media type is supported.
     pub(crate) fn not_acceptable(accept: &str) -> Status {
         Status::new(
             StatusCode::NOT_ACCEPTABLE,
@@ -132,13 +132,13 @@ impl Status {
         .about(resource.group, resource.plural, name)
     }
 
-    /// 409: the object is not the one, or not at the version, that the writer saw.
-    pub(crate) fn conflict(resource: &Resource, name: &str, why: &str) -> Status {
+    /// 409: a UID or `resourceVersion` precondition failed.
+    pub(crate) fn conflict(resource: &Resource, name: &str, reason: &str) -> Status {
         Status::new(
             StatusCode::CONFLICT,
             "Conflict",
             format!(
-                "Operation cannot be fulfilled on {} {name:?}: {why}",
+                "Operation cannot be fulfilled on {} {name:?}: {reason}",
                 resource.qualified()
             ),
         )
@@ -177,7 +177,7 @@ impl Status {
         status
     }
 
-    /// 410: what was asked for is no longer kept. `continue_token` goes on with the list as it is now.
+    /// 410: the requested version has expired. `continue_token` resumes the list at the current version.
     pub(crate) fn expired(message: impl Into<String>, continue_token: Option<String>) -> Status {
         let mut status = Status::new(StatusCode::GONE, "Expired", message);
         status.0.continue_token = continue_token;
@@ -211,10 +211,10 @@ impl Status {
         Status::new(StatusCode::UNSUPPORTED_MEDIA_TYPE, "UnsupportedMediaType", message)
     }
 
-    /// 422: the object breaks rules; every one is a cause.
+    /// 422: validation failed, with one cause per error.
     pub(crate) fn invalid(resource: &Resource, name: &str, causes: Vec<Cause>) -> Status {
-        let faults: Vec<String> = causes.iter().map(located).collect();
-        let faults = match faults.as_slice() {
+        let errors: Vec<String> = causes.iter().map(format_cause).collect();
+        let errors = match errors.as_slice() {
             [] => "validation failed without a reported cause".to_owned(),
             [one] => one.clone(),
             many => format!("[{}]", many.join(", ")),
@@ -227,23 +227,26 @@ impl Status {
         Status::new(
             StatusCode::UNPROCESSABLE_ENTITY,
             "Invalid",
-            format!("{kind} {name:?} is invalid: {faults}"),
+            format!("{kind} {name:?} is invalid: {errors}"),
         )
         .about(resource.group, resource.name, name)
         .with_causes(causes)
     }
 
     /// 422: a patch that is well formed does not apply to this object.
-    pub(crate) fn patch_does_not_apply(resource: &Resource, name: &str, why: &str) -> Status {
+    pub(crate) fn patch_does_not_apply(resource: &Resource, name: &str, reason: &str) -> Status {
         Status::new(
             StatusCode::UNPROCESSABLE_ENTITY,
             "Invalid",
-            format!("the patch does not apply to {} {name:?}: {why}", resource.qualified()),
+            format!(
+                "the patch does not apply to {} {name:?}: {reason}",
+                resource.qualified()
+            ),
         )
         .about(resource.group, resource.plural, name)
     }
 
-    /// 422: a parameter of a patch.
+    /// 422: an invalid patch option.
     pub(crate) fn invalid_patch_options(field: &'static str, problem: &str) -> Status {
         let mut status = Status::new(
             StatusCode::UNPROCESSABLE_ENTITY,
@@ -263,22 +266,22 @@ impl Status {
         status
     }
 
-    /// 429 with `Retry-After`; client-go waits and asks again.
+    /// 429 with `Retry-After`, which client-go honours.
     pub(crate) fn too_many_requests(message: impl Into<String>) -> Status {
         Status::new(StatusCode::TOO_MANY_REQUESTS, "TooManyRequests", message).retry_after(Duration::from_secs(1))
     }
 
-    /// 500: the server contradicts itself.
+    /// 500: an internal error.
     pub(crate) fn internal(message: impl Into<String>) -> Status {
         Status::new(StatusCode::INTERNAL_SERVER_ERROR, "InternalError", message)
     }
 
-    /// 503: not now.
+    /// 503: temporarily unavailable.
     pub(crate) fn unavailable(message: impl Into<String>) -> Status {
         Status::new(StatusCode::SERVICE_UNAVAILABLE, "ServiceUnavailable", message)
     }
 
-    /// 504: no answer in time; the message says what may have happened.
+    /// 504: a timeout. The message says whether a write may have succeeded.
     pub(crate) fn timeout(message: impl Into<String>) -> Status {
         Status::new(StatusCode::GATEWAY_TIMEOUT, "Timeout", message)
     }
@@ -304,7 +307,7 @@ impl Status {
         Status::new(StatusCode::INSUFFICIENT_STORAGE, "InsufficientStorage", message)
     }
 
-    /// Names what the request was about.
+    /// Sets the object that the error refers to.
     pub(crate) fn about(mut self, group: &'static str, kind: &'static str, name: &str) -> Status {
         self.0.details.group = group;
         self.0.details.kind = kind;
@@ -312,7 +315,7 @@ impl Status {
         self
     }
 
-    /// Adds the single faults.
+    /// Adds field errors.
     pub(crate) fn with_causes(mut self, causes: Vec<Cause>) -> Status {
         self.0
             .details
@@ -325,7 +328,7 @@ impl Status {
         self
     }
 
-    /// Says that it is about this part of what was sent.
+    /// Prefixes the message and field paths with a location in the request body.
     pub(crate) fn within(mut self, part: &str) -> Status {
         let fields = &mut *self.0;
         fields.message = format!("{part}: {}", fields.message);
@@ -350,12 +353,12 @@ impl Status {
         self.0.code
     }
 
-    /// What went wrong, for people.
+    /// The human-readable message.
     pub(crate) fn message(&self) -> &str {
         &self.0.message
     }
 
-    /// Whether another write came between.
+    /// Whether the reason is `Conflict`.
     pub(crate) fn is_conflict(&self) -> bool {
         self.0.reason == "Conflict"
     }
@@ -444,8 +447,8 @@ impl IntoResponse for Status {
     }
 }
 
-/// A cause as one phrase of a message.
-pub(crate) fn located(cause: &Cause) -> String {
+/// Formats a cause as `field: message`.
+pub(crate) fn format_cause(cause: &Cause) -> String {
     if cause.field.is_empty() {
         cause.message.clone()
     } else {

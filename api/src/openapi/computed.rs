@@ -10,7 +10,7 @@ use crate::resources::types::{
     session_group,
 };
 
-/// Begins the name of every component here.
+/// Prefix of component names.
 const PREFIX: &str = "dev.guideway.v1alpha1.";
 
 const OWN_GROUP: &str = "guideway.dev";
@@ -37,7 +37,7 @@ pub(super) fn schemas(resource: &Resource, source: Computed) -> Map<String, Valu
             "description": description_of_metadata,
             "allOf": [{ "$ref": format!("#/components/schemas/{PREFIX}ObjectMeta") }],
         }),
-        // Its document has no stored kind, whose metadata could be referred to.
+        // These groups' documents have no stored kind, and so no `ObjectMeta` component.
         _ => json!({ "description": description_of_metadata, "type": "object" }),
     };
     let mut properties = Map::new();

@@ -1,4 +1,4 @@
-//! Discovery: which groups, versions and resources there are. kubectl asks for the aggregated form first.
+//! API discovery, in the legacy form and the aggregated form that kubectl prefers.
 
 use axum::http::HeaderMap;
 use axum::http::header::ACCEPT;
@@ -8,10 +8,10 @@ use crate::catalog::{Resource, STATUS_VERBS, Source, Verb, api_version};
 use crate::http::status::Status;
 use crate::resources::workloads;
 
-/// Content type of aggregated discovery; clients look for these very parameters.
+/// Content type of aggregated discovery. Clients match these exact parameters.
 pub(crate) const AGGREGATED: &str = "application/json;g=apidiscovery.k8s.io;v=v2;as=APIGroupDiscoveryList";
 
-/// API groups other than core, and core as the empty one.
+/// All API groups. The core group is the empty string.
 pub(crate) fn groups() -> Vec<&'static str> {
     let mut groups: Vec<&str> = Resource::all().map(|resource| resource.group).collect();
     groups.extend(workloads::ALL.map(|workload| workload.group));
@@ -207,9 +207,9 @@ fn group_entry(group: &str) -> Value {
     json!({ "name": group, "preferredVersion": versions.first(), "versions": versions })
 }
 
-/// What `kubectl get all` and `kubectl get gateway-api` show.
+/// Categories for `kubectl get all` and `kubectl get gateway-api`.
 fn categories(resource: &Resource) -> &'static [&'static str] {
-    // What comes and goes by the thousand is shown only to those who ask for it.
+    // Computed kinds can have thousands of short-lived objects, so they must be requested by name.
     if !matches!(resource.source, Source::Stored(_)) {
         return &[];
     }

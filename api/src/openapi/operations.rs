@@ -8,12 +8,12 @@ use crate::rest::patch;
 
 /// Adds the paths of one resource, `prefix` being such as `apis/discovery.k8s.io/v1`.
 pub(super) fn add(resource: &Resource, version: &str, prefix: &str, paths: &mut Map<String, Value>) {
-    let place = if resource.namespaced {
+    let scope = if resource.namespaced {
         "namespaces/{namespace}/"
     } else {
         ""
     };
-    let collection = format!("/{prefix}/{place}{}", resource.plural);
+    let collection = format!("/{prefix}/{scope}{}", resource.plural);
     let operations = Operations { resource, version };
     let verbs = resource.verbs();
     let mut add = |path: String, verbs: &[Verb], in_namespace: bool, named: bool| {
@@ -65,8 +65,8 @@ impl Operations<'_> {
         Value::Object(item)
     }
 
-    /// The path of an object that is only ever created. kubectl creates nothing of a kind for which it finds no `PATCH`
-    /// operation that says who validates, so the one that is refused is described too.
+    /// The path item for a create-only kind. kubectl creates a kind only if it has a `PATCH` operation with
+    /// `fieldValidation`, so describe one that returns 405.
     fn refused_patch(&self) -> Value {
         let mut item = self.path_item(&[Verb::Patch], self.resource.namespaced, true);
         item["patch"]["responses"] = json!({
@@ -78,9 +78,9 @@ impl Operations<'_> {
     fn operation(&self, verb: Verb) -> Value {
         let name = component_name(self.resource, self.version);
         let object = json!({ "$ref": format!("#/components/schemas/{name}") });
-        let answer = match verb {
+        let response = match verb {
             Verb::List | Verb::DeleteCollection => json!({ "$ref": format!("#/components/schemas/{name}List") }),
-            Verb::Delete if !self.resource.answers_delete_with_object() => json!({ "type": "object" }),
+            Verb::Delete if !self.resource.delete_returns_object() => json!({ "type": "object" }),
             _ => object.clone(),
         };
         let code = if verb == Verb::Create { "201" } else { "200" };
@@ -88,7 +88,7 @@ impl Operations<'_> {
             "tags": [self.resource.plural],
             "parameters": self.parameters(verb),
             "responses": {
-                code: { "description": "Done", "content": { "application/json": { "schema": answer } } },
+                code: { "description": "Done", "content": { "application/json": { "schema": response } } },
             },
             "x-kubernetes-action": action(verb),
             "x-kubernetes-group-version-kind": {
@@ -142,7 +142,7 @@ fn method(verb: Verb) -> &'static str {
     }
 }
 
-/// Kubernetes' names of actions, which are not those of verbs.
+/// The `x-kubernetes-action` name, which differs from the verb for create and update.
 fn action(verb: Verb) -> &'static str {
     match verb {
         Verb::Create => "post",
@@ -158,7 +158,7 @@ const STRING: &str = "string";
 const INTEGER: &str = "integer";
 const BOOLEAN: &str = "boolean";
 
-/// What selects and sorts sessions besides their fields.
+/// Session filters other than field selectors.
 const SESSION: &[Parameter] = &[
     ("clientCIDR", STRING, "Only sessions whose client is in this CIDR."),
     ("minAge", STRING, "Only sessions older than this duration, such as 5m."),
@@ -203,6 +203,7 @@ fn described((name, kind, text): &Parameter) -> Value {
     json!({ "name": name, "in": "query", "description": text, "schema": { "type": kind, "uniqueItems": true } })
 }
 
+#[expect(clippy::too_many_lines, reason = "tables of query parameters")]
 fn parameters(verb: Verb) -> Vec<Value> {
     const WRITE: &[Parameter] = &[
         (

@@ -28,7 +28,7 @@ pub(super) fn add(resource: &Resource, version: &str, schemas: &mut Map<String, 
         Source::Computed(source) => schemas.extend(computed::schemas(resource, source)),
     }
     let name = component_name(resource, version);
-    if resource.takes_strategic_merge() {
+    if resource.supports_strategic_merge() {
         mark_merging(schemas, &name, fields_of(resource));
     }
     schemas.insert(

@@ -29,7 +29,7 @@ fn index_names_every_group_and_version() {
 }
 
 #[test]
-fn every_reference_leads_to_a_component() {
+fn every_reference_resolves() {
     fn references<'a>(value: &'a Value, found: &mut Vec<&'a str>) {
         match value {
             Value::Object(fields) => {
@@ -56,28 +56,27 @@ fn every_reference_leads_to_a_component() {
     }
 }
 
-/// Every field of every kind in every version says what it is and what it looks like: editors and `kubectl explain` show
-/// nothing else.
+/// Editors and `kubectl explain` rely on the type and description of each field.
 #[test]
-fn every_field_has_a_type_and_a_description() {
-    fn look(schema: &Value, path: &str, faults: &mut Vec<String>) {
+fn every_field_has_type_and_description() {
+    fn check(schema: &Value, path: &str, errors: &mut Vec<String>) {
         let typed = ["type", "$ref", "allOf", "oneOf", "format"]
             .iter()
             .any(|word| schema.get(word).is_some());
         if !typed {
-            faults.push(format!("{path} has no type"));
+            errors.push(format!("{path} has no type"));
         }
         for (name, field) in schema["properties"].as_object().into_iter().flatten() {
             if field.get("description").is_none() {
-                faults.push(format!("{path}.{name} has no description"));
+                errors.push(format!("{path}.{name} has no description"));
             }
-            look(field, &format!("{path}.{name}"), faults);
+            check(field, &format!("{path}.{name}"), errors);
         }
         if let Some(items) = schema.get("items") {
-            look(items, &format!("{path}[]"), faults);
+            check(items, &format!("{path}[]"), errors);
         }
     }
-    let mut faults = Vec::new();
+    let mut errors = Vec::new();
     for kind in guideway_model::Kind::all() {
         let resource = crate::catalog::Resource::stored(kind);
         for version in resource.versions() {
@@ -89,15 +88,15 @@ fn every_field_has_a_type_and_a_description() {
                 "{root}"
             );
             for (name, schema) in schemas.iter().filter(|(name, _)| !name.ends_with("List")) {
-                look(schema, name, &mut faults);
+                check(schema, name, &mut errors);
             }
         }
     }
-    assert_eq!(faults, [""; 0]);
+    assert_eq!(errors, [""; 0]);
 }
 
 #[test]
-fn patches_say_that_fields_are_validated_here() {
+fn patch_operations_advertise_field_validation() {
     for path in DOCUMENTS.keys() {
         let document = parsed(path);
         let patches = document["paths"].as_object().expect("paths").values();
@@ -135,7 +134,7 @@ fn referenced_name(property: &Value) -> &str {
 }
 
 #[test]
-fn derived_schemas_are_inlined_and_have_only_optional_fields() {
+fn derived_schemas_are_inlined_and_optional() {
     let document = parsed("apis/guideway.dev/v1alpha1");
     let fields = |kind: &str| &document["components"]["schemas"][format!("dev.guideway.v1alpha1.{kind}")]["properties"];
     for kind in ["Session", "Node", "Pool", "RouteReview", "ChangeSet", "AuditRecord"] {

@@ -1,7 +1,8 @@
 //! `/openapi/v2`, converted from the version 3 documents.
 //!
-//! kubectl needs it for a `List` and for kinds that version 3 does not describe. It then validates on the client, so the
-//! definitions have only names and types: what is required is for the server to say, which tolerates what is already stored.
+//! kubectl needs it for a `List` and for kinds that version 3 does not describe, and then validates on the client. The
+//! definitions therefore have only names and types. Required fields are left to the server, which tolerates values that
+//! are already stored.
 
 mod protobuf;
 
@@ -16,7 +17,7 @@ use serde_json::{Map, Value, json};
 use super::DOCUMENTS;
 use crate::http::response;
 
-/// Clients ask for this with `@` before the version, which is not valid in the header of an answer.
+/// Clients request this with `@` before the version, which is not valid in a response's `Content-Type`.
 const PROTOBUF: &str = "application/com.github.proto-openapi.spec.v2.v1.0+protobuf";
 
 /// The document as JSON and as protobuf.
@@ -70,7 +71,7 @@ fn map(object: &Value, convert: impl Fn(&Value) -> Value) -> Map<String, Value> 
         .collect()
 }
 
-/// The fields of an object that are the same in both versions: these, and Kubernetes' extensions.
+/// Copies the fields that both versions share: `names` and Kubernetes extensions.
 fn kept(object: &Value, names: &[&str]) -> Value {
     let kept = entries(object).filter(|(name, _)| names.contains(&name.as_str()) || name.starts_with("x-kubernetes-"));
     Value::Object(kept.map(|(name, value)| (name.clone(), value.clone())).collect())

@@ -1,12 +1,12 @@
-//! Server-side apply: what the object becomes, who owns what then, or whose fields stand in the way.
+//! Server-side apply: computes the new object and field ownership, or the conflicts.
 
 use guideway_model::command::Part;
 use guideway_model::meta::Timestamp;
 use serde_json::Value;
 
-use super::complete::complete;
 use super::config::part_of;
 use super::conflict::{Conflict, Conflicts};
+use super::defaults::default_atomic_values;
 use super::difference::Difference;
 use super::fields::Fields;
 use super::fields_of::fields_of;
@@ -15,25 +15,24 @@ use super::managers::{Manager, Managers, Owned, never_owned};
 use super::merge::merge;
 use super::prune::{prune, without_null};
 
-/// kubectl's name when it applies; it takes over from its own client-side apply.
+/// kubectl's field manager name. It may take over fields from client-side apply.
 const KUBECTL: &str = "kubectl";
-/// Where kubectl's client-side apply keeps what it applied last.
+/// The annotation in which client-side apply stores its last configuration.
 const LAST_APPLIED: &str = "kubectl.kubernetes.io/last-applied-configuration";
-/// Bytes of `metadata.annotations` in all; what kubectl applied last is left out if it would not fit.
-const ANNOTATIONS_MOST_BYTES: usize = 256 * 1024;
-/// Owns what was there before the first apply to an object without any entry.
+/// Size limit of `metadata.annotations`. The last-applied annotation is dropped if it does not fit.
+const MAX_ANNOTATION_BYTES: usize = 256 * 1024;
+/// The manager of existing fields when an object without managed fields is first applied.
 const BEFORE_FIRST_APPLY: &str = "before-first-apply";
 
-/// What an apply makes of an object.
+/// The result of an apply.
 #[derive(Debug, PartialEq)]
 pub(crate) struct Applied {
-    /// The part of the object that was applied to, without defaults filled in.
+    /// The merged object or status, before defaulting.
     pub(crate) object: Value,
-    /// Who owns what.
     pub(crate) managers: Managers,
 }
 
-/// Applies `config` as `applier` to `live`, which may be an empty object. With `force`, fields are taken from others.
+/// Applies `config` to `live`, which may be an empty object.
 pub(crate) fn apply(
     live: &Value,
     config: &Value,
@@ -42,10 +41,10 @@ pub(crate) fn apply(
     apply: &Apply<'_>,
 ) -> Result<Applied, Vec<Conflict>> {
     let live = part_of(live.clone(), apply.part);
-    // Whoever owns no field, such as of a Namespace, takes none from what was there before: the object stays as it is.
+    // An apply that owns no fields, such as of a bare Namespace, must leave the object unchanged.
     let managers = match fields_of(config, layout).difference(&never_owned()).is_empty() {
         true => managers,
-        false => with_first(managers, &live, layout, apply),
+        false => adopt_unmanaged(managers, &live, layout, apply),
     };
     let applied = match merged(&live, config, &managers, layout, apply, apply.force) {
         Err(conflicts) if apply.manager.name == KUBECTL => {
@@ -65,23 +64,21 @@ pub(crate) fn apply(
     Ok(applied)
 }
 
-/// Who applies, and how.
+/// Options of an apply.
 #[derive(Debug)]
 pub(crate) struct Apply<'a> {
-    /// Who.
     pub(crate) manager: Manager,
-    /// Group and version of what is applied.
+    /// Group and version of the configuration.
     pub(crate) api_version: &'a str,
-    /// To which part.
     pub(crate) part: Part,
-    /// Whether fields are taken from others.
+    /// Whether to take ownership of conflicting fields.
     pub(crate) force: bool,
-    /// Of new entries.
+    /// Timestamp for new entries.
     pub(crate) now: Timestamp,
 }
 
-/// Gives the fields of an object that nobody ever owned to a manager that stands for what was there before.
-fn with_first(managers: Managers, live: &Value, layout: &Layout, apply: &Apply<'_>) -> Managers {
+/// Assigns the fields of an unmanaged object to [`BEFORE_FIRST_APPLY`].
+fn adopt_unmanaged(managers: Managers, live: &Value, layout: &Layout, apply: &Apply<'_>) -> Managers {
     let exists = live.as_object().is_some_and(|fields| !fields.is_empty());
     if !managers.0.is_empty() || !exists || apply.part == Part::Status {
         return managers;
@@ -108,7 +105,7 @@ fn merged(
     let last = managers.0.remove(&apply.manager);
     let set_now = fields_of(config, layout);
     let fields = set_now.difference(&never_owned());
-    // With what nobody owns, such as the name: it would go with the rest of the metadata.
+    // Include never-owned fields such as the name, or they would be pruned with the rest of the metadata.
     let owned = managers.0.values();
     let owned_by_any = owned.fold(set_now, |all, owned| all.union(&owned.fields));
     let no_fields = Fields::default();
@@ -150,14 +147,14 @@ fn client_side_applied(live: &Value, layout: &Layout) -> Fields {
     let Some(mut last) = last.filter(|last| last["apiVersion"] == live["apiVersion"]) else {
         return Fields::default();
     };
-    complete(&mut last, layout);
+    default_atomic_values(&mut last, layout);
     let difference = Difference::between(&last, live, layout);
     fields_of(&last, layout)
         .difference(&difference.set())
         .difference(&difference.removed)
 }
 
-/// Keeps what client-side apply would compare with in step, so that one may go back to it.
+/// Updates the last-applied annotation, so that users can return to client-side apply.
 fn renew_last_applied(object: &mut Value, config: &Value) {
     let Some(Value::Object(annotations)) = object.pointer_mut("/metadata/annotations") else {
         return;
@@ -173,7 +170,7 @@ fn renew_last_applied(object: &mut Value, config: &Value) {
     annotations.shift_remove(LAST_APPLIED);
     let bytes = |(key, value): (&String, &Value)| key.len() + value.as_str().map_or(0, str::len);
     let others: usize = annotations.iter().map(bytes).sum();
-    if others + LAST_APPLIED.len() + text.len() <= ANNOTATIONS_MOST_BYTES {
+    if others + LAST_APPLIED.len() + text.len() <= MAX_ANNOTATION_BYTES {
         annotations.insert(LAST_APPLIED.to_owned(), Value::from(text));
     }
 }

@@ -1,4 +1,4 @@
-//! Reads what a client applies: a part of an object, with each item of its lists at most once.
+//! Parses an apply configuration: a partial object whose list items have unique keys.
 
 use std::collections::BTreeSet;
 use std::fmt::Write;
@@ -6,18 +6,18 @@ use std::fmt::Write;
 use guideway_model::command::Part;
 use serde_json::{Map, Value};
 
-use super::complete::complete;
-use super::layout::{Layout, Named, Whole};
+use super::defaults::default_atomic_values;
+use super::layout::{Atomic, Layout, StructFields};
 use super::prune::without_null;
 
-/// Unknown fields that are listed; each becomes a fault or a warning.
-const UNKNOWN_MOST: usize = 100;
+/// Maximum unknown fields to report as errors or warnings.
+const MAX_UNKNOWN_FIELDS: usize = 100;
 
-/// What is applied: no `null`, no unknown field, only the part of the object that the path is about; what is owned as one
-/// has its defaults.
+/// An apply configuration, restricted to the requested subresource. Nulls and unknown fields are removed, and atomic
+/// values are defaulted.
 #[derive(Debug, PartialEq)]
 pub(crate) struct Config {
-    /// The fields that the client wants.
+    /// The applied fields.
     pub(crate) value: Value,
     /// Paths of fields that the kind does not have; they were dropped.
     pub(crate) unknown: Vec<String>,
@@ -25,42 +25,38 @@ pub(crate) struct Config {
 
 /// A configuration that cannot be merged.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
-pub(crate) enum ConfigFault {
-    /// A value of another type.
+pub(crate) enum ConfigError {
+    /// A value has the wrong type.
     #[error("{path}: expected {expected}, got {found}")]
     Type {
-        /// Where.
         path: String,
-        /// What the kind has there.
         expected: &'static str,
-        /// What is there.
         found: &'static str,
     },
-    /// Nothing says which item of the list it is.
+    /// A list item has no key.
     #[error("{path}: an item of this list must have {keys}")]
     NoKey {
-        /// The item.
         path: String,
-        /// What names an item.
+        /// The names of the key fields.
         keys: String,
     },
-    /// One item of a list is there twice.
+    /// Two list items have the same key.
     #[error("{path}: duplicate entry for {key}")]
     Duplicate {
-        /// The second of them.
+        /// Path of the second item.
         path: String,
-        /// What names the item.
+        /// The duplicate key.
         key: String,
     },
 }
 
 impl Config {
-    /// Reads a body. Fields of the other part of the object are dropped: they have a path of their own.
-    pub(crate) fn read(body: Value, layout: &Layout, part: Part) -> Result<Config, ConfigFault> {
+    /// Parses a body, dropping fields that belong to the other subresource.
+    pub(crate) fn read(body: Value, layout: &Layout, part: Part) -> Result<Config, ConfigError> {
         let mut value = part_of(without_null(body), part);
         let mut reader = Reader { unknown: Vec::new() };
         reader.check(&mut value, layout, &mut String::new())?;
-        complete(&mut value, layout);
+        default_atomic_values(&mut value, layout);
         Ok(Config {
             value,
             unknown: reader.unknown,
@@ -68,7 +64,7 @@ impl Config {
     }
 }
 
-/// The part of an object that a path is about, with what says which object it is. `managedFields` are never in it.
+/// Restricts an object to its main part or its status, plus identifying metadata. Removes `managedFields`.
 pub(super) fn part_of(mut object: Value, part: Part) -> Value {
     if let Value::Object(fields) = &mut object {
         match part {
@@ -94,9 +90,9 @@ struct Reader {
 }
 
 impl Reader {
-    fn check(&mut self, value: &mut Value, layout: &Layout, path: &mut String) -> Result<(), ConfigFault> {
+    fn check(&mut self, value: &mut Value, layout: &Layout, path: &mut String) -> Result<(), ConfigError> {
         match (layout, value) {
-            (Layout::Struct(fields) | Layout::Whole(Whole::Struct(fields)), Value::Object(found)) => {
+            (Layout::Struct(fields) | Layout::Atomic(Atomic::Struct(fields)), Value::Object(found)) => {
                 self.check_struct(found, fields, path)
             }
             (Layout::Map(values), Value::Object(entries)) => entries
@@ -107,13 +103,13 @@ impl Reader {
                 self.check_items(found, items, path)
             }
             (Layout::Set, Value::Array(found)) => unique(found, layout, path),
-            (Layout::Whole(Whole::List(items)), Value::Array(found)) => self.check_items(found, items, path),
-            // Wrong scalars are found when the merged object is read.
-            (Layout::Whole(Whole::Any | Whole::Scalar), _) => Ok(()),
-            (layout, value) => Err(ConfigFault::Type {
+            (Layout::Atomic(Atomic::List(items)), Value::Array(found)) => self.check_items(found, items, path),
+            // Scalar types are checked when the merged object is decoded.
+            (Layout::Atomic(Atomic::Any | Atomic::Scalar), _) => Ok(()),
+            (layout, value) => Err(ConfigError::Type {
                 path: path.clone(),
                 expected: match layout {
-                    Layout::Keyed(..) | Layout::Set | Layout::Whole(Whole::List(_)) => "array",
+                    Layout::Keyed(..) | Layout::Set | Layout::Atomic(Atomic::List(_)) => "array",
                     _ => "object",
                 },
                 found: type_name(value),
@@ -124,30 +120,30 @@ impl Reader {
     fn check_struct(
         &mut self,
         found: &mut Map<String, Value>,
-        fields: &Named,
+        fields: &StructFields,
         path: &mut String,
-    ) -> Result<(), ConfigFault> {
+    ) -> Result<(), ConfigError> {
         found.retain(|name, _| {
             let known = fields.contains_key(name);
-            if !known && self.unknown.len() < UNKNOWN_MOST {
+            if !known && self.unknown.len() < MAX_UNKNOWN_FIELDS {
                 self.unknown.push(joined(path, name));
             }
             known
         });
         for (name, value) in found {
             if let Some(field) = fields.get(name) {
-                let step = if path.is_empty() {
+                let element = if path.is_empty() {
                     name.clone()
                 } else {
                     format!(".{name}")
                 };
-                within(path, &step, |path| self.check(value, &field.layout, path))?;
+                within(path, &element, |path| self.check(value, &field.layout, path))?;
             }
         }
         Ok(())
     }
 
-    fn check_items(&mut self, items: &mut [Value], layout: &Layout, path: &mut String) -> Result<(), ConfigFault> {
+    fn check_items(&mut self, items: &mut [Value], layout: &Layout, path: &mut String) -> Result<(), ConfigError> {
         items
             .iter_mut()
             .enumerate()
@@ -155,12 +151,12 @@ impl Reader {
     }
 }
 
-fn unique(items: &[Value], layout: &Layout, path: &str) -> Result<(), ConfigFault> {
+fn unique(items: &[Value], layout: &Layout, path: &str) -> Result<(), ConfigError> {
     let mut seen = BTreeSet::new();
     for (index, item) in items.iter().enumerate() {
         let path = || format!("{path}[{index}]");
-        let Some(step) = layout.step_to(item) else {
-            return Err(ConfigFault::NoKey {
+        let Some(element) = layout.item_element(item) else {
+            return Err(ConfigError::NoKey {
                 path: path(),
                 keys: match layout {
                     Layout::Keyed(keys, _) => {
@@ -171,9 +167,9 @@ fn unique(items: &[Value], layout: &Layout, path: &str) -> Result<(), ConfigFaul
                 },
             });
         };
-        let key = step.to_string();
-        if !seen.insert(step) {
-            return Err(ConfigFault::Duplicate { path: path(), key });
+        let key = element.to_string();
+        if !seen.insert(element) {
+            return Err(ConfigError::Duplicate { path: path(), key });
         }
     }
     Ok(())
@@ -187,10 +183,10 @@ fn joined(path: &str, name: &str) -> String {
     }
 }
 
-fn within<T>(path: &mut String, step: &str, inside: impl FnOnce(&mut String) -> T) -> T {
+fn within<T>(path: &mut String, element: &str, inside: impl FnOnce(&mut String) -> T) -> T {
     let length = path.len();
     // Writing to a String does not fail.
-    write!(path, "{step}").unwrap_or_default();
+    write!(path, "{element}").unwrap_or_default();
     let result = inside(path);
     path.truncate(length);
     result

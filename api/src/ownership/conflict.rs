@@ -4,7 +4,7 @@ use guideway_model::meta::ManagedFieldsOperation;
 
 use super::fields::Fields;
 use super::managers::{Manager, Owned};
-use super::path::Step;
+use super::path::PathElement;
 
 /// One field that another manager owns and the apply would change.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -15,7 +15,7 @@ pub(crate) struct Conflict {
     pub(crate) field: String,
 }
 
-/// What is in conflict, manager by manager.
+/// Conflicting fields by manager.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Conflicts(pub(super) Vec<(Manager, Fields)>);
 
@@ -28,7 +28,7 @@ impl Conflicts {
         }
     }
 
-    /// Those that are not about `allowed` fields.
+    /// Removes conflicts on `allowed` fields.
     pub(super) fn except(mut self, allowed: &Fields) -> Conflicts {
         for (_, fields) in &mut self.0 {
             *fields = fields.difference(allowed);
@@ -44,14 +44,14 @@ impl Conflicts {
             let paths = fields.paths().into_iter();
             paths.map(move |path| Conflict {
                 manager: shown.clone(),
-                field: path.iter().map(Step::to_string).collect(),
+                field: path.iter().map(PathElement::to_string).collect(),
             })
         };
         self.0.into_iter().flat_map(each).collect()
     }
 }
 
-/// As Kubernetes names a manager in messages.
+/// Formats a manager as Kubernetes does in messages.
 fn show(manager: &Manager) -> String {
     let mut shown = format!("{:?}", manager.name);
     if !manager.subresource.is_empty() {

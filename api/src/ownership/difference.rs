@@ -1,43 +1,40 @@
-//! What differs between two versions of an object, as sets of fields.
+//! Diffs two versions of an object into field sets.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::Value;
 
 use super::fields::Fields;
-use super::layout::{Layout, is_hollow};
-use super::path::Step;
+use super::layout::{Layout, is_empty_value};
+use super::path::PathElement;
 
-/// What differs.
+/// The fields that differ between two versions.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct Difference {
-    /// Only the later version has these.
     pub(super) added: Fields,
-    /// Both have these, with other values.
     pub(super) modified: Fields,
-    /// Only the earlier version had these.
     pub(super) removed: Fields,
 }
 
 impl Difference {
-    /// Between an earlier and a later version.
+    /// Compares two versions.
     pub(super) fn between(before: &Value, after: &Value, layout: &Layout) -> Difference {
         let mut difference = Difference::default();
         difference.compare(Some(before), Some(after), layout, &mut Vec::new());
         difference
     }
 
-    /// What the later version has set.
+    /// The added and modified fields.
     pub(super) fn set(&self) -> Fields {
         self.added.union(&self.modified)
     }
 
-    fn compare(&mut self, before: Option<&Value>, after: Option<&Value>, layout: &Layout, path: &mut Vec<Step>) {
-        let hollow = |value: Option<&Value>| value.is_none_or(is_hollow);
-        if hollow(before) && hollow(after) && layout.leaves_out_empty() {
+    fn compare(&mut self, before: Option<&Value>, after: Option<&Value>, layout: &Layout, path: &mut Vec<PathElement>) {
+        let is_empty = |value: Option<&Value>| value.is_none_or(is_empty_value);
+        if is_empty(before) && is_empty(after) && layout.omits_empty() {
             return;
         }
-        if layout.is_whole() || (hollow(before) && hollow(after)) || !is_alike(before, after) {
+        if layout.is_atomic() || (is_empty(before) && is_empty(after)) || !same_container_type(before, after) {
             match (before, after) {
                 (None, Some(_)) => self.added.insert(path),
                 (Some(_), None) => self.removed.insert(path),
@@ -47,11 +44,11 @@ impl Difference {
             return;
         }
         let (earlier, later) = (children(before, layout), children(after, layout));
-        let steps: BTreeSet<&Step> = earlier.keys().chain(later.keys()).collect();
-        for step in steps {
-            path.push(step.clone());
-            let (before, after) = (earlier.get(step).copied(), later.get(step).copied());
-            self.compare(before, after, layout.below(step), path);
+        let elements: BTreeSet<&PathElement> = earlier.keys().chain(later.keys()).collect();
+        for element in elements {
+            path.push(element.clone());
+            let (before, after) = (earlier.get(element).copied(), later.get(element).copied());
+            self.compare(before, after, layout.child(element), path);
             path.pop();
         }
         match (before, after) {
@@ -62,8 +59,8 @@ impl Difference {
     }
 }
 
-/// Whether neither is a list where the other is an object.
-fn is_alike(before: Option<&Value>, after: Option<&Value>) -> bool {
+/// Whether both values are the same kind of container, or one is absent or null.
+fn same_container_type(before: Option<&Value>, after: Option<&Value>) -> bool {
     match (before, after) {
         (Some(before), Some(after)) => {
             before.is_null()
@@ -75,13 +72,18 @@ fn is_alike(before: Option<&Value>, after: Option<&Value>) -> bool {
     }
 }
 
-/// What is one step below a value. Of items with equal keys the first counts.
-fn children<'a>(value: Option<&'a Value>, layout: &Layout) -> BTreeMap<Step, &'a Value> {
+/// A value's direct children. For duplicate keys, the first item wins.
+fn children<'a>(value: Option<&'a Value>, layout: &Layout) -> BTreeMap<PathElement, &'a Value> {
     match value {
-        Some(Value::Object(fields)) => fields.iter().map(|(name, field)| (Step::field(name), field)).collect(),
+        Some(Value::Object(fields)) => fields
+            .iter()
+            .map(|(name, field)| (PathElement::field(name), field))
+            .collect(),
         Some(Value::Array(items)) => {
             let named = items.iter().rev();
-            named.filter_map(|item| Some((layout.step_to(item)?, item))).collect()
+            named
+                .filter_map(|item| Some((layout.item_element(item)?, item)))
+                .collect()
         }
         _ => BTreeMap::new(),
     }

@@ -1,36 +1,34 @@
-//! Sets of fields: a trie of steps in which each node may be a member, and their JSON, `FieldsV1`.
+//! Field sets, stored as a trie of path elements and serialized as `FieldsV1`.
 
 use std::collections::BTreeMap;
 
 use serde_json::{Map, Value};
 
 use super::layout::Layout;
-use super::path::{NotAStep, Step};
+use super::path::{InvalidPathElement, PathElement};
 
-/// Steps that one path may have; deeper tries are refused, so that no walk is deep. Objects are far shallower.
+/// Maximum path length, which bounds recursion. Real objects are far shallower.
 const MAX_DEPTH: usize = 128;
 
 /// A set of paths.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct Fields(BTreeMap<Step, Node>);
+pub(super) struct Fields(BTreeMap<PathElement, Node>);
 
-/// What the set says of one path and of those below it. Never empty: neither a member nor with anything below.
+/// A trie node. It is always a member or has children.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct Node {
     member: bool,
-    below: Fields,
+    children: Fields,
 }
 
-/// JSON that is not a set of fields.
+/// Invalid `FieldsV1` JSON.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
-pub(super) enum NotFields {
-    /// A name in the trie.
+pub(super) enum InvalidFields {
     #[error(transparent)]
-    Step(#[from] NotAStep),
+    PathElement(#[from] InvalidPathElement),
     /// A value in the trie is not an object.
     #[error("a node of FieldsV1 is not an object")]
     NotAnObject,
-    /// Too deep.
     #[error("FieldsV1 is nested more than {MAX_DEPTH} levels deep")]
     TooDeep,
 }
@@ -42,139 +40,140 @@ impl Fields {
     }
 
     /// Whether the step itself is in the set.
-    pub(super) fn has(&self, step: &Step) -> bool {
-        self.0.get(step).is_some_and(|node| node.member)
+    pub(super) fn has(&self, element: &PathElement) -> bool {
+        self.0.get(element).is_some_and(|node| node.member)
     }
 
-    /// Paths that go on from a step.
-    pub(super) fn below(&self, step: &Step) -> Option<&Fields> {
+    /// The subset under a path element.
+    pub(super) fn child(&self, element: &PathElement) -> Option<&Fields> {
         self.0
-            .get(step)
-            .map(|node| &node.below)
-            .filter(|below| !below.is_empty())
+            .get(element)
+            .map(|node| &node.children)
+            .filter(|children| !children.is_empty())
     }
 
-    /// Adds one path; the empty one is in no set.
-    pub(super) fn insert(&mut self, path: &[Step]) {
+    /// Adds a path. The empty path is ignored.
+    pub(super) fn insert(&mut self, path: &[PathElement]) {
         if let Some((first, rest)) = path.split_first() {
             let node = self.0.entry(first.clone()).or_default();
             if rest.is_empty() {
                 node.member = true;
             } else {
-                node.below.insert(rest);
+                node.children.insert(rest);
             }
         }
     }
 
-    /// What is in either.
     pub(super) fn union(&self, other: &Fields) -> Fields {
         let mut all = self.clone();
-        for (step, node) in &other.0 {
-            let into = all.0.entry(step.clone()).or_default();
+        for (element, node) in &other.0 {
+            let into = all.0.entry(element.clone()).or_default();
             into.member |= node.member;
-            into.below = into.below.union(&node.below);
+            into.children = into.children.union(&node.children);
         }
         all
     }
 
-    /// What is in both.
     pub(super) fn intersection(&self, other: &Fields) -> Fields {
-        self.combine(|step, node| match other.0.get(step) {
+        self.combine(|element, node| match other.0.get(element) {
             Some(found) => Node {
                 member: node.member && found.member,
-                below: node.below.intersection(&found.below),
+                children: node.children.intersection(&found.children),
             },
             None => Node::default(),
         })
     }
 
-    /// What is in this and not in the other, path by path: taking `a` away leaves `a.b`.
+    /// Set difference by exact path: removing `a` leaves `a.b`.
     pub(super) fn difference(&self, other: &Fields) -> Fields {
-        self.combine(|step, node| match other.0.get(step) {
+        self.combine(|element, node| match other.0.get(element) {
             Some(found) => Node {
                 member: node.member && !found.member,
-                below: node.below.difference(&found.below),
+                children: node.children.difference(&found.children),
             },
             None => node.clone(),
         })
     }
 
-    /// The set with every named field on the way to a member a member too, but not keys of maps and items of lists.
+    /// Adds each member's ancestors that are struct fields, but not map keys or list items.
     pub(super) fn with_named_fields(&self, layout: &Layout) -> Fields {
         Fields(
             self.0
                 .iter()
-                .map(|(step, node)| {
-                    let named = !node.below.is_empty() && layout.names(step);
+                .map(|(element, node)| {
+                    let named = !node.children.is_empty() && layout.names(element);
                     let with = Node {
                         member: node.member || named,
-                        below: node.below.with_named_fields(layout.below(step)),
+                        children: node.children.with_named_fields(layout.child(element)),
                     };
-                    (step.clone(), with)
+                    (element.clone(), with)
                 })
                 .collect(),
         )
     }
 
     /// Every path, in order.
-    pub(super) fn paths(&self) -> Vec<Vec<Step>> {
+    pub(super) fn paths(&self) -> Vec<Vec<PathElement>> {
         let mut found = Vec::new();
         self.collect(&mut Vec::new(), &mut found);
         found
     }
 
-    fn collect(&self, prefix: &mut Vec<Step>, found: &mut Vec<Vec<Step>>) {
-        for (step, node) in &self.0 {
-            prefix.push(step.clone());
+    fn collect(&self, prefix: &mut Vec<PathElement>, found: &mut Vec<Vec<PathElement>>) {
+        for (element, node) in &self.0 {
+            prefix.push(element.clone());
             if node.member {
                 found.push(prefix.clone());
             }
-            node.below.collect(prefix, found);
+            node.children.collect(prefix, found);
             prefix.pop();
         }
     }
 
-    fn combine(&self, each: impl Fn(&Step, &Node) -> Node) -> Fields {
-        let nodes = self.0.iter().map(|(step, node)| (step.clone(), each(step, node)));
+    fn combine(&self, each: impl Fn(&PathElement, &Node) -> Node) -> Fields {
+        let nodes = self
+            .0
+            .iter()
+            .map(|(element, node)| (element.clone(), each(element, node)));
         Fields(
             nodes
-                .filter(|(_, node)| node.member || !node.below.is_empty())
+                .filter(|(_, node)| node.member || !node.children.is_empty())
                 .collect(),
         )
     }
 
-    /// As `FieldsV1`.
+    /// Serializes as `FieldsV1`.
     pub(super) fn to_json(&self) -> Value {
         Value::Object(self.to_map())
     }
 
     fn to_map(&self) -> Map<String, Value> {
-        let node = |(step, node): (&Step, &Node)| {
-            let mut below = node.below.to_map();
-            if node.member && !below.is_empty() {
-                below.shift_insert(0, ".".to_owned(), Value::Object(Map::new()));
+        let node = |(element, node): (&PathElement, &Node)| {
+            let mut children = node.children.to_map();
+            if node.member && !children.is_empty() {
+                children.shift_insert(0, ".".to_owned(), Value::Object(Map::new()));
             }
-            (step.encode(), Value::Object(below))
+            (element.encode(), Value::Object(children))
         };
         self.0.iter().map(node).collect()
     }
 
     /// Reads `FieldsV1`.
-    pub(super) fn from_json(trie: &Value) -> Result<Fields, NotFields> {
+    pub(super) fn from_json(trie: &Value) -> Result<Fields, InvalidFields> {
         Fields::read(trie, MAX_DEPTH)
     }
 
-    fn read(trie: &Value, depth: usize) -> Result<Fields, NotFields> {
+    fn read(trie: &Value, depth: usize) -> Result<Fields, InvalidFields> {
         let Value::Object(nodes) = trie else {
-            return Err(NotFields::NotAnObject);
+            return Err(InvalidFields::NotAnObject);
         };
-        let depth = depth.checked_sub(1).ok_or(NotFields::TooDeep)?;
+        let depth = depth.checked_sub(1).ok_or(InvalidFields::TooDeep)?;
         let mut read = BTreeMap::new();
         for (name, node) in nodes.iter().filter(|(name, _)| *name != ".") {
-            let below = Fields::read(node, depth)?;
-            // A node without anything below it stands for itself.
-            let member = below.is_empty() || node.get(".").is_some();
-            read.insert(Step::parse(name)?, Node { member, below });
+            let children = Fields::read(node, depth)?;
+            // A leaf is implicitly a member.
+            let member = children.is_empty() || node.get(".").is_some();
+            read.insert(PathElement::parse(name)?, Node { member, children });
         }
         Ok(Fields(read))
     }
@@ -204,11 +203,14 @@ mod tests {
     }
 
     #[test]
-    fn other_json_is_refused() {
-        assert_eq!(Fields::from_json(&json!([])), Err(NotFields::NotAnObject));
-        assert_eq!(Fields::from_json(&json!({"f:a": 1})), Err(NotFields::NotAnObject));
-        assert!(matches!(Fields::from_json(&json!({"a": {}})), Err(NotFields::Step(_))));
-        let deep = (0..=MAX_DEPTH).fold(json!({}), |below, _| json!({ "f:a": below }));
-        assert_eq!(Fields::from_json(&deep), Err(NotFields::TooDeep));
+    fn invalid_fields_v1_is_rejected() {
+        assert_eq!(Fields::from_json(&json!([])), Err(InvalidFields::NotAnObject));
+        assert_eq!(Fields::from_json(&json!({"f:a": 1})), Err(InvalidFields::NotAnObject));
+        assert!(matches!(
+            Fields::from_json(&json!({"a": {}})),
+            Err(InvalidFields::PathElement(_))
+        ));
+        let deep = (0..=MAX_DEPTH).fold(json!({}), |children, _| json!({ "f:a": children }));
+        assert_eq!(Fields::from_json(&deep), Err(InvalidFields::TooDeep));
     }
 }

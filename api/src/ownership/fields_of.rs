@@ -3,8 +3,8 @@
 use serde_json::Value;
 
 use super::fields::Fields;
-use super::layout::{Layout, is_hollow};
-use super::path::Step;
+use super::layout::{Layout, is_empty_value};
+use super::path::PathElement;
 
 /// The fields that `value` sets: its leaves, the items of its lists, keys of maps, and
 /// objects that are there but empty.
@@ -14,15 +14,15 @@ pub(super) fn fields_of(value: &Value, layout: &Layout) -> Fields {
     found
 }
 
-fn collect(value: &Value, layout: &Layout, path: &mut Vec<Step>, found: &mut Fields) {
+fn collect(value: &Value, layout: &Layout, path: &mut Vec<PathElement>, found: &mut Fields) {
     match (layout, value) {
         (Layout::Struct(_) | Layout::Map(_), Value::Object(fields)) => {
             for (name, field) in fields {
-                let step = Step::field(name);
-                let below = layout.below(&step);
-                let own = (is_hollow(field) && !below.leaves_out_empty()) || !layout.names(&step);
-                path.push(step);
-                collect(field, below, path, found);
+                let element = PathElement::field(name);
+                let child = layout.child(&element);
+                let own = (is_empty_value(field) && !child.omits_empty()) || !layout.names(&element);
+                path.push(element);
+                collect(field, child, path, found);
                 if own {
                     found.insert(path);
                 }
@@ -31,8 +31,8 @@ fn collect(value: &Value, layout: &Layout, path: &mut Vec<Step>, found: &mut Fie
         }
         (Layout::Keyed(_, items), Value::Array(list)) => {
             for item in list {
-                if let Some(step) = layout.step_to(item) {
-                    path.push(step);
+                if let Some(element) = layout.item_element(item) {
+                    path.push(element);
                     collect(item, items, path, found);
                     found.insert(path);
                     path.pop();
@@ -40,13 +40,13 @@ fn collect(value: &Value, layout: &Layout, path: &mut Vec<Step>, found: &mut Fie
             }
         }
         (Layout::Set, Value::Array(list)) => {
-            for step in list.iter().filter_map(|item| layout.step_to(item)) {
-                path.push(step);
+            for element in list.iter().filter_map(|item| layout.item_element(item)) {
+                path.push(element);
                 found.insert(path);
                 path.pop();
             }
         }
-        (_, Value::Null) if !layout.is_whole() => {}
+        (_, Value::Null) if !layout.is_atomic() => {}
         _ => found.insert(path),
     }
 }

@@ -5,31 +5,31 @@ use std::collections::BTreeMap;
 
 use serde_json::{Map, Value};
 
-use super::path::Step;
+use super::path::PathElement;
 
 /// How one value merges.
 #[derive(Debug)]
 pub(crate) enum Layout {
-    /// Named fields, each by itself.
-    Struct(Named),
-    /// Keys that clients choose, each by itself.
+    /// A struct whose fields are owned separately.
+    Struct(StructFields),
+    /// A map whose entries are owned separately.
     Map(Box<Layout>),
-    /// Items named by key fields, each by itself.
+    /// An associative list, whose items are identified by key fields.
     Keyed(Vec<Key>, Box<Layout>),
-    /// Scalars, each by itself.
+    /// A set of separately owned scalars.
     Set,
-    /// Set and owned as one.
-    Whole(Whole),
+    /// A value that is replaced and owned as a whole.
+    Atomic(Atomic),
 }
 
-/// Fields that a type names.
-pub(crate) type Named = BTreeMap<String, Field>;
+/// A struct's fields by name.
+pub(crate) type StructFields = BTreeMap<String, Field>;
 
-/// A field that a type names.
+/// A struct field.
 #[derive(Debug)]
 pub(crate) struct Field {
     pub(super) layout: Layout,
-    /// What it is when it is absent.
+    /// The schema's default value.
     pub(super) default: Option<Value>,
 }
 
@@ -37,26 +37,25 @@ pub(crate) struct Field {
 #[derive(Debug)]
 pub(crate) struct Key {
     pub(super) name: String,
-    /// What it is when it is absent.
+    /// The schema's default value.
     pub(super) default: Option<Value>,
 }
 
-/// What a value that is owned as one looks like, as far as a client's input is checked for it.
+/// The shape of an atomic value, for validating input.
 #[derive(Debug)]
-pub(crate) enum Whole {
-    /// A scalar.
+pub(crate) enum Atomic {
     Scalar,
-    /// An array; its items are looked into for unknown fields.
+    /// An array, whose items are checked for unknown fields.
     List(Box<Layout>),
-    /// An object; its fields are looked into for unknown ones.
-    Struct(Named),
-    /// Not looked into.
+    /// An object, which is checked for unknown fields.
+    Struct(StructFields),
+    /// Not validated.
     Any,
 }
 
-static WHOLE: Layout = Layout::Whole(Whole::Any);
+static ATOMIC: Layout = Layout::Atomic(Atomic::Any);
 
-/// Levels of a schema that are followed; schemas of the kinds are far shallower and do not refer to themselves.
+/// Maximum schema depth. Real schemas are far shallower and not recursive.
 const MAX_DEPTH: usize = 64;
 
 impl Layout {
@@ -65,27 +64,29 @@ impl Layout {
         Compiler { components }.layout(&components[root], MAX_DEPTH)
     }
 
-    /// The layout of what is below a step; things that are not known merge as one.
-    pub(super) fn below(&self, step: &Step) -> &Layout {
-        match (self, step) {
-            (Layout::Struct(fields), Step::Field(name)) => fields.get(name).map_or(&WHOLE, |field| &field.layout),
-            (Layout::Map(values), Step::Field(_)) => values,
-            (Layout::Keyed(_, items), Step::Key(_)) => items,
-            _ => &WHOLE,
+    /// The layout of a child. Unknown children are atomic.
+    pub(super) fn child(&self, element: &PathElement) -> &Layout {
+        match (self, element) {
+            (Layout::Struct(fields), PathElement::Field(name)) => {
+                fields.get(name).map_or(&ATOMIC, |field| &field.layout)
+            }
+            (Layout::Map(values), PathElement::Field(_)) => values,
+            (Layout::Keyed(_, items), PathElement::Key(_)) => items,
+            _ => &ATOMIC,
         }
     }
 
-    /// Whether the step is a field that the type itself names.
-    pub(super) fn names(&self, step: &Step) -> bool {
-        match (self, step) {
-            (Layout::Struct(fields), Step::Field(name)) => fields.contains_key(name),
+    /// Whether the path element is a declared struct field.
+    pub(super) fn names(&self, element: &PathElement) -> bool {
+        match (self, element) {
+            (Layout::Struct(fields), PathElement::Field(name)) => fields.contains_key(name),
             _ => false,
         }
     }
 
-    /// The step to an item of a list that merges item by item; `None` if the item has no key field, or is not a scalar
-    /// where a set wants one.
-    pub(super) fn step_to(&self, item: &Value) -> Option<Step> {
+    /// The path element of an item in an associative list or set. `None` if it has no key field, or is a non-scalar in
+    /// a set.
+    pub(super) fn item_element(&self, item: &Value) -> Option<PathElement> {
         match self {
             Layout::Keyed(keys, _) => {
                 let item = item.as_object()?;
@@ -93,29 +94,29 @@ impl Layout {
                     .iter()
                     .filter_map(|key| Some((key.name.clone(), item.get(&key.name).or(key.default.as_ref())?.clone())))
                     .collect();
-                (!found.is_empty()).then(|| Step::key(found))
+                (!found.is_empty()).then(|| PathElement::key(found))
             }
-            Layout::Set => (!item.is_object() && !item.is_array() && !item.is_null()).then(|| Step::item(item)),
-            Layout::Struct(_) | Layout::Map(_) | Layout::Whole(_) => None,
+            Layout::Set => (!item.is_object() && !item.is_array() && !item.is_null()).then(|| PathElement::item(item)),
+            Layout::Struct(_) | Layout::Map(_) | Layout::Atomic(_) => None,
         }
     }
 
-    /// Whether an empty value of this layout is the same as none: the API leaves such values out.
-    pub(super) fn leaves_out_empty(&self) -> bool {
+    /// Whether an empty value is equivalent to an absent one, because the API omits it.
+    pub(super) fn omits_empty(&self) -> bool {
         match self {
-            Layout::Map(_) | Layout::Keyed(..) | Layout::Set | Layout::Whole(Whole::List(_)) => true,
-            Layout::Struct(_) | Layout::Whole(Whole::Scalar | Whole::Struct(_) | Whole::Any) => false,
+            Layout::Map(_) | Layout::Keyed(..) | Layout::Set | Layout::Atomic(Atomic::List(_)) => true,
+            Layout::Struct(_) | Layout::Atomic(Atomic::Scalar | Atomic::Struct(_) | Atomic::Any) => false,
         }
     }
 
-    /// Whether a value of this layout is set and owned as one. So is every empty one.
-    pub(super) fn is_whole(&self) -> bool {
-        matches!(self, Layout::Whole(_))
+    /// Whether values of this layout are atomic. Callers also treat empty values as atomic.
+    pub(super) fn is_atomic(&self) -> bool {
+        matches!(self, Layout::Atomic(_))
     }
 }
 
-/// Whether a value is an array or object without anything in it.
-pub(super) fn is_hollow(value: &Value) -> bool {
+/// Whether a value is null, an empty array or an empty object.
+pub(super) fn is_empty_value(value: &Value) -> bool {
     match value {
         Value::Null => true,
         Value::Array(items) => items.is_empty(),
@@ -131,7 +132,7 @@ struct Compiler<'a> {
 impl Compiler<'_> {
     fn layout(&self, schema: &Value, depth: usize) -> Layout {
         let Some(depth) = depth.checked_sub(1) else {
-            return Layout::Whole(Whole::Any);
+            return Layout::Atomic(Atomic::Any);
         };
         let referred = self.resolve(schema);
         let mark = |name: &str| schema.get(name).or_else(|| referred.get(name)).and_then(Value::as_str);
@@ -139,12 +140,12 @@ impl Compiler<'_> {
             Some("object") => {
                 let atomic = mark("x-kubernetes-map-type") == Some("atomic");
                 match (self.fields(referred, depth), referred.get("additionalProperties")) {
-                    (Some(fields), _) if atomic => Layout::Whole(Whole::Struct(fields)),
+                    (Some(fields), _) if atomic => Layout::Atomic(Atomic::Struct(fields)),
                     (Some(fields), _) => Layout::Struct(fields),
                     (None, Some(values @ Value::Object(_))) if !atomic => {
                         Layout::Map(Box::new(self.layout(values, depth)))
                     }
-                    (None, _) => Layout::Whole(Whole::Any),
+                    (None, _) => Layout::Atomic(Atomic::Any),
                 }
             }
             Some("array") => {
@@ -152,15 +153,15 @@ impl Compiler<'_> {
                 match mark("x-kubernetes-list-type") {
                     Some("map") => Layout::Keyed(self.keys(schema, referred), items),
                     Some("set") => Layout::Set,
-                    _ => Layout::Whole(Whole::List(items)),
+                    _ => Layout::Atomic(Atomic::List(items)),
                 }
             }
-            Some(_) => Layout::Whole(Whole::Scalar),
-            None => Layout::Whole(Whole::Any),
+            Some(_) => Layout::Atomic(Atomic::Scalar),
+            None => Layout::Atomic(Atomic::Any),
         }
     }
 
-    fn fields(&self, schema: &Value, depth: usize) -> Option<Named> {
+    fn fields(&self, schema: &Value, depth: usize) -> Option<StructFields> {
         let properties = schema.get("properties")?.as_object()?;
         let field = |(name, schema): (&String, &Value)| {
             let field = Field {

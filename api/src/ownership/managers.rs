@@ -1,4 +1,4 @@
-//! The entries of `metadata.managedFields`: who owns which fields, and what a write changes about that.
+//! The entries of `metadata.managedFields`, and how writes update them.
 
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
@@ -11,32 +11,30 @@ use super::config::part_of;
 use super::difference::Difference;
 use super::fields::Fields;
 use super::layout::Layout;
-use super::path::Step;
+use super::path::PathElement;
 
-/// Managers whose writes other than apply are told apart; beyond it the oldest are merged into [`ANCIENT`].
-const UPDATERS: usize = 10;
-/// Managers that apply; beyond it an apply by another one is refused.
-const APPLIERS: usize = 64;
-/// Bytes of all sets of fields of one object; beyond it all writes other than apply are merged into [`ANCIENT`], and if
-/// that does not help, the write is refused.
-const BYTES: usize = 512 * 1024;
-/// Stands for the managers that are no longer told apart.
+/// Maximum Update managers. At the limit, the oldest are merged into [`ANCIENT`].
+const MAX_UPDATERS: usize = 10;
+/// Maximum Apply managers. An apply by a further one is rejected.
+const MAX_APPLIERS: usize = 64;
+/// Maximum size of an object's field sets. Above it all Update managers are merged into [`ANCIENT`], and if that is not
+/// enough the write is rejected.
+const MAX_BYTES: usize = 512 * 1024;
+/// The manager that old Update entries are merged into.
 const ANCIENT: &str = "ancient-changes";
 
-/// One manager with one kind of write.
+/// Identifies a `managedFields` entry.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Manager {
-    /// How it writes.
     pub(crate) operation: ManagedFieldsOperation,
-    /// Its name.
     pub(crate) name: String,
     /// Sub-resource that it writes; empty for the object itself.
     pub(crate) subresource: &'static str,
-    /// Group and version that it writes in; empty for an applier, which is one and the same in every version.
+    /// The group and version of an Update manager. Empty for an Apply manager, whose identity spans versions.
     pub(super) api_version: String,
 }
 
-/// What a manager owns.
+/// A manager's field set.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Owned {
     /// Group and version in which the fields are named.
@@ -49,28 +47,25 @@ pub(super) struct Owned {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Managers(pub(super) BTreeMap<Manager, Owned>);
 
-/// What there is too much of.
+/// An exceeded `managedFields` limit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum TooLarge {
-    /// Managers that apply.
+    /// Too many Apply managers.
     #[error(
-        "this object already has {APPLIERS} apply managers, which is the limit; remove an unused one by applying \
+        "this object already has {MAX_APPLIERS} apply managers, which is the limit; remove an unused one by applying \
          only the object's name as that manager, or reuse its name"
     )]
     Appliers,
-    /// Bytes.
+    /// The field sets are too large.
     #[error(
-        "metadata.managedFields would have {bytes} bytes; the limit is {BYTES}: use fewer managers, or clear it by a \
+        "metadata.managedFields would have {bytes} bytes; the limit is {MAX_BYTES}: use fewer managers, or clear it by a \
          patch that sets it to [{{}}]"
     )]
-    Bytes {
-        /// How many there would be.
-        bytes: usize,
-    },
+    Bytes { bytes: usize },
 }
 
 impl Manager {
-    /// Who writes by another way than apply.
+    /// A manager with the Update operation.
     pub(crate) fn updater(name: &str, part: Part, api_version: &str) -> Manager {
         Manager {
             operation: ManagedFieldsOperation::Update,
@@ -80,7 +75,7 @@ impl Manager {
         }
     }
 
-    /// Who applies.
+    /// A manager with the Apply operation.
     pub(crate) fn applier(name: &str, part: Part) -> Manager {
         Manager {
             operation: ManagedFieldsOperation::Apply,
@@ -99,7 +94,7 @@ fn subresource(part: Part) -> &'static str {
 }
 
 impl Managers {
-    /// Reads the entries of an object, or of what a client sends as them; `None` if they are not of that form.
+    /// Decodes stored or client-supplied entries; `None` if they are invalid.
     pub(crate) fn decode(entries: &[ManagedFieldsEntry]) -> Option<Managers> {
         let mut managers = BTreeMap::new();
         for entry in entries {
@@ -130,8 +125,8 @@ impl Managers {
         Some(Managers(managers))
     }
 
-    /// What a write takes as the entries before it: those in the body if they can be read, else those that are stored. A
-    /// body with one empty entry clears them.
+    /// The entries that a write starts from: those in the body if valid, otherwise the stored ones. A single empty
+    /// entry clears them.
     pub(crate) fn before(stored: &[ManagedFieldsEntry], sent: Option<Value>) -> Managers {
         let kept = || Managers::decode(stored).unwrap_or_default();
         match sent {
@@ -144,7 +139,7 @@ impl Managers {
         }
     }
 
-    /// As `metadata.managedFields`: appliers first, then by time.
+    /// Encodes as `metadata.managedFields`: Apply entries first, then by time.
     pub(crate) fn encode(&self) -> Vec<ManagedFieldsEntry> {
         let mut entries: Vec<ManagedFieldsEntry> = self
             .0
@@ -167,8 +162,8 @@ impl Managers {
         entries
     }
 
-    /// Whether the same managers own the same fields, whenever they took them.
-    pub(crate) fn own_the_same(&self, other: &Managers) -> bool {
+    /// Compares ownership, ignoring timestamps.
+    pub(crate) fn same_ownership(&self, other: &Managers) -> bool {
         self.0.len() == other.0.len()
             && self.0.iter().all(|(manager, owned)| {
                 other
@@ -178,7 +173,7 @@ impl Managers {
             })
     }
 
-    /// After a write other than apply: whoever owned what it changed does so no longer, and the writer owns it.
+    /// Records an Update, which transfers ownership of the changed fields to the writer.
     pub(crate) fn updated(
         mut self,
         before: Value,
@@ -211,18 +206,18 @@ impl Managers {
         self.0.retain(|_, owned| !owned.fields.is_empty());
     }
 
-    /// Within the bounds, the oldest writes merged if needed.
+    /// Enforces the limits, merging the oldest Update entries if necessary.
     pub(crate) fn bounded(mut self) -> Result<Managers, TooLarge> {
         let appliers = self.0.keys().filter(|manager| !is_updater(manager)).count();
-        if appliers > APPLIERS {
+        if appliers > MAX_APPLIERS {
             return Err(TooLarge::Appliers);
         }
-        self.merge_oldest(UPDATERS);
-        if self.bytes() > BYTES {
+        self.merge_oldest(MAX_UPDATERS);
+        if self.bytes() > MAX_BYTES {
             self.merge_oldest(1);
         }
         match self.bytes() {
-            bytes if bytes > BYTES => Err(TooLarge::Bytes { bytes }),
+            bytes if bytes > MAX_BYTES => Err(TooLarge::Bytes { bytes }),
             _ => Ok(self),
         }
     }
@@ -234,14 +229,14 @@ impl Managers {
             .sum()
     }
 
-    /// Merges the updaters written longest ago into one for each version, until at most `most` are left.
-    fn merge_oldest(&mut self, most: usize) {
-        while self.0.keys().filter(|manager| is_updater(manager)).count() > most {
-            let told_apart = self
+    /// Merges the oldest Update entries into one per API version, until at most `max` remain.
+    fn merge_oldest(&mut self, max: usize) {
+        while self.0.keys().filter(|manager| is_updater(manager)).count() > max {
+            let unmerged = self
                 .0
                 .iter()
                 .filter(|(manager, _)| is_updater(manager) && manager.name != ANCIENT);
-            let oldest = told_apart.min_by(|(_, one), (_, other)| by_time(one.time, other.time));
+            let oldest = unmerged.min_by(|(_, one), (_, other)| by_time(one.time, other.time));
             let Some(oldest) = oldest.map(|(manager, _)| manager.clone()) else {
                 return;
             };
@@ -269,11 +264,11 @@ fn by_time(one: Option<Timestamp>, other: Option<Timestamp>) -> Ordering {
     seconds(one).cmp(&seconds(other))
 }
 
-/// What says which object it is, and what the server fills in: nobody owns these.
+/// Identifying and server-populated fields, which have no owner.
 pub(super) fn never_owned() -> Fields {
     let mut fields = Fields::default();
     for name in ["apiVersion", "kind", "metadata"] {
-        fields.insert(&[Step::field(name)]);
+        fields.insert(&[PathElement::field(name)]);
     }
     for name in [
         "name",
@@ -285,7 +280,7 @@ pub(super) fn never_owned() -> Fields {
         "managedFields",
         "resourceVersion",
     ] {
-        fields.insert(&[Step::field("metadata"), Step::field(name)]);
+        fields.insert(&[PathElement::field("metadata"), PathElement::field(name)]);
     }
     fields
 }

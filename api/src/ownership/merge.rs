@@ -1,16 +1,16 @@
-//! Merges what was applied into the object.
+//! Merges an apply configuration into an object.
 
 use std::collections::BTreeMap;
 
 use serde_json::{Map, Value};
 
-use super::layout::{Layout, is_hollow};
-use super::path::Step;
+use super::layout::{Layout, is_empty_value};
+use super::path::PathElement;
 
-/// `live` with everything that `config` sets. Items of lists stand in the order of `config`; those that only `live` has
-/// keep their place before the next one that both have.
+/// Merges `config` into `live`. List items follow the order of `config`; an item only in `live` stays before the next
+/// shared item.
 pub(super) fn merge(live: &Value, config: &Value, layout: &Layout) -> Value {
-    if layout.is_whole() || (is_hollow(live) && is_hollow(config)) {
+    if layout.is_atomic() || (is_empty_value(live) && is_empty_value(config)) {
         return config.clone();
     }
     match (live, config) {
@@ -24,7 +24,7 @@ fn merge_fields(live: &Map<String, Value>, config: &Map<String, Value>, layout: 
     let mut merged = live.clone();
     for (name, field) in config {
         match merged.get_mut(name) {
-            Some(present) => *present = merge(present, field, layout.below(&Step::field(name))),
+            Some(present) => *present = merge(present, field, layout.child(&PathElement::field(name))),
             None => {
                 merged.insert(name.clone(), field.clone());
             }
@@ -34,27 +34,27 @@ fn merge_fields(live: &Map<String, Value>, config: &Map<String, Value>, layout: 
 }
 
 fn merge_items(live: &[Value], config: &[Value], layout: &Layout) -> Vec<Value> {
-    let named = |items: &[Value]| -> Vec<(Step, Value)> {
+    let named = |items: &[Value]| -> Vec<(PathElement, Value)> {
         let named = items.iter();
         named
-            .filter_map(|item| Some((layout.step_to(item)?, item.clone())))
+            .filter_map(|item| Some((layout.item_element(item)?, item.clone())))
             .collect()
     };
     let (live, config) = (named(live), named(config));
-    let positions: BTreeMap<&Step, usize> = live
+    let positions: BTreeMap<&PathElement, usize> = live
         .iter()
         .enumerate()
         .rev()
-        .map(|(at, (step, _))| (step, at))
+        .map(|(at, (element, _))| (element, at))
         .collect();
-    let wanted: BTreeMap<&Step, ()> = config.iter().map(|(step, _)| (step, ())).collect();
+    let wanted: BTreeMap<&PathElement, ()> = config.iter().map(|(element, _)| (element, ())).collect();
     let mut merged = Vec::new();
     let mut next_live = 0;
-    for (at, (step, item)) in config.iter().enumerate() {
+    for (at, (element, item)) in config.iter().enumerate() {
         let next_shared = config[at..]
             .iter()
-            .map(|(step, _)| step)
-            .find(|step| positions.contains_key(step));
+            .map(|(element, _)| element)
+            .find(|element| positions.contains_key(element));
         while let Some((live_step, live_item)) = live.get(next_live) {
             if !wanted.contains_key(live_step) {
                 merged.push(live_item.clone());
@@ -63,14 +63,14 @@ fn merge_items(live: &[Value], config: &[Value], layout: &Layout) -> Vec<Value> 
             }
             next_live += 1;
         }
-        merged.push(match positions.get(step) {
-            Some(position) => merge(&live[*position].1, item, layout.below(step)),
+        merged.push(match positions.get(element) {
+            Some(position) => merge(&live[*position].1, item, layout.child(element)),
             None => item.clone(),
         });
     }
     let rest = live.into_iter().skip(next_live);
     merged.extend(
-        rest.filter(|(step, _)| !wanted.contains_key(step))
+        rest.filter(|(element, _)| !wanted.contains_key(element))
             .map(|(_, item)| item),
     );
     merged

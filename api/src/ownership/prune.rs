@@ -1,15 +1,14 @@
-//! Takes fields away from an object: those that a manager has given up and nobody else owns.
+//! Prunes fields that a manager no longer applies and no other manager owns.
 
 use serde_json::Value;
 
 use super::fields::Fields;
 use super::fields_of::fields_of;
-use super::layout::{Layout, is_hollow};
-use super::path::Step;
+use super::layout::{Layout, is_empty_value};
+use super::path::PathElement;
 
-/// `merged` without what `last` had and `owned` has not: the fields that the applying manager owned, and neither it nor
-/// anyone else does now. An item of a list goes with the last one who owns the item itself; fields that the manager did
-/// not own stay. What becomes empty is null, which still says that it was there.
+/// Removes the fields in `last`, the manager's previous set, that are no longer `owned` by any manager. A list item is
+/// removed when the item itself loses its last owner. Emptied containers become null.
 pub(super) fn prune(merged: &Value, last: &Fields, owned: &Fields, layout: &Layout) -> Value {
     if last.is_empty() {
         return merged.clone();
@@ -24,20 +23,20 @@ pub(super) fn prune(merged: &Value, last: &Fields, owned: &Fields, layout: &Layo
     remove(merged, &all.difference(&kept).intersection(&last), layout)
 }
 
-/// `value` without the fields in `gone`. A field of which nothing is left is null.
-fn remove(value: &Value, gone: &Fields, layout: &Layout) -> Value {
-    if layout.is_whole() {
+/// Removes the given fields. An emptied container becomes null.
+fn remove(value: &Value, to_remove: &Fields, layout: &Layout) -> Value {
+    if layout.is_atomic() {
         return value.clone();
     }
     match value {
         Value::Object(fields) => {
             let left = fields.iter().filter_map(|(name, field)| {
-                let step = Step::field(name);
-                if gone.has(&step) {
+                let element = PathElement::field(name);
+                if to_remove.has(&element) {
                     return None;
                 }
-                let left = match gone.below(&step) {
-                    Some(below) => remove(field, below, layout.below(&step)),
+                let left = match to_remove.child(&element) {
+                    Some(child) => remove(field, child, layout.child(&element)),
                     None => field.clone(),
                 };
                 Some((name.clone(), left))
@@ -46,14 +45,14 @@ fn remove(value: &Value, gone: &Fields, layout: &Layout) -> Value {
         }
         Value::Array(items) => {
             let left = items.iter().filter_map(|item| {
-                let Some(step) = layout.step_to(item) else {
+                let Some(element) = layout.item_element(item) else {
                     return Some(item.clone());
                 };
-                if gone.has(&step) {
+                if to_remove.has(&element) {
                     return None;
                 }
-                match gone.below(&step) {
-                    Some(below) => Some(remove(item, below, layout.below(&step))).filter(|left| !left.is_null()),
+                match to_remove.child(&element) {
+                    Some(child) => Some(remove(item, child, layout.child(&element))).filter(|left| !left.is_null()),
                     None => Some(item.clone()),
                 }
             });
@@ -64,7 +63,7 @@ fn remove(value: &Value, gone: &Fields, layout: &Layout) -> Value {
 }
 
 fn null_if_empty(before: &Value, left: Value) -> Value {
-    if is_hollow(&left) && !is_hollow(before) {
+    if is_empty_value(&left) && !is_empty_value(before) {
         Value::Null
     } else {
         left

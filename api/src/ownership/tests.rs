@@ -1,4 +1,4 @@
-//! Apply as its users see it: what the object becomes, and who owns what then.
+//! Tests of the objects and field ownership that apply produces.
 
 mod properties;
 
@@ -31,15 +31,15 @@ fn config(body: Value) -> Value {
     config.value
 }
 
-/// The object as the API keeps it: what is empty is left out.
-fn settled(object: Value) -> Value {
+/// Drops empty values, as the API does when it stores an object.
+fn normalized(object: Value) -> Value {
     let Value::Object(fields) = object else { return object };
-    let settled = fields.into_iter().map(|(name, field)| (name, settled(field)));
-    Value::Object(settled.filter(|(_, field)| !layout::is_hollow(field)).collect())
+    let normalized = fields.into_iter().map(|(name, field)| (name, normalized(field)));
+    Value::Object(normalized.filter(|(_, field)| !layout::is_empty_value(field)).collect())
 }
 
 impl Live {
-    fn nothing() -> Live {
+    fn empty() -> Live {
         Live {
             object: json!({}),
             managers: Managers::default(),
@@ -47,16 +47,16 @@ impl Live {
     }
 
     fn try_apply(&self, name: &str, force: bool, body: Value) -> Result<Live, Vec<Conflict>> {
-        let how = Apply {
+        let options = Apply {
             manager: Manager::applier(name, Part::Main),
             api_version: "v1",
             part: Part::Main,
             force,
             now: Timestamp { unix_seconds: 7 },
         };
-        let applied = apply(&self.object, &config(body), self.managers.clone(), &layout(), &how)?;
+        let applied = apply(&self.object, &config(body), self.managers.clone(), &layout(), &options)?;
         Ok(Live {
-            object: settled(applied.object),
+            object: normalized(applied.object),
             managers: applied.managers,
         })
     }
@@ -67,7 +67,7 @@ impl Live {
 
     /// A write that replaces the object.
     fn update(&self, name: &str, object: Value) -> Live {
-        let object = settled(object);
+        let object = normalized(object);
         let writer = Manager::updater(name, Part::Main, "v1");
         let now = Timestamp { unix_seconds: 8 };
         let managers = self.managers.clone();
@@ -92,8 +92,8 @@ impl Live {
 }
 
 #[test]
-fn what_an_applier_gives_up_goes() {
-    let live = Live::nothing().apply(
+fn omitted_fields_are_pruned() {
+    let live = Live::empty().apply(
         "a",
         service(json!({ "type": "ClusterIP", "selector": { "app": "x", "tier": "y" },
             "ports": [{ "port": 80, "targetPort": 8080 }, { "port": 81 }] })),
@@ -126,20 +126,20 @@ fn what_an_applier_gives_up_goes() {
 }
 
 #[test]
-fn what_another_owns_is_kept() {
+fn shared_fields_are_kept() {
     let shared = |target: u16| service(json!({ "ports": [{ "port": 80, "targetPort": target }] }));
-    let live = Live::nothing().apply("a", shared(1)).apply("b", shared(1));
-    // Both own the port; the one who leaves takes nothing with it.
+    let live = Live::empty().apply("a", shared(1)).apply("b", shared(1));
+    // Both managers own the port, so it survives when one omits it.
     let left = live.apply("a", service(json!({})));
     assert_eq!(left.object, live.object);
     assert_eq!(
         (left.owned("a"), left.owned("b")),
         (json!({"f:spec": {}}), live.owned("b"))
     );
-    // An item goes with the only one who owns it, and what others have set in it goes too.
-    let mut edited = Live::nothing().apply("a", shared(1)).object;
+    // An item is pruned when its only owner omits it, including fields that others set in it.
+    let mut edited = Live::empty().apply("a", shared(1)).object;
     edited["spec"]["ports"][0]["name"] = json!("web");
-    let edited = Live::nothing().apply("a", shared(1)).update("editor", edited);
+    let edited = Live::empty().apply("a", shared(1)).update("editor", edited);
     let left = edited.apply("a", service(json!({})));
     assert_eq!(left.object.get("spec"), None);
     assert_eq!(left.owned("editor"), Value::Null);
@@ -147,7 +147,7 @@ fn what_another_owns_is_kept() {
 
 #[test]
 fn conflicts_name_owner_and_field() {
-    let live = Live::nothing().apply(
+    let live = Live::empty().apply(
         "a",
         service(json!({ "ports": [{ "port": 80, "targetPort": 1 }], "type": "NodePort" })),
     );
@@ -176,8 +176,8 @@ fn conflicts_name_owner_and_field() {
 }
 
 #[test]
-fn updates_take_what_they_change() {
-    let live = Live::nothing().apply("a", service(json!({ "type": "NodePort", "selector": { "app": "x" } })));
+fn update_takes_ownership_of_changed_fields() {
+    let live = Live::empty().apply("a", service(json!({ "type": "NodePort", "selector": { "app": "x" } })));
     let updated = live.update(
         "editor",
         service(json!({ "type": "NodePort", "selector": { "app": "y", "new": "z" } })),
@@ -194,7 +194,7 @@ fn updates_take_what_they_change() {
 }
 
 #[test]
-fn the_first_apply_finds_an_owner_for_what_is_there() {
+fn existing_fields_go_to_before_first_apply() {
     let old = Live {
         object: service(json!({ "type": "NodePort" })),
         managers: Managers::default(),
@@ -215,7 +215,7 @@ fn kubectl_takes_over_from_its_client_side_apply() {
     let last = service(json!({ "type": "NodePort" }));
     let mut object = last.clone();
     object["metadata"]["annotations"] = json!({ "kubectl.kubernetes.io/last-applied-configuration": last.to_string() });
-    let live = Live::nothing().update("kubectl-client-side-apply", object);
+    let live = Live::empty().update("kubectl-client-side-apply", object);
     let wanted = service(json!({ "type": "ClusterIP" }));
     assert!(live.try_apply("other", false, wanted.clone()).is_err());
     let taken = live.apply("kubectl", wanted.clone());
@@ -223,7 +223,7 @@ fn kubectl_takes_over_from_its_client_side_apply() {
     let kept = &taken.object["metadata"]["annotations"]["kubectl.kubernetes.io/last-applied-configuration"];
     let kept: Value = serde_json::from_str(kept.as_str().expect("text")).expect("JSON");
     assert_eq!(kept, wanted);
-    // What another has changed since is in conflict for kubectl too.
+    // Fields that another manager has since changed still conflict.
     let mut edited = live.object.clone();
     edited["spec"]["type"] = json!("ExternalName");
     let edited = live.update("editor", edited);
@@ -234,7 +234,7 @@ fn kubectl_takes_over_from_its_client_side_apply() {
 }
 
 #[test]
-fn what_is_owned_as_one_is_the_same_with_and_without_defaults() {
+fn atomic_values_are_defaulted() {
     let root = schema::component_name(Kind::TcpRoute, "v1");
     let layout = Layout::compile(&schema::openapi(Kind::TcpRoute), &root);
     let route = json!({ "apiVersion": "gateway.networking.k8s.io/v1", "kind": "TCPRoute", "metadata": { "name": "r" },
@@ -250,7 +250,7 @@ fn what_is_owned_as_one_is_the_same_with_and_without_defaults() {
 }
 
 #[test]
-fn items_stand_in_the_order_of_the_applier() {
+fn list_order_follows_configuration() {
     let ports = |numbers: &[u16]| {
         let ports: Vec<Value> = numbers.iter().map(|port| json!({ "port": port })).collect();
         service(json!({ "ports": ports }))
@@ -263,7 +263,7 @@ fn items_stand_in_the_order_of_the_applier() {
         (&[], &[2, 1], &[2, 1]),
     ];
     for (live, applied, expected) in table {
-        let result = Live::nothing().apply("a", ports(live)).apply("b", ports(applied));
+        let result = Live::empty().apply("a", ports(live)).apply("b", ports(applied));
         assert_eq!(
             result.object["spec"]["ports"],
             ports(expected)["spec"]["ports"],
@@ -273,7 +273,7 @@ fn items_stand_in_the_order_of_the_applier() {
 }
 
 #[test]
-fn what_cannot_be_merged_is_named() {
+fn invalid_configuration_reports_path() {
     let read = |spec: Value| Config::read(service(spec), &layout(), Part::Main);
     for (spec, expected) in [
         (
@@ -290,8 +290,8 @@ fn what_cannot_be_merged_is_named() {
             "spec.sessionAffinityConfig: expected object, got array",
         ),
     ] {
-        let fault = read(spec).expect_err(expected).to_string();
-        assert!(fault.starts_with(expected), "{fault}");
+        let error = read(spec).expect_err(expected).to_string();
+        assert!(error.starts_with(expected), "{error}");
     }
     let config = read(json!({ "ports": [{ "port": 1, "frob": 2 }], "type": null })).expect("readable");
     assert_eq!(config.unknown, ["spec.ports[0].frob"]);
@@ -305,7 +305,7 @@ fn what_cannot_be_merged_is_named() {
 
 #[test]
 fn managers_are_bounded() {
-    let mut live = Live::nothing();
+    let mut live = Live::empty();
     for number in 0..40 {
         let mut object = live.object.clone();
         object["metadata"]["labels"][format!("l{number}")] = json!("x");
@@ -334,8 +334,8 @@ fn managers_are_bounded() {
 }
 
 #[test]
-fn entries_of_clients_are_taken_if_they_can_be_read() {
-    let stored = Live::nothing()
+fn valid_client_managed_fields_are_used() {
+    let stored = Live::empty()
         .apply("a", service(json!({ "type": "NodePort" })))
         .managers;
     let entries = stored.encode();

@@ -1,4 +1,4 @@
-//! What the API asks nodes of their audit logs.
+//! The API's interface to the nodes' audit logs.
 
 use futures_util::future::BoxFuture;
 use guideway_model::NodeId;
@@ -6,71 +6,71 @@ use guideway_model::meta::Timestamp;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
-/// The audit logs of every node. Implementations bound the wait for a node themselves, to a few seconds.
+/// Queries the nodes' audit logs. Implementations time out each node after a few seconds.
 pub trait AuditLogs: Send + Sync + 'static {
-    /// What each of these nodes finds in its log, which is what [`AuditLog::newest`](crate::AuditLog::newest) gives there.
-    fn audit_lines(&self, asked: Vec<(NodeId, AuditQuery)>) -> BoxFuture<'_, FoundAuditLines>;
+    /// Runs [`AuditLog::newest`](crate::AuditLog::newest) on each of the given nodes.
+    fn audit_lines(&self, queries: Vec<(NodeId, AuditQuery)>) -> BoxFuture<'_, FoundAuditLines>;
 }
 
-/// What nodes said of their audit logs.
+/// The nodes' responses to audit log queries.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct FoundAuditLines {
-    /// `None` of a node that keeps no audit log.
+    /// Each node's page, or `None` if its audit log is disabled.
     pub pages: Vec<(NodeId, Option<AuditPage>)>,
-    /// Nodes that did not answer.
+    /// Nodes that did not respond.
     pub silent: Vec<NodeId>,
 }
 
-/// Which lines of one node's log are wanted; the newest come first.
+/// A query on one node's audit log, newest first.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AuditQuery {
-    /// All must hold.
+    /// Filters that must all match.
     pub tests: Vec<AuditTest>,
-    /// Older lines are not wanted.
+    /// Excludes older lines.
     pub since: Timestamp,
-    /// Lines at most.
+    /// Maximum number of lines.
     pub limit: usize,
-    /// Only what is before this place; `None` begins with the newest line.
+    /// Returns only lines before this position. `None` starts at the newest line.
     pub before: Option<AuditPlace>,
 }
 
-/// A field of a line must have a value, or must not.
+/// An equality or inequality filter on one field.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AuditTest {
-    /// As the line calls it.
+    /// The JSON field name.
     pub field: String,
-    /// The value. Of a resource the name without its group will do, of a source the address without its port.
+    /// The value to compare. A resource also matches without its group, and a source without its port.
     pub value: String,
-    /// Whether it must be so.
+    /// True for `=`, false for `!=`.
     pub equal: bool,
 }
 
-/// Where a line begins. It stays the same when the file is put aside.
+/// A line's position, which is stable across rotation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AuditPlace {
-    /// Number of the file in its file system.
+    /// The file's inode number.
     pub file: u64,
-    /// Bytes before the line.
+    /// The byte offset in the file.
     pub offset: u64,
 }
 
-/// What one node found.
+/// One page of a node's audit log.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct AuditPage {
-    /// The newest first.
+    /// Matching lines, newest first.
     pub lines: Vec<AuditLine>,
-    /// Where to go on; `None` if nothing older is wanted or kept.
+    /// The cursor for the next page; `None` on the last page.
     pub next: Option<AuditPlace>,
-    /// The earliest `time` of the lines that were looked at, wanted or not.
+    /// The earliest `time` of all scanned lines, matching or not.
     pub reached: String,
 }
 
-/// One line.
+/// An audit log line.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct AuditLine {
-    /// Where it begins.
+    /// The line's position.
     pub place: AuditPlace,
-    /// What it says.
+    /// The parsed JSON fields.
     pub fields: Map<String, Value>,
 }
 

@@ -1,20 +1,20 @@
-//! What the API asks nodes of their probes.
+//! The API's interface to the nodes' health check results.
 
 use futures_util::future::BoxFuture;
 use guideway_model::NodeId;
 use guideway_model::health::{Met, Watched};
 
-/// The probes of every node. Implementations bound the wait for a node themselves, to a few seconds.
+/// Queries the nodes' health check results. Implementations time out each node after a few seconds.
 pub trait Probes: Send + Sync + 'static {
-    /// What every live node has met at an endpoint: by its last probe, and by its sessions.
+    /// Every live node's last probe and passive check results for an endpoint.
     fn met(&self, watched: Watched) -> BoxFuture<'_, FoundProbes>;
 }
 
-/// What nodes said of what they have met.
+/// The nodes' health check results.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct FoundProbes {
-    /// Of each node that has answered.
+    /// The result of each node that responded.
     pub met: Vec<(NodeId, Met)>,
-    /// Nodes that did not answer.
+    /// Nodes that did not respond.
     pub silent: Vec<NodeId>,
 }

@@ -1,4 +1,4 @@
-//! What the API needs to know of live sessions, which no state holds: nodes are asked when someone looks.
+//! The API's interface to active sessions. They are not replicated, so nodes are queried on demand.
 
 use std::sync::Arc;
 
@@ -9,12 +9,13 @@ use guideway_model::session::{
 };
 use guideway_model::{Command, NodeId, Plan};
 
-/// The sessions of every node. Implementations bound the wait for a node themselves, to a few seconds.
+/// Queries the nodes' sessions. Implementations time out each node after a few seconds.
 pub trait Sessions: Send + Sync + 'static {
-    /// What a query selects, in its order, of all nodes.
+    /// The matching sessions of all nodes, in the query's order.
     fn sessions(&self, query: SessionQuery) -> BoxFuture<'_, FoundSessions>;
 
-    /// What has opened and closed since these marks, on the nodes that a filter wants. Does not wait for something to happen.
+    /// Sessions opened and closed after these cursors, on the nodes that the filter selects. Does not wait for new
+    /// events.
     fn session_events(&self, filter: SessionFilter, after: Marks) -> BoxFuture<'_, FoundEvents>;
 
     /// One session; `None` if it has ended.
@@ -23,67 +24,67 @@ pub trait Sessions: Send + Sync + 'static {
     /// Closes sessions with the reason `killed`. When it is done, they are no longer listed.
     fn close_sessions(&self, ids: Vec<SessionId>) -> BoxFuture<'_, ClosedSessions>;
 
-    /// What a change would do to the live sessions of each node.
+    /// Estimates a change's effect on each node's active sessions.
     fn impact(&self, change: Arc<TriedChange>) -> BoxFuture<'_, SessionImpact>;
 
-    /// The plan that this node runs. What is compiled to try a change shares its tables.
+    /// This node's current plan. Dry runs reuse its tables.
     fn plan(&self) -> Option<Arc<Plan>>;
 }
 
-/// What nodes said of their sessions.
+/// The nodes' responses to a session query.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct FoundSessions {
-    /// The page, made of theirs.
+    /// The merged page.
     pub page: SessionPage,
-    /// Nodes that did not answer: their sessions are missing.
+    /// Nodes that did not respond, whose sessions are missing.
     pub silent: Vec<NodeId>,
 }
 
-/// What nodes said of sessions that open and close.
+/// The nodes' session open and close events.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct FoundEvents {
-    /// Node by node, of those that the marks know.
+    /// The events of each node that has a cursor.
     pub told: Vec<(NodeId, SessionEvents)>,
-    /// Live nodes that the marks do not know: their sessions are still to be listed.
+    /// Live nodes without a cursor, whose sessions still need to be listed.
     pub unknown: Vec<NodeId>,
     /// Nodes that did not answer in time.
     pub silent: Vec<NodeId>,
-    /// Nodes that the marks know and that are no longer live: what became of their sessions is not known.
+    /// Nodes that have a cursor but are no longer live. The state of their sessions is unknown.
     pub gone: Vec<NodeId>,
 }
 
-/// The node that carries a session did not answer in time.
+/// A session's node did not respond in time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("node {node} did not respond in time")]
 pub struct NodeSilent {
-    /// Which.
+    /// The unresponsive node.
     pub node: NodeId,
 }
 
-/// What became of sessions that were to be closed.
+/// The result of closing sessions.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ClosedSessions {
     /// How many were closed; the others had ended before.
     pub closed: usize,
-    /// Nodes that did not answer: whether they closed theirs is not known.
+    /// Nodes that did not respond, whose sessions may still be open.
     pub silent: Vec<NodeId>,
 }
 
-/// A change that was tried on a copy of the state: what nodes are to measure on their sessions.
+/// A dry run's change, for nodes to evaluate against their sessions.
 #[derive(Debug)]
 pub struct TriedChange {
-    /// What was applied, in order; a node that is asked applies it to a copy of its own state.
+    /// The commands in order. Each node applies them to a copy of its own state.
     pub commands: Vec<Command>,
-    /// The plan as it is.
+    /// The current plan.
     pub before: Arc<Plan>,
-    /// The plan as it would be.
+    /// The plan after the change.
     pub after: Arc<Plan>,
 }
 
-/// What a change would do to the live sessions of the cluster.
+/// A change's estimated effect on the cluster's active sessions.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct SessionImpact {
-    /// By node, in the order of their numbers.
+    /// Counts per node, ordered by node ID.
     pub nodes: Vec<(NodeId, EffectCounts)>,
     /// Nodes that did not answer: their sessions are not counted.
     pub silent: Vec<NodeId>,

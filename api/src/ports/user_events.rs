@@ -4,20 +4,20 @@ use futures_util::future::BoxFuture;
 use guideway_model::NodeId;
 use guideway_model::user_event::{About, Act, Deed};
 
-/// The deeds of every node. Implementations bound the wait for a node themselves, to a few seconds.
+/// Records and queries user-action Events. Implementations time out each node after a few seconds.
 pub trait Deeds: Send + Sync + 'static {
-    /// Keeps on this node what a user has done through it, just now.
+    /// Records an action that a user just performed through this node.
     fn note(&self, about: About, act: Act, by: &str);
 
-    /// What every live node has kept.
+    /// The user-action Events of every live node.
     fn deeds(&self) -> BoxFuture<'_, FoundDeeds>;
 }
 
-/// What nodes said of what was done through them.
+/// The nodes' user-action Events.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct FoundDeeds {
-    /// Of all of them, oldest first within each.
+    /// The Events of all nodes, oldest first within each node.
     pub deeds: Vec<Deed>,
-    /// Nodes that did not answer: what was done through them is missing.
+    /// Nodes that did not respond, whose Events are missing.
     pub silent: Vec<NodeId>,
 }

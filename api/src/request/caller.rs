@@ -1,4 +1,4 @@
-//! Who sent a request, and from where.
+//! The identity and source of a request.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -10,29 +10,27 @@ use guideway_model::rbac::User;
 use crate::http::connections::Connection;
 use crate::request::credential::Credential;
 
-/// The other end of a connection, as far as the connection tells.
+/// Connection-level information about a client.
 #[derive(Clone, Debug)]
 pub(crate) struct Peer {
-    /// Where it connects from.
     pub(crate) address: SocketAddr,
-    /// Whether it speaks TLS.
     pub(crate) tls: bool,
-    /// What its certificate says; the TLS handshake has verified that the cluster's authority issued it.
+    /// The client certificate's identity, verified against the cluster CA in the handshake.
     pub(crate) certificate: Option<UserIdentity>,
     /// Its entry in the connection table.
     pub(crate) connection: Arc<Connection>,
 }
 
-/// Who sent a request.
+/// The sender of a request.
 #[derive(Debug)]
 pub(crate) struct Caller {
-    /// For whom it counts.
+    /// The effective user.
     pub(crate) user: User,
-    /// Who had signed in, if they act as someone else.
+    /// The authenticated user, if the request uses impersonation.
     pub(crate) impersonator: Option<String>,
-    /// Where it came from; `None` only in tests without a connection.
+    /// The client address; `None` only in tests without a connection.
     pub(crate) source: Option<SocketAddr>,
-    /// By what; `None` for nobody who is known.
+    /// `None` for an anonymous caller.
     pub(crate) credential: Option<Credential>,
     /// The connection that the request came on.
     pub(crate) connection: Option<Arc<Connection>>,
@@ -40,7 +38,7 @@ pub(crate) struct Caller {
 }
 
 impl Caller {
-    /// Who signed in as `user` by this, and acts as `other`, if given.
+    /// A caller authenticated as `user`, optionally impersonating `other`.
     pub(crate) fn signed_in(user: User, other: Option<User>, credential: Credential, peer: Option<&Peer>) -> Caller {
         let (user, impersonator) = match other {
             Some(other) => (other, Some(user.name)),
@@ -56,7 +54,7 @@ impl Caller {
         }
     }
 
-    /// Nobody who is known.
+    /// An unauthenticated caller.
     pub(crate) fn anonymous(source: Option<SocketAddr>) -> Caller {
         Caller {
             user: User::anonymous(),
@@ -78,12 +76,11 @@ impl Caller {
         self.credential.as_ref()?.token()
     }
 
-    /// Everything that is to be said of the request in the audit log has been said.
+    /// Marks the request as audited, so that it is not logged twice.
     pub(crate) fn set_audited(&self) {
         self.audited.store(true, Ordering::Relaxed);
     }
 
-    /// Whether it has.
     pub(crate) fn is_audited(&self) -> bool {
         self.audited.load(Ordering::Relaxed)
     }

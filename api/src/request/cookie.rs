@@ -1,7 +1,7 @@
-//! The cookie of the dashboard: whoever has signed in with a token goes on without showing it again, at any node.
+//! The dashboard's session cookie, which replaces the token after sign-in and is valid on every node.
 //!
-//! The cookie names the token and says until when it is good, and is signed with a key that each member has; no node
-//! remembers it. What it opens is decided by the token's record at each request, so that it ends with the token.
+//! The cookie is stateless: it holds the token ID and an expiry time, signed with a key that all members share. Each
+//! request checks the token's record, so revoking the token also revokes the cookie.
 
 use std::time::Duration;
 
@@ -13,112 +13,117 @@ use guideway_model::resource::ApiToken;
 
 use crate::http::limits::Limits;
 
-/// First part of a cookie's value: its form.
-const FORM: &str = "gwc1";
-/// First part of a pass.
-const PASS: &str = "gwp1";
+/// Format prefix of a cookie.
+const COOKIE_PREFIX: &str = "gwc1";
+/// Format prefix of a hand-off ticket.
+const TICKET_PREFIX: &str = "gwp1";
 
-/// Name of the cookie by TLS. Browsers take a cookie of this prefix only from the very host, for all paths, by TLS, so
-/// that neither a neighbouring host nor plain HTTP can plant one.
+/// The cookie name over TLS. Browsers accept a `__Host-` cookie only from the exact host over TLS with `Path=/`, so
+/// neither a sibling host nor plain HTTP can plant one.
 const SECURE: &str = "__Host-guideway";
-/// Name of the cookie by plain HTTP.
+/// The cookie name over plain HTTP.
 const PLAIN: &str = "guideway";
 
-/// What a cookie says.
+/// The claims in a cookie.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Cookie {
-    /// Id of the token that was shown.
+    /// ID of the token used to sign in.
     pub(crate) token: String,
-    /// `resourceVersion` of the token's record then; a later one ends the cookie: signing out raises it.
+    /// The token's `resourceVersion` at sign-in. A newer version, as after sign-out, invalidates the cookie.
     pub(crate) version: u64,
-    /// When the token was shown.
-    pub(crate) began: Timestamp,
-    /// Until when the cookie is good.
-    pub(crate) ends: Timestamp,
+    /// The sign-in time.
+    pub(crate) signed_in_at: Timestamp,
+    /// The expiry time.
+    pub(crate) expires: Timestamp,
 }
 
 impl Cookie {
-    /// For who shows this token now.
+    /// Starts a session for a token.
     pub(crate) fn begin(token: &ApiToken, now: Timestamp, limits: &Limits) -> Cookie {
         let cookie = Cookie {
             token: token.metadata.name.clone(),
             version: token.metadata.resource_version,
-            began: now,
-            ends: now,
+            signed_in_at: now,
+            expires: now,
         };
         cookie.renewed(token, now, limits)
     }
 
-    /// The same from now on: it ends [`Limits::cookie_life`] later, but not after the token, nor later than
-    /// [`Limits::cookie_longest`] after the token was shown.
+    /// Extends the expiry to [`Limits::cookie_life`] from now, capped by the token's expiry and by
+    /// [`Limits::cookie_longest`] after sign-in.
     pub(crate) fn renewed(&self, token: &ApiToken, now: Timestamp, limits: &Limits) -> Cookie {
-        let ends = later(now, limits.cookie_life)
-            .min(later(self.began, limits.cookie_longest))
+        let expires = later(now, limits.cookie_life)
+            .min(later(self.signed_in_at, limits.cookie_longest))
             .min(token.spec.expiration_timestamp);
-        Cookie { ends, ..self.clone() }
+        Cookie {
+            expires,
+            ..self.clone()
+        }
     }
 
-    /// Whether at least half of its life is over, so that the answer to a request should bring a newer one.
-    pub(crate) fn is_ageing(&self, now: Timestamp, limits: &Limits) -> bool {
-        later(now, limits.cookie_life / 2) >= self.ends
+    /// Whether at least half of the lifetime has passed.
+    pub(crate) fn needs_renewal(&self, now: Timestamp, limits: &Limits) -> bool {
+        later(now, limits.cookie_life / 2) >= self.expires
     }
 
-    /// Its value, signed.
+    /// The signed cookie value.
     pub(crate) fn signed(&self, key: &CookieKey) -> String {
-        self.written(FORM, key)
+        self.encode(COOKIE_PREFIX, key)
     }
 
-    /// What a value says, if it was signed with this key.
+    /// Verifies and parses a cookie value.
     pub(crate) fn verify(key: &CookieKey, value: &str) -> Option<Cookie> {
-        Cookie::read(FORM, key, value)
+        Cookie::read(COOKIE_PREFIX, key, value)
     }
 
-    /// What takes who has this cookie to another node: it says the same, and ends [`Limits::pass_life`] from now, or with the
-    /// cookie.
-    pub(crate) fn pass(&self, key: &CookieKey, now: Timestamp, limits: &Limits) -> (String, Timestamp) {
-        let ends = later(now, limits.pass_life).min(self.ends);
-        let pass = Cookie { ends, ..self.clone() };
-        (pass.written(PASS, key), ends)
+    /// A hand-off ticket for another node, with the same claims. It expires after [`Limits::pass_life`], or with the
+    /// cookie if that is sooner.
+    pub(crate) fn ticket(&self, key: &CookieKey, now: Timestamp, limits: &Limits) -> (String, Timestamp) {
+        let expires = later(now, limits.pass_life).min(self.expires);
+        let ticket = Cookie {
+            expires,
+            ..self.clone()
+        };
+        (ticket.encode(TICKET_PREFIX, key), expires)
     }
 
-    /// The cookie that a pass was made of, ending when the pass does; `None` for what is no pass of this key.
-    pub(crate) fn of_pass(key: &CookieKey, value: &str) -> Option<Cookie> {
-        Cookie::read(PASS, key, value)
+    /// Verifies a ticket and returns its claims as a cookie with the ticket's expiry.
+    pub(crate) fn from_ticket(key: &CookieKey, value: &str) -> Option<Cookie> {
+        Cookie::read(TICKET_PREFIX, key, value)
     }
 
-    fn written(&self, form: &str, key: &CookieKey) -> String {
+    fn encode(&self, prefix: &str, key: &CookieKey) -> String {
         let Cookie {
             token,
             version,
-            began,
-            ends,
+            signed_in_at,
+            expires,
         } = self;
         key.sign(&format!(
-            "{form}.{token}.{version}.{}.{}",
-            began.unix_seconds, ends.unix_seconds
+            "{prefix}.{token}.{version}.{}.{}",
+            signed_in_at.unix_seconds, expires.unix_seconds
         ))
     }
 
-    fn read(form: &str, key: &CookieKey, value: &str) -> Option<Cookie> {
+    fn read(prefix: &str, key: &CookieKey, value: &str) -> Option<Cookie> {
         let parts: Vec<&str> = key.verify(value)?.split('.').collect();
-        let [found, token, version, began, ends] = parts[..] else {
+        let [found, token, version, signed_in_at, expires] = parts[..] else {
             return None;
         };
-        if found != form {
+        if found != prefix {
             return None;
         }
         let seconds = |text: &str| text.parse().ok().map(|unix_seconds| Timestamp { unix_seconds });
         Some(Cookie {
             token: token.to_owned(),
             version: version.parse().ok()?,
-            began: seconds(began)?,
-            ends: seconds(ends)?,
+            signed_in_at: seconds(signed_in_at)?,
+            expires: seconds(expires)?,
         })
     }
 }
 
-/// The value of our cookie among those that a browser sends, and whether it is sent by TLS alone. By TLS only such a one
-/// is read.
+/// The request's session cookie and whether it is the `Secure` one. Over TLS, only the `Secure` one is accepted.
 pub(crate) fn sent(headers: &HeaderMap, tls: bool) -> Option<(&str, bool)> {
     let all = headers.get_all(COOKIE).iter().filter_map(|header| header.to_str().ok());
     let pairs = all
@@ -132,15 +137,15 @@ pub(crate) fn sent(headers: &HeaderMap, tls: bool) -> Option<(&str, bool)> {
     ours.next()
 }
 
-/// `Set-Cookie` for a value that is good for so many seconds.
+/// The `Set-Cookie` value, with a `Max-Age` of `seconds`.
 pub(crate) fn set(value: &str, seconds: i64, secure: bool) -> Option<HeaderValue> {
     let (name, only_by_tls) = if secure { (SECURE, "; Secure") } else { (PLAIN, "") };
     let text = format!("{name}={value}; Path=/; Max-Age={seconds}; HttpOnly; SameSite=Strict{only_by_tls}");
     HeaderValue::from_str(&text).ok()
 }
 
-/// `Set-Cookie` that has a browser forget it.
-pub(crate) fn forget(secure: bool) -> Option<HeaderValue> {
+/// The `Set-Cookie` value that clears the cookie.
+pub(crate) fn clear(secure: bool) -> Option<HeaderValue> {
     set("", 0, secure)
 }
 
@@ -159,11 +164,11 @@ mod tests {
         Timestamp { unix_seconds }
     }
 
-    fn token(ends: i64) -> ApiToken {
+    fn token(expires: i64) -> ApiToken {
         let mut token = ApiToken::default();
         token.metadata.name = "0123456789".to_owned();
         token.metadata.resource_version = 7;
-        token.spec.expiration_timestamp = at(ends);
+        token.spec.expiration_timestamp = at(expires);
         token
     }
 
@@ -177,7 +182,7 @@ mod tests {
     }
 
     #[test]
-    fn a_cookie_comes_back_from_its_value_and_none_comes_from_another() {
+    fn cookie_round_trips_and_rejects_forgeries() {
         let key = CookieKey::from_secret(b"one");
         let cookie = Cookie::begin(&token(9_999), at(1_000), &limits());
         let value = cookie.signed(&key);
@@ -190,42 +195,42 @@ mod tests {
     }
 
     #[test]
-    fn a_pass_is_no_cookie_and_ends_soon() {
+    fn ticket_is_distinct_and_short_lived() {
         let (key, limits) = (CookieKey::from_secret(b"one"), limits());
         let cookie = Cookie::begin(&token(9_999), at(1_000), &limits);
-        let (pass, ends) = cookie.pass(&key, at(1_000), &limits);
-        assert_eq!(ends, at(1_010));
-        assert_eq!(Cookie::verify(&key, &pass), None);
-        assert_eq!(Cookie::of_pass(&key, &cookie.signed(&key)), None);
-        let taken = Cookie::of_pass(&key, &pass).expect("a pass");
+        let (ticket, expires) = cookie.ticket(&key, at(1_000), &limits);
+        assert_eq!(expires, at(1_010));
+        assert_eq!(Cookie::verify(&key, &ticket), None);
+        assert_eq!(Cookie::from_ticket(&key, &cookie.signed(&key)), None);
+        let taken = Cookie::from_ticket(&key, &ticket).expect("a ticket");
         assert_eq!(
-            (taken.token.as_str(), taken.began, taken.ends),
+            (taken.token.as_str(), taken.signed_in_at, taken.expires),
             ("0123456789", at(1_000), at(1_010))
         );
         assert_eq!(
-            cookie.pass(&key, at(1_095), &limits).1,
+            cookie.ticket(&key, at(1_095), &limits).1,
             at(1_100),
-            "not after the cookie"
+            "capped by the cookie's expiry"
         );
     }
 
     #[test]
-    fn it_ends_with_its_life_its_token_or_the_day() {
+    fn expiry_is_capped_by_token_and_session() {
         let limits = limits();
         let long = token(9_999);
         let cookie = Cookie::begin(&long, at(1_000), &limits);
-        assert_eq!(cookie.ends, at(1_100));
-        assert_eq!(Cookie::begin(&token(1_050), at(1_000), &limits).ends, at(1_050));
+        assert_eq!(cookie.expires, at(1_100));
+        assert_eq!(Cookie::begin(&token(1_050), at(1_000), &limits).expires, at(1_050));
         let renewed = cookie.renewed(&long, at(1_090), &limits);
-        assert_eq!((renewed.began, renewed.ends), (at(1_000), at(1_190)));
-        assert_eq!(renewed.renewed(&long, at(1_180), &limits).ends, at(1_250));
+        assert_eq!((renewed.signed_in_at, renewed.expires), (at(1_000), at(1_190)));
+        assert_eq!(renewed.renewed(&long, at(1_180), &limits).expires, at(1_250));
         for (now, ageing) in [(1_000, false), (1_049, false), (1_050, true), (1_099, true)] {
-            assert_eq!(cookie.is_ageing(at(now), &limits), ageing, "{now}");
+            assert_eq!(cookie.needs_renewal(at(now), &limits), ageing, "{now}");
         }
     }
 
     #[test]
-    fn only_ours_is_read_and_by_tls_only_what_was_set_by_tls() {
+    fn tls_accepts_only_secure_cookie() {
         let mut headers = HeaderMap::new();
         headers.append(COOKIE, HeaderValue::from_static("a=b; guideway=plain"));
         assert_eq!(

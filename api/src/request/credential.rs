@@ -12,36 +12,34 @@ use super::cookie::Cookie;
 use crate::http::auth_failure::Refused;
 use crate::http::metrics::AuthFailureKind;
 
-/// What has been shown and found to be right. Whether it is still good is asked again by [`Credential::user`].
+/// A verified credential. [`Credential::user`] checks that it is still valid.
 #[derive(Clone, Debug)]
 pub(crate) enum Credential {
-    /// A certificate, for which the handshake has verified that the cluster's authority issued it.
+    /// A client certificate, verified against the cluster CA in the handshake.
     Certificate(UserIdentity),
-    /// A token whose secret was shown.
+    /// A bearer token whose secret matched.
     Token {
-        /// Its id.
         id: String,
-        /// Identity of its record.
+        /// UID of the `ApiToken` object.
         uid: Uid,
     },
     /// A cookie that a member has signed.
     Cookie {
-        /// What it says.
         cookie: Cookie,
-        /// Whether browsers send it by TLS alone.
+        /// Whether the cookie has the `Secure` attribute.
         secure: bool,
     },
 }
 
 impl Credential {
-    /// The user for whom it stands in this state at this time.
+    /// The user that the credential authenticates in this state at `now`.
     ///
     /// # Errors
-    /// Its time is over, or the token behind it is revoked.
+    /// The credential has expired or its token was revoked.
     pub(crate) fn user(&self, state: &State, now: Timestamp) -> Result<User, Refused> {
         match self {
             // A connection may outlive the certificate that it was made with.
-            Credential::Certificate(certificate) if now > end_of(certificate) => Err(Refused::unauthorized(
+            Credential::Certificate(certificate) if now > expiry_of(certificate) => Err(Refused::unauthorized(
                 AuthFailureKind::Certificate,
                 format!(
                     "the certificate of {:?} has expired on an open connection",
@@ -60,7 +58,7 @@ impl Credential {
                     &cookie.token,
                     "it has been revoked, which also invalidates its cookies",
                 )),
-                // A node may be behind the one that gave the cookie out.
+                // Not `!=`, because this node may lag behind the one that issued the cookie.
                 Some(token) if token.metadata.resource_version > cookie.version => Err(Refused::unauthorized(
                     AuthFailureKind::Expired,
                     format!(
@@ -68,25 +66,25 @@ impl Credential {
                         cookie.token
                     ),
                 )),
-                Some(_) if now >= cookie.ends => Err(Refused::unauthorized(
+                Some(_) if now >= cookie.expires => Err(Refused::unauthorized(
                     AuthFailureKind::Expired,
-                    format!("a cookie of token {} expired at {}", cookie.token, cookie.ends),
+                    format!("a cookie of token {} expired at {}", cookie.token, cookie.expires),
                 )),
                 Some(token) => user_of(token, now),
             },
         }
     }
 
-    /// When it ends by itself.
-    pub(crate) fn ends(&self, state: &State) -> Option<Timestamp> {
+    /// The expiry time.
+    pub(crate) fn expires(&self, state: &State) -> Option<Timestamp> {
         match self {
-            Credential::Certificate(certificate) => Some(end_of(certificate)),
+            Credential::Certificate(certificate) => Some(expiry_of(certificate)),
             Credential::Token { id, .. } => Some(record(state, id)?.spec.expiration_timestamp),
-            Credential::Cookie { cookie, .. } => Some(cookie.ends),
+            Credential::Cookie { cookie, .. } => Some(cookie.expires),
         }
     }
 
-    /// Id of the token that it is or comes from.
+    /// ID of the underlying token.
     pub(crate) fn token(&self) -> Option<&str> {
         match self {
             Credential::Certificate(_) => None,
@@ -95,7 +93,7 @@ impl Credential {
         }
     }
 
-    /// Whether a browser adds it by itself, whichever page has it ask.
+    /// Whether browsers attach the credential automatically, regardless of the requesting page.
     pub(crate) fn is_ambient(&self) -> bool {
         match self {
             Credential::Certificate(_) | Credential::Cookie { .. } => true,
@@ -104,13 +102,13 @@ impl Credential {
     }
 }
 
-/// The pass in the `Authorization` header, if one is there.
-pub(crate) fn pass(headers: &HeaderMap) -> Option<&str> {
-    let (scheme, pass) = headers.get(AUTHORIZATION)?.to_str().ok()?.split_once(' ')?;
-    scheme.eq_ignore_ascii_case("guideway-pass").then_some(pass.trim())
+/// The hand-off ticket in the `Authorization` header, if any.
+pub(crate) fn ticket(headers: &HeaderMap) -> Option<&str> {
+    let (scheme, ticket) = headers.get(AUTHORIZATION)?.to_str().ok()?.split_once(' ')?;
+    scheme.eq_ignore_ascii_case("guideway-pass").then_some(ticket.trim())
 }
 
-/// The token in the `Authorization` header, if its record has this secret; `None` without such a header.
+/// Verifies the bearer token in the `Authorization` header; `None` without that header.
 pub(crate) fn bearer(state: &State, headers: &HeaderMap) -> Option<Result<Credential, Refused>> {
     let value = headers.get(AUTHORIZATION)?;
     let text = value.to_str().unwrap_or_default();
@@ -137,7 +135,7 @@ pub(crate) fn bearer(state: &State, headers: &HeaderMap) -> Option<Result<Creden
     }))
 }
 
-/// The record of a token.
+/// Looks up a token's `ApiToken` object.
 pub(crate) fn record<'a>(state: &'a State, id: &str) -> Option<&'a resource::ApiToken> {
     let key = ObjectKey {
         kind: Kind::ApiToken,
@@ -164,12 +162,12 @@ fn user_of(token: &resource::ApiToken, now: Timestamp) -> Result<User, Refused> 
     Ok(User::authenticated(&token.spec.user, token.spec.groups.clone()))
 }
 
-fn end_of(certificate: &UserIdentity) -> Timestamp {
+fn expiry_of(certificate: &UserIdentity) -> Timestamp {
     Timestamp {
         unix_seconds: i64::try_from(certificate.not_after.as_secs()).unwrap_or(i64::MAX),
     }
 }
 
-fn unknown(id: &str, why: &str) -> Refused {
-    Refused::unauthorized(AuthFailureKind::Unknown, format!("token {id}: {why}"))
+fn unknown(id: &str, reason: &str) -> Refused {
+    Refused::unauthorized(AuthFailureKind::Unknown, format!("token {id}: {reason}"))
 }

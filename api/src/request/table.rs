@@ -1,6 +1,6 @@
 //! Columns of `kubectl get`, kind by kind, and their cells. Columns of priority 1 are shown with `-o wide`.
 //!
-//! Cells are read from the JSON of an object, which is what the columns of Kubernetes are written against too.
+//! Cells are read from an object's JSON, as Kubernetes' printer columns are.
 
 mod addresses;
 mod age;
@@ -23,7 +23,6 @@ pub(crate) use self::health::Current;
 pub(crate) struct Column {
     name: &'static str,
     kind: CellType,
-    /// What is in it.
     description: &'static str,
     wide: bool,
     cell: fn(&Value) -> Value,

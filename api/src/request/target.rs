@@ -1,4 +1,4 @@
-//! What a path under `/api` and `/apis` names, and what a method does to it.
+//! Parses paths under `/api` and `/apis`, and maps HTTP methods to verbs.
 
 use std::sync::Arc;
 
@@ -16,7 +16,6 @@ use crate::request::view::View;
 /// A collection, an object or its status.
 #[derive(Clone, Debug)]
 pub(crate) struct Target {
-    /// The resource.
     pub(crate) resource: Resource,
     /// The served version in the path.
     pub(crate) version: &'static str,
@@ -26,11 +25,10 @@ pub(crate) struct Target {
     pub(crate) name: Option<String>,
     /// Whether the path ends in `/status`.
     pub(crate) status: bool,
-    /// The form that the client wants objects in.
+    /// The requested representation.
     pub(crate) view: View,
     /// The state that table columns may show beside an object.
     pub(crate) current: Current,
-    /// Who asks.
     pub(crate) caller: Arc<Caller>,
 }
 
@@ -46,7 +44,7 @@ impl Target {
         };
         let find = |plural: &str| Resource::find(group, version, plural).ok_or_else(missing);
         let (namespace, segments) = match segments.as_slice() {
-            // Namespaces are objects themselves, and the places of others.
+            // `namespaces` is both a resource and the path prefix of namespaced resources.
             ["namespaces", _, "status"] | ["namespaces", _] | ["namespaces"] => (None, segments.as_slice()),
             ["namespaces", namespace, rest @ ..] => (Some((*namespace).to_owned()), rest),
             rest => (None, rest),
@@ -58,14 +56,14 @@ impl Target {
             _ => return Err(missing()),
         };
         let (resource, version) = find(plural)?;
-        let place_fits = match (resource.namespaced, &namespace) {
+        let scope_matches = match (resource.namespaced, &namespace) {
             (true, Some(_)) | (false, None) => true,
             // Across all namespaces there are only collections.
             (true, None) => name.is_none(),
             (false, Some(_)) => false,
         };
         let empty = name == Some("") || namespace.as_deref() == Some("");
-        if !place_fits || empty || (status && !resource.has_status) {
+        if !scope_matches || empty || (status && !resource.has_status) {
             return Err(missing());
         }
         Ok(Target {
@@ -80,10 +78,10 @@ impl Target {
         })
     }
 
-    /// What a method does here; 405 if nothing.
+    /// The verb for an HTTP method; 405 if it is unsupported.
     pub(crate) fn verb(&self, method: &Method, watch: bool, path: &str) -> Result<Verb, Status> {
         if watch && method == Method::GET && !self.status && self.resource.is_read_without_watch() {
-            return Err(Status::not_watched(&self.resource));
+            return Err(Status::watch_unsupported(&self.resource));
         }
         let verb = match (method.as_str(), self.name.is_some()) {
             ("GET", _) if watch => Some(Verb::Watch),
@@ -100,7 +98,7 @@ impl Target {
             .ok_or_else(|| Status::method_not_allowed(method.as_str(), path, &self.methods()))
     }
 
-    /// What works here.
+    /// The verbs that this target supports.
     fn verbs(&self) -> &'static [Verb] {
         if self.status {
             STATUS_VERBS
@@ -124,10 +122,10 @@ impl Target {
                 (Verb::DeleteCollection, "DELETE"),
             ],
         };
-        let works = self.verbs();
+        let supported = self.verbs();
         table
             .iter()
-            .filter(|(verb, _)| works.contains(verb))
+            .filter(|(verb, _)| supported.contains(verb))
             .map(|(_, method)| *method)
             .collect()
     }
@@ -162,7 +160,7 @@ mod tests {
     }
 
     #[test]
-    fn paths() {
+    fn parses_resource_paths() {
         let table = [
             ("|v1|services", Some((Kind::Service, None, None, false))),
             (
@@ -214,7 +212,7 @@ mod tests {
     }
 
     #[test]
-    fn verbs_are_what_works() {
+    fn methods_map_to_supported_verbs() {
         let verb = |path: &str, method: Method, watch| {
             parse(path)
                 .expect(path)

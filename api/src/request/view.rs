@@ -1,5 +1,5 @@
-//! The form in which a client wants objects: whole, as rows of a table (`kubectl get`), or only their metadata
-//! (controllers that look at nothing else). `Accept` says which, as `application/json;as=Table;v=v1;g=meta.k8s.io`.
+//! Response representations: full objects, table rows (`kubectl get`) or metadata only. `Accept` selects one, as in
+//! `application/json;as=Table;v=v1;g=meta.k8s.io`.
 
 use axum::http::HeaderMap;
 use serde_json::{Map, Value, json};
@@ -12,14 +12,14 @@ use crate::http::status::Status;
 use crate::request::table;
 use crate::request::target::Target;
 
-/// A form, with what each row of a table brings along.
+/// A representation and its `includeObject` option.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct View {
     form: Form,
     include: Include,
 }
 
-/// `includeObject`: what a row of a table has besides its cells.
+/// `includeObject`: the data embedded in each table row.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 enum Include {
     Nothing,
@@ -47,12 +47,12 @@ impl View {
         })
     }
 
-    /// One object as the whole answer.
+    /// Renders a single-object response.
     pub(crate) fn one(self, target: &Target, object: Value) -> Value {
         self.event(target, object, true)
     }
 
-    /// One object of a watch; only the first one of a table names the columns.
+    /// Renders a watch event's object. Only the first table has column definitions.
     pub(crate) fn event(self, target: &Target, object: Value, first: bool) -> Value {
         match self.form {
             Form::Object => object,
@@ -75,7 +75,7 @@ impl View {
         }
     }
 
-    /// A list; its items, already in this form or none yet, are the last thing in it.
+    /// Renders a list. The items are its last field, so that callers can stream them.
     pub(crate) fn list(self, target: &Target, metadata: Value, objects: Vec<Value>) -> Value {
         let resource = &target.resource;
         let items: Vec<Value> = objects.into_iter().map(|object| self.item(target, object)).collect();
@@ -101,12 +101,12 @@ impl View {
             .current
             .with_endpoints(&target.resource, &mut object, table::cells);
         let mut row = Map::from_iter([("cells".to_owned(), cells)]);
-        let brought = match self.include {
+        let included = match self.include {
             Include::Nothing => return Value::Object(row),
             Include::Metadata => metadata_of(object),
             Include::Object => object,
         };
-        row.insert("object".to_owned(), brought);
+        row.insert("object".to_owned(), included);
         Value::Object(row)
     }
 }

@@ -1,5 +1,5 @@
-//! `authorization.k8s.io/v1` and `authentication.k8s.io/v1`: who someone is and what they may do. Only ever created, and
-//! never kept; `kubectl auth can-i` and `kubectl auth whoami` ask them.
+//! Access reviews of `authorization.k8s.io/v1` and `authentication.k8s.io/v1`, as used by `kubectl auth can-i` and
+//! `kubectl auth whoami`. Create-only and not stored.
 
 use axum::body::Body;
 use axum::http::{Response, StatusCode};
@@ -22,7 +22,7 @@ use crate::resources::types::access::{
 use crate::resources::types::{from_json, to_json};
 use crate::rest::decode;
 
-/// Answers `POST`: the review with its status.
+/// Handles `POST`: returns the review with its status.
 pub(crate) fn create(
     server: &Server,
     target: &Target,
@@ -35,7 +35,7 @@ pub(crate) fn create(
     if body["metadata"].is_null() {
         body["metadata"] = json!({});
     }
-    decode::place(target, &mut body)?;
+    decode::fill_from_path(target, &mut body)?;
     let state = server.cluster.watch().borrow().state.clone();
     let invalid = |cause: Cause| Status::invalid(&target.resource, "", vec![cause]);
     let user = &target.caller.user;
@@ -56,14 +56,19 @@ pub(crate) fn create(
         AccessReview::SubjectAccess | AccessReview::LocalSubjectAccess => {
             let namespace = &spec["resourceAttributes"]["namespace"];
             let spec: SubjectAccessSpec = from_json(spec);
-            let asked = subject(&spec).map_err(invalid)?;
+            let reviewed_user = subject(&spec).map_err(invalid)?;
             if matches!(review, AccessReview::LocalSubjectAccess) && namespace.as_str() != target.namespace.as_deref() {
-                return Err(invalid(fault(
+                return Err(invalid(invalid_value(
                     "spec.resourceAttributes.namespace",
                     format!("{namespace}: must be the namespace of the review"),
                 )));
             }
-            let status = decision(&state, &asked, spec.resource_attributes, spec.non_resource_attributes);
+            let status = decision(
+                &state,
+                &reviewed_user,
+                spec.resource_attributes,
+                spec.non_resource_attributes,
+            );
             to_json(status.map_err(invalid)?)
         }
     };
@@ -73,12 +78,15 @@ pub(crate) fn create(
     Ok(response)
 }
 
-/// Whom a review asks about.
+/// The user to check.
 fn subject(spec: &SubjectAccessSpec) -> Result<User, Cause> {
     if spec.user.is_empty() && spec.groups.is_empty() {
-        return Err(fault("spec.user", "must be set if spec.groups is empty".to_owned()));
+        return Err(invalid_value(
+            "spec.user",
+            "must be set if spec.groups is empty".to_owned(),
+        ));
     }
-    // Whoever is asked about as not signed in is in no group of those who have.
+    // Do not add `system:authenticated`: the subject may be unauthenticated.
     Ok(User {
         name: spec.user.clone(),
         groups: spec.groups.clone(),
@@ -104,7 +112,7 @@ fn decision(
         ),
         (None, Some(action)) => Attributes::path(&action.verb, &action.path),
         (Some(_), Some(_)) | (None, None) => {
-            return Err(fault(
+            return Err(invalid_value(
                 "spec",
                 "must have exactly one of resourceAttributes and nonResourceAttributes".to_owned(),
             ));
@@ -119,7 +127,7 @@ fn decision(
 
 fn rules(state: &State, user: &User, spec: &RulesSpec) -> Result<RulesStatus, Cause> {
     if spec.namespace.is_empty() {
-        return Err(fault("spec.namespace", "must be set".to_owned()));
+        return Err(invalid_value("spec.namespace", "must be set".to_owned()));
     }
     let (mut resource_rules, mut non_resource_rules) = (Vec::new(), Vec::new());
     for grant in held(state, user, &spec.namespace) {
@@ -146,7 +154,7 @@ fn rules(state: &State, user: &User, spec: &RulesSpec) -> Result<RulesStatus, Ca
     })
 }
 
-fn fault(field: &str, message: String) -> Cause {
+fn invalid_value(field: &str, message: String) -> Cause {
     Cause {
         field: field.to_owned(),
         reason: CauseReason::FieldValueInvalid,

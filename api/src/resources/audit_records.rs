@@ -1,7 +1,7 @@
 //! `AuditRecord` of `guideway.dev/v1alpha1`: the lines of every node's audit log, the newest first.
 //!
-//! They have no namespace, so that no RoleBinding opens them: a line about one namespace can name users, addresses and what was
-//! tried elsewhere.
+//! Records are cluster-scoped so that a RoleBinding cannot grant access: an entry about one namespace can reveal users,
+//! addresses and actions elsewhere.
 
 mod merge;
 mod token;
@@ -17,7 +17,7 @@ use serde_json::Value;
 use crate::catalog::selector::FieldTerm;
 use crate::context::Server;
 use crate::http::clock::now;
-use crate::http::names::{node_name, not_answered};
+use crate::http::names::{node_name, unresponsive_warning};
 use crate::http::query::Parameters;
 use crate::http::response;
 use crate::http::status::Status;
@@ -48,41 +48,44 @@ const FIELDS: &[&str] = &[
 const SINCE: &str = "since";
 
 /// Records in one page.
-const PAGE: usize = 1000;
+const MAX_PAGE_RECORDS: usize = 1000;
 
-/// How far back one looks who does not say it: kubectl shows nothing before it has every page.
-const USUAL_SECONDS: i64 = 24 * 3600;
+/// The default `since`. It must be bounded, because kubectl prints nothing until it has every page.
+const DEFAULT_SINCE_SECONDS: i64 = 24 * 3600;
 
-/// Answers `GET` on the collection: one page. It can be empty and yet have a `continue`, since nodes look at so many lines for
-/// one page and no more.
+/// Lists one page. It may be empty and still have a `continue` token, because each node's scan is bounded.
 pub(crate) async fn list(server: &Server, target: &Target, parameters: &Parameters) -> Result<Response<Body>, Status> {
-    let selection = Selection::read(parameters, FIELDS, PAGE)?;
-    let marks = selection.continue_token.as_deref().map(token::decode).transpose()?;
-    let marks = marks.unwrap_or_default();
+    let selection = Selection::read(parameters, FIELDS, MAX_PAGE_RECORDS)?;
+    let cursors = selection.continue_token.as_deref().map(token::decode).transpose()?;
+    let cursors = cursors.unwrap_or_default();
     let state = server.state(selection.freshness).await?;
     let (since, terms): (Vec<FieldTerm>, Vec<FieldTerm>) =
         selection.terms.into_iter().partition(|term| term.field == SINCE);
-    let chosen = since.iter().map(since_when).collect::<Result<Vec<_>, _>>()?;
+    let chosen = since.iter().map(parse_since).collect::<Result<Vec<_>, _>>()?;
     let query = AuditQuery {
-        tests: terms.into_iter().map(test).collect(),
-        since: chosen.iter().max().copied().unwrap_or_else(|| ago(USUAL_SECONDS)),
+        tests: terms.into_iter().map(to_filter).collect(),
+        since: chosen
+            .iter()
+            .max()
+            .copied()
+            .unwrap_or_else(|| ago(DEFAULT_SINCE_SECONDS)),
         limit: selection.limit,
         before: None,
     };
-    let asked = if selection.nothing {
+    let queries = if selection.matches_nothing {
         Vec::new()
     } else {
-        asked(&state, &query, &marks)
+        node_queries(&state, &query, &cursors)
     };
-    let found = server.cluster.audit_lines(asked).await;
-    let off = found.pages.iter().filter(|(_, page)| page.is_none());
-    let off: Vec<String> = off.map(|(node, _)| node_name(&state, *node)).collect();
-    let merged = merge(found.pages, marks, selection.limit);
+    let found = server.cluster.audit_lines(queries).await;
+    let disabled = found.pages.iter().filter(|(_, page)| page.is_none());
+    let disabled: Vec<String> = disabled.map(|(node, _)| node_name(&state, *node)).collect();
+    let merged = merge(found.pages, cursors, selection.limit);
     let items = merged
         .lines
         .iter()
         .map(|(node, line)| encode(&state, target, *node, line));
-    let token = merged.more.then(|| token::encode(&merged.marks));
+    let token = merged.more.then(|| token::encode(&merged.cursors));
     let list = target.view.list(
         target,
         list_metadata(state.revision(), token.as_deref()),
@@ -90,10 +93,17 @@ pub(crate) async fn list(server: &Server, target: &Target, parameters: &Paramete
     );
     let mut response = response::json(axum::http::StatusCode::OK, &list);
     let lost = state.nodes().filter(|(_, record)| !record.live).map(|(node, _)| node);
-    let silent: Vec<NodeId> = found.silent.into_iter().chain(lost).collect();
-    let mut warnings = Vec::from_iter(not_answered(&state, &silent, "their audit records are missing"));
-    if !off.is_empty() {
-        warnings.push(format!("the audit log is disabled on {}: see audit.to", off.join(", ")));
+    let unresponsive: Vec<NodeId> = found.silent.into_iter().chain(lost).collect();
+    let mut warnings = Vec::from_iter(unresponsive_warning(
+        &state,
+        &unresponsive,
+        "their audit records are missing",
+    ));
+    if !disabled.is_empty() {
+        warnings.push(format!(
+            "the audit log is disabled on {}: see audit.to",
+            disabled.join(", ")
+        ));
     }
     if chosen.is_empty() && token.is_none() {
         warnings.push("showing records of the last 24 hours; use --field-selector since=168h for a week".to_owned());
@@ -102,13 +112,13 @@ pub(crate) async fn list(server: &Server, target: &Target, parameters: &Paramete
     Ok(response)
 }
 
-/// The question for each live node that has more to say.
-fn asked(state: &State, query: &AuditQuery, marks: &BTreeMap<NodeId, Cursor>) -> Vec<(NodeId, AuditQuery)> {
+/// The query for each live node whose log is not exhausted.
+fn node_queries(state: &State, query: &AuditQuery, cursors: &BTreeMap<NodeId, Cursor>) -> Vec<(NodeId, AuditQuery)> {
     let live = state.nodes().filter(|(_, record)| record.live);
-    let questions = live.filter_map(|(node, _)| {
-        let before = match marks.get(&node) {
+    let queries = live.filter_map(|(node, _)| {
+        let before = match cursors.get(&node) {
             None => None,
-            Some(Cursor::Before(place)) => Some(*place),
+            Some(Cursor::Before(position)) => Some(*position),
             Some(Cursor::End) => return None,
         };
         Some((
@@ -119,10 +129,10 @@ fn asked(state: &State, query: &AuditQuery, marks: &BTreeMap<NodeId, Cursor>) ->
             },
         ))
     });
-    questions.collect()
+    queries.collect()
 }
 
-fn test(term: FieldTerm) -> AuditTest {
+fn to_filter(term: FieldTerm) -> AuditTest {
     AuditTest {
         field: term.field,
         value: term.value,
@@ -136,14 +146,14 @@ fn ago(seconds: i64) -> Timestamp {
     }
 }
 
-/// A moment, or how long ago it was.
-fn since_when(term: &FieldTerm) -> Result<Timestamp, Status> {
-    let span = guideway_model::duration::parse(&term.value);
-    let moment = match span {
-        Some(span) => Some(ago(i64::try_from(span.as_secs()).unwrap_or(i64::MAX))),
+/// Parses `since` as a duration before now or as a timestamp.
+fn parse_since(term: &FieldTerm) -> Result<Timestamp, Status> {
+    let duration = guideway_model::duration::parse(&term.value);
+    let timestamp = match duration {
+        Some(duration) => Some(ago(i64::try_from(duration.as_secs()).unwrap_or(i64::MAX))),
         None => serde_json::from_value(Value::from(term.value.as_str())).ok(),
     };
-    moment.filter(|_| term.equal).ok_or_else(|| {
+    timestamp.filter(|_| term.equal).ok_or_else(|| {
         let value: String = term.value.chars().take(100).collect();
         Status::bad_request(format!(
             "fieldSelector: since: {value:?}: must use = with a duration such as 15m or 24h, or a timestamp such as \
@@ -153,10 +163,10 @@ fn since_when(term: &FieldTerm) -> Result<Timestamp, Status> {
 }
 
 fn encode(state: &State, target: &Target, node: NodeId, line: &AuditLine) -> Value {
-    let place = format!("{:x}-{:x}", line.place.file, line.place.offset);
+    let position = format!("{:x}-{:x}", line.place.file, line.place.offset);
     let metadata = Metadata {
-        name: format!("{}-{place}", node_name(state, node)),
-        uid: format!("audit-{node}-{place}"),
+        name: format!("{}-{position}", node_name(state, node)),
+        uid: format!("audit-{node}-{position}"),
         creation_timestamp: Some(line.time().to_owned()),
         ..Metadata::default()
     };

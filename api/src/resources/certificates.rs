@@ -1,5 +1,5 @@
-//! `Certificate` of `guideway.dev/v1alpha1`: the DNS names and expiry of each TLS Secret, for users who may not read Secrets.
-//! The facts were recorded when the Secret was written, so nothing is decrypted.
+//! `Certificate` of `guideway.dev/v1alpha1`: the DNS names and expiry of each TLS Secret, for users who may not read
+//! Secrets. The facts were recorded when the Secret was written, so nothing is decrypted.
 
 use axum::body::Body;
 use axum::http::{Response, StatusCode};
@@ -22,10 +22,10 @@ use crate::resources::types::{self, Metadata};
 
 const FIELDS: &[&str] = &["metadata.name", "metadata.namespace"];
 
-/// Begins a `continue` token; `namespace/name` of the page's last object follows.
-const FORMAT: &str = "certificates.";
+/// Prefix of a `continue` token; `namespace/name` of the page's last object follows.
+const TOKEN_PREFIX: &str = "certificates.";
 
-/// Answers `GET` on one.
+/// Handles `GET` on one object.
 pub(crate) async fn get(server: &Server, target: &Target, parameters: &Parameters) -> Result<Response<Body>, Status> {
     let state = server.state(parameters.freshness()?).await?;
     let key = secret_key(target.namespace.as_deref().unwrap_or_default(), target.name());
@@ -52,7 +52,7 @@ pub(crate) async fn find(server: &Server, target: &Target, parameters: &Paramete
         secrets.truncate(selection.limit);
         let last = secrets.last().filter(|_| has_more);
         Listing {
-            next: last.map(|last| format!("{FORMAT}{}/{}", last.metadata.namespace, last.metadata.name)),
+            next: last.map(|last| format!("{TOKEN_PREFIX}{}/{}", last.metadata.namespace, last.metadata.name)),
             items: secrets.iter().map(|secret| encode(&target, secret)).collect(),
             warnings: Vec::new(),
         }
@@ -84,7 +84,7 @@ fn values(secret: &Secret, field: &str) -> Vec<String> {
 }
 
 fn decode_token(text: &str) -> Result<ObjectKey, Status> {
-    let position = text.strip_prefix(FORMAT).and_then(|rest| rest.split_once('/'));
+    let position = text.strip_prefix(TOKEN_PREFIX).and_then(|rest| rest.split_once('/'));
     let (namespace, name) = position.ok_or_else(|| {
         Status::bad_request(
             "continue key is not valid: it was not issued by a list of Certificates; restart the list without it",

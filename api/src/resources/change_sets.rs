@@ -1,5 +1,4 @@
-//! `ChangeSet` of `guideway.dev/v1alpha1`: several objects that are applied at one moment, all of them or none. Only ever
-//! created, and never kept.
+//! `ChangeSet` of `guideway.dev/v1alpha1`: applies several objects atomically. Create-only and not stored.
 
 use std::collections::BTreeSet;
 
@@ -26,37 +25,36 @@ use crate::resources::types::{RawObject, field_names, from_json, to_json};
 use crate::rest::apply::Request;
 use crate::rest::decode;
 use crate::rest::dry_run::DryRun;
-use crate::rest::patch::TRIES;
+use crate::rest::patch::MAX_ATTEMPTS;
 use crate::rest::write::{Planned, authored, stored};
 
-/// Objects in one set; a longer one is refused with 422. Each is worked on by every node while other writes wait.
-const OBJECTS: usize = 1000;
+/// Maximum objects in a set; more get 422. Every node applies them while other writes wait.
+const MAX_OBJECTS: usize = 1000;
 
 /// One object that is to be applied.
 struct Item {
-    /// Where it is in what was sent, such as `spec.objects[2]`.
-    place: String,
+    /// Its path in the request, such as `spec.objects[2]`.
+    path: String,
     target: Target,
     kind: Kind,
     manifest: Value,
 }
 
-/// What is to be done about one item.
+/// The planned write for one item.
 struct Write {
     command: Command,
-    /// What the answer calls it.
+    /// The result reported to the client.
     result: ApplyResult,
-    /// What the client is told of it.
     warnings: Vec<String>,
 }
 
-/// What a set gave: its objects in their order.
+/// The resulting objects, in request order.
 pub(super) struct Written {
     objects: Vec<Object>,
     pub(super) warnings: Vec<String>,
 }
 
-/// Answers `POST`: what has become of each object is in the status.
+/// Handles `POST`. The response's status has each object's result.
 pub(crate) async fn create(
     server: &Server,
     target: &Target,
@@ -73,7 +71,7 @@ pub(crate) async fn create(
     let items = manifests.into_iter().enumerate();
     let items = items.map(|(number, manifest)| Item::read(target, number, manifest));
     let items: Vec<Item> = items.collect::<Result<_, Cause>>().map_err(invalid)?;
-    check_once(&items).map_err(invalid)?;
+    check_unique(&items).map_err(invalid)?;
     let parameters = WriteParameters {
         field_manager: Some(parameters.field_manager.clone().unwrap_or(parameters.writer.clone())),
         ..parameters.clone()
@@ -82,7 +80,7 @@ pub(crate) async fn create(
     for item in &items {
         requests.push(
             item.request(server, &parameters)
-                .map_err(|status| status.within(&item.place))?,
+                .map_err(|status| status.within(&item.path))?,
         );
     }
     let (results, applied_warnings) = apply(server, &items, &requests, parameters.dry_run).await?;
@@ -92,9 +90,9 @@ pub(crate) async fn create(
     Ok(response)
 }
 
-/// Takes the manifests out of what was sent: the answer has the objects as they have become.
+/// Removes the manifests from the body, since the response has the resulting objects instead.
 fn manifests(body: &mut Value) -> Result<Vec<Value>, Cause> {
-    let fault = |reason, message: String| Cause {
+    let error = |reason, message: String| Cause {
         field: "spec.objects".to_owned(),
         reason,
         message,
@@ -102,32 +100,32 @@ fn manifests(body: &mut Value) -> Result<Vec<Value>, Cause> {
     let spec = body.as_object_mut().and_then(|body| body.shift_remove("spec"));
     let spec: ChangeSetSpec = from_json(&spec.unwrap_or_default());
     match spec.objects {
-        Value::Array(manifests) if manifests.len() > OBJECTS => {
+        Value::Array(manifests) if manifests.len() > MAX_OBJECTS => {
             metrics::refused(metrics::Bound::ChangeSet);
             let found = manifests.len();
             let message =
-                format!("has {found} objects, and the limit is {OBJECTS}; split them into several change sets");
-            Err(fault(CauseReason::FieldValueTooMany, message))
+                format!("has {found} objects, and the limit is {MAX_OBJECTS}; split them into several change sets");
+            Err(error(CauseReason::FieldValueTooMany, message))
         }
         Value::Array(manifests) if !manifests.is_empty() => Ok(manifests),
-        Value::Array(_) | Value::Null => Err(fault(
+        Value::Array(_) | Value::Null => Err(error(
             CauseReason::FieldValueRequired,
             "must contain at least one manifest".to_owned(),
         )),
-        _ => Err(fault(
+        _ => Err(error(
             CauseReason::FieldValueTypeInvalid,
             "must be a list of manifests".to_owned(),
         )),
     }
 }
 
-/// Each object is in a set once: what a second manifest of it would mean depends on who asks.
-fn check_once(items: &[Item]) -> Result<(), Cause> {
+/// Rejects duplicate objects, whose meaning would be ambiguous.
+fn check_unique(items: &[Item]) -> Result<(), Cause> {
     let mut seen: BTreeSet<ObjectKey> = BTreeSet::new();
-    let twice = items.iter().find(|item| !seen.insert(item.target.key(item.kind)));
-    twice.map_or(Ok(()), |item| {
+    let duplicate = items.iter().find(|item| !seen.insert(item.target.key(item.kind)));
+    duplicate.map_or(Ok(()), |item| {
         Err(Cause {
-            field: item.place.clone(),
+            field: item.path.clone(),
             reason: CauseReason::FieldValueDuplicate,
             message: format!(
                 "{} {:?} appears twice in the change set",
@@ -139,15 +137,15 @@ fn check_once(items: &[Item]) -> Result<(), Cause> {
 }
 
 impl Item {
-    /// Finds out which object a manifest is of; without a namespace it is of that of the set.
+    /// Identifies a manifest's object. The namespace defaults to the set's.
     fn read(set: &Target, number: usize, manifest: Value) -> Result<Item, Cause> {
-        let place = format!("spec.objects[{number}]");
+        let path = format!("spec.objects[{number}]");
         let text = |field: &str| manifest[field].as_str().unwrap_or_default();
         let found = Resource::of_manifest(text("apiVersion"), text("kind"));
         let Some((resource, version, Source::Stored(kind))) = found.map(|(row, version)| (row, version, row.source))
         else {
             return Err(Cause {
-                field: format!("{place}.kind"),
+                field: format!("{path}.kind"),
                 reason: CauseReason::FieldValueNotSupported,
                 message: format!(
                     "kind {:?} of {:?} is not supported; remove it, or use `guideway apply --skip-unknown`",
@@ -159,7 +157,7 @@ impl Item {
         let name = decode::metadata_text(&manifest, "name");
         if name.is_empty() {
             return Err(Cause {
-                field: format!("{place}.metadata.name"),
+                field: format!("{path}.metadata.name"),
                 reason: CauseReason::FieldValueRequired,
                 message: "is required for server-side apply".to_owned(),
             });
@@ -179,26 +177,26 @@ impl Item {
             caller: set.caller.clone(),
         };
         Ok(Item {
-            place,
+            path,
             target,
             kind,
             manifest,
         })
     }
 
-    /// What is applied, if the caller may apply it.
+    /// Authorizes the item and parses it as an apply request.
     fn request<'a>(&'a self, server: &Server, parameters: &'a WriteParameters) -> Result<Request<'a>, Status> {
         authorization::check_verb(server, &self.target, Verb::Patch.as_str(), self.target.name())?;
         Request::read(&self.target, self.kind, parameters, (self.manifest.clone(), Vec::new()))
     }
 
-    /// What the request means for a state, as it is proposed, if the caller may give what it gives.
+    /// Plans the item's command against a state, and checks for privilege escalation.
     fn write(&self, server: &Server, state: &State, request: &Request<'_>) -> Result<Write, Status> {
-        let told = |warnings: &[String]| warnings.iter().map(|text| format!("{}: {text}", self.place)).collect();
+        let prefixed = |warnings: &[String]| warnings.iter().map(|text| format!("{}: {text}", self.path)).collect();
         let Some(planned) = request.planned(server, state)? else {
             let object = stored(state, &self.target, &self.target.key(self.kind))?;
             let meta = object.meta();
-            // Written as it is, so that all of the set is true at one moment; it costs no version.
+            // A no-op replace keeps the object's version as a precondition of the set, without changing it.
             let command = Command::Replace {
                 part: Part::Main,
                 expected: Some(meta.resource_version),
@@ -208,7 +206,7 @@ impl Item {
             return Ok(Write {
                 command,
                 result: ApplyResult::Unchanged,
-                warnings: told(&request.warnings),
+                warnings: prefixed(&request.warnings),
             });
         };
         if let Command::Create { object, .. } | Command::Replace { object, .. } = &planned.command {
@@ -219,14 +217,14 @@ impl Item {
                 Command::Create { .. } => ApplyResult::Created,
                 _ => ApplyResult::Configured,
             },
-            warnings: told(&planned.warnings),
-            command: server.sealed(planned.command, state)?,
+            warnings: prefixed(&planned.warnings),
+            command: server.encrypted(planned.command, state)?,
         })
     }
 }
 
-/// What the state, together with the other objects of the set, has against each of them.
-fn warnings_of_state(state: &State, items: &[Item], writes: &[Write]) -> Vec<String> {
+/// Admission warnings for each object, given the state and the rest of the set.
+fn admission_warnings(state: &State, items: &[Item], writes: &[Write]) -> Vec<String> {
     let objects = writes.iter().filter_map(|write| match &write.command {
         Command::Create { object, .. } | Command::Replace { object, .. } => Some(object),
         _ => None,
@@ -234,22 +232,22 @@ fn warnings_of_state(state: &State, items: &[Item], writes: &[Write]) -> Vec<Str
     let objects: Vec<&Object> = objects.collect();
     let of_item = |(item, object): (&Item, &&Object)| -> Vec<String> {
         let warnings = state.warnings_for(object, &objects).into_iter();
-        warnings.map(|text| format!("{}: {text}", item.place)).collect()
+        warnings.map(|text| format!("{}: {text}", item.path)).collect()
     };
     items.iter().zip(&objects).flat_map(of_item).collect()
 }
 
-/// Applies the items; again, if another write came between. Gives what has become of each, and warnings.
+/// Applies the items, retrying on conflicts. Returns each item's result, and warnings.
 async fn apply(
     server: &Server,
     items: &[Item],
     requests: &[Request<'_>],
     dry_run: bool,
 ) -> Result<(Vec<AppliedObject>, Vec<String>), Status> {
-    for turn in 0..TRIES {
-        // What is written is compared with what is there, so the first look may be at what this node has. It is not enough to
-        // refuse something, or to leave everything as it is.
-        let is_first = turn == 0;
+    for attempt in 0..MAX_ATTEMPTS {
+        // Writes have version preconditions, so the first attempt can use the local state. A rejection or a no-op needs
+        // a linearizable read.
+        let is_first = attempt == 0;
         let freshness = if is_first {
             Freshness::Local
         } else {
@@ -259,7 +257,7 @@ async fn apply(
         let each = items.iter().zip(requests);
         let writes = each.map(|(item, request)| {
             let write = item.write(server, &state, request);
-            write.map_err(|status| status.within(&item.place))
+            write.map_err(|status| status.within(&item.path))
         });
         let mut writes = match writes.collect::<Result<Vec<Write>, Status>>() {
             Err(status) if !is_first => return Err(status),
@@ -271,35 +269,35 @@ async fn apply(
             .iter_mut()
             .flat_map(|write| std::mem::take(&mut write.warnings))
             .collect();
-        warnings.extend(warnings_of_state(&state, items, &writes));
+        warnings.extend(admission_warnings(&state, items, &writes));
         let written = if results.iter().all(|result| *result == ApplyResult::Unchanged) {
             unchanged(&state, items)?
         } else {
             let commands = writes.into_iter().map(|write| write.command).collect();
-            let targets: Vec<(&str, &Target)> = items.iter().map(|item| (item.place.as_str(), &item.target)).collect();
+            let targets: Vec<(&str, &Target)> = items.iter().map(|item| (item.path.as_str(), &item.target)).collect();
             match submit(server, &state, &targets, commands, dry_run, None).await {
                 Err(status) if status.is_conflict() || status.is_already_exists() => continue,
                 result => result?,
             }
         };
         warnings.extend(written.warnings);
-        let answer = |((item, result), object): ((&Item, ApplyResult), &Object)| {
-            let object = server.opened(object)?.encode(item.target.version);
+        let to_result = |((item, result), object): ((&Item, ApplyResult), &Object)| {
+            let object = server.decrypted(object)?.encode(item.target.version);
             Ok(AppliedObject {
                 result,
                 object: RawObject(object),
             })
         };
         let each = items.iter().zip(results).zip(&written.objects);
-        return Ok((each.map(answer).collect::<Result<_, Status>>()?, warnings));
+        return Ok((each.map(to_result).collect::<Result<_, Status>>()?, warnings));
     }
     Err(Status::too_many_requests(format!(
-        "some of these objects were modified concurrently {TRIES} times during the apply; nothing was written, try \
+        "some of these objects were modified concurrently {MAX_ATTEMPTS} times during the apply; nothing was written, try \
          again"
     )))
 }
 
-/// The items as they are.
+/// The result when no item changes.
 fn unchanged(state: &State, items: &[Item]) -> Result<Written, Status> {
     let objects = items
         .iter()
@@ -310,8 +308,8 @@ fn unchanged(state: &State, items: &[Item]) -> Result<Written, Status> {
     })
 }
 
-/// Has the cluster do all writes at one moment, or tries them on a copy of the present state. What comes of each is in the
-/// audit log when this returns. `items` has each command's name in error messages, and its target.
+/// Commits the commands atomically and audits each, or dry-runs them. `items` has each command's name for error
+/// messages, and its target.
 pub(super) async fn submit(
     server: &Server,
     state: &State,
@@ -324,10 +322,10 @@ pub(super) async fn submit(
     let set_audited = || caller.into_iter().for_each(|caller| caller.set_audited());
     if dry_run {
         set_audited();
-        let mut rehearsal = DryRun::begin(server.state(Freshness::Linearizable).await?);
-        let objects = objects_of(rehearsal.outcome(Command::Together(commands)), items)?;
+        let mut simulation = DryRun::begin(server.state(Freshness::Linearizable).await?);
+        let objects = objects_of(simulation.outcome(Command::Together(commands)), items)?;
         let warnings = match caller {
-            Some(caller) => rehearsal.warnings(server, caller).await?,
+            Some(caller) => simulation.warnings(server, caller).await?,
             None => Vec::new(),
         };
         return Ok(Written { objects, warnings });
@@ -338,7 +336,10 @@ pub(super) async fn submit(
     if let Some(caller) = caller {
         command = authored(server, caller, command, rollback_to);
         let lines = planned.iter().zip(items);
-        slot.begin(caller, lines.map(|(planned, (_, target))| planned.begun(target)));
+        slot.begin(
+            caller,
+            lines.map(|(planned, (_, target))| planned.pending_record(target)),
+        );
     }
     let result = match server.cluster.propose(command).await {
         Ok(committed) => objects_of(committed.outcome, items).map(|objects| (objects, committed.index)),
@@ -351,8 +352,8 @@ pub(super) async fn submit(
             slot.write_all(lines.map(|((planned, (_, target)), object)| planned.done(server, target, object, *index)));
             set_audited();
         }
-        // A set that is tried again with newer versions has not failed.
-        Err(status) if status.is_conflict() || status.is_already_exists() => slot.give_back(),
+        // The caller may retry a conflict, so do not audit it as a failure here.
+        Err(status) if status.is_conflict() || status.is_already_exists() => slot.cancel(),
         Err(status) => {
             slot.write_all(lines.map(|(planned, (_, target))| planned.failed(target, status)));
             set_audited();
@@ -368,9 +369,9 @@ pub(super) async fn submit(
 fn objects_of(outcome: Outcome, items: &[(&str, &Target)]) -> Result<Vec<Object>, Status> {
     match outcome {
         Outcome::Together(outcomes) => outcomes.into_iter().map(object_of).collect(),
-        Outcome::Refused(Refusal::Together { place, refusal }) => {
-            let place = items.get(place).map_or("spec.objects", |(place, _)| *place);
-            Err(refused(*refusal).within(place))
+        Outcome::Refused(Refusal::Together { place: index, refusal }) => {
+            let path = items.get(index).map_or("spec.objects", |(path, _)| *path);
+            Err(refused(*refusal).within(path))
         }
         other => object_of(other).map(|object| vec![object]),
     }

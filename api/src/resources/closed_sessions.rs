@@ -1,5 +1,5 @@
-//! `ClosedSession` of `guideway.dev/v1alpha1`: the recently closed sessions of all nodes, newest first. The nodes apply the
-//! selector, so each sends at most one page.
+//! `ClosedSession` of `guideway.dev/v1alpha1`: the recently closed sessions of all nodes, newest first. The nodes apply
+//! the selector, so each sends at most one page.
 
 use axum::body::Body;
 use axum::http::{Response, StatusCode};
@@ -12,7 +12,7 @@ use serde_json::Value;
 use crate::catalog::selector::FieldTerm;
 use crate::context::Server;
 use crate::http::blocking::blocking;
-use crate::http::names::{MISSING, node_name, not_answered};
+use crate::http::names::{MISSING, node_name, unresponsive_warning};
 use crate::http::query::{Freshness, Parameters};
 use crate::http::response;
 use crate::http::status::Status;
@@ -43,7 +43,7 @@ const FIELDS: &[&str] = &[
 /// Objects in a page.
 const PAGE_OBJECTS: usize = 1000;
 
-/// Answers `GET` on one.
+/// Handles `GET` on one object.
 pub(crate) async fn get(server: &Server, target: &Target) -> Result<Response<Body>, Status> {
     let tests = vec![(ClosedField::Name(target.name().to_owned()), true)];
     let mut listing = page(server, target, tests, None, 1).await?;
@@ -62,7 +62,7 @@ pub(crate) async fn find(server: &Server, target: &Target, parameters: &Paramete
         .map(|term| Ok((field(&state, term)?, term.equal)));
     let tests = tests.collect::<Result<Vec<_>, Status>>()?;
     let before = selection.continue_token.as_deref().map(decode_token).transpose()?;
-    let limit = if selection.nothing { 0 } else { selection.limit };
+    let limit = if selection.matches_nothing { 0 } else { selection.limit };
     page(server, target, tests, before, limit).await
 }
 
@@ -76,7 +76,7 @@ async fn page(
     if let Some(namespace) = &target.namespace {
         tests.push((ClosedField::Namespace(namespace.clone()), true));
     }
-    // One more shows whether there is another page.
+    // Fetch one extra to detect another page.
     let query = ClosedQuery {
         tests,
         before,
@@ -95,7 +95,7 @@ async fn page(
                 .into_iter()
                 .map(|session| encode(&target, &state, session))
                 .collect(),
-            warnings: Vec::from_iter(not_answered(&state, &found.silent, MISSING)),
+            warnings: Vec::from_iter(unresponsive_warning(&state, &found.silent, MISSING)),
         }
     })
     .await

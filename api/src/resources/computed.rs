@@ -1,4 +1,4 @@
-//! Requests on resources that are computed when they are asked for.
+//! Handles requests on computed resources.
 
 mod watch;
 
@@ -25,22 +25,22 @@ use crate::resources::{
 use crate::rest::delete::DeleteOptions;
 use crate::rest::list::list_metadata;
 
-/// The version of what has no past: a watch from there begins anew.
+/// The `resourceVersion` of objects without history. A watch from it starts with the current objects.
 const UNVERSIONED: &str = "0";
 
-/// Objects as they are at one moment.
+/// One page of computed objects.
 pub(crate) struct Listing {
-    /// Whole, in the order of their list.
+    /// Full objects, in list order.
     pub(crate) items: Vec<Value>,
-    /// What is missing.
+    /// Warnings about incomplete results.
     pub(crate) warnings: Vec<String>,
     /// Token of the next page, if there is one.
     pub(crate) next: Option<String>,
 }
 
 impl Listing {
-    /// The answer to a list.
-    async fn answer(self, target: &Target) -> Result<Response<Body>, Status> {
+    /// Builds the list response.
+    async fn into_response(self, target: &Target) -> Result<Response<Body>, Status> {
         let Listing { items, warnings, next } = self;
         let target = target.clone();
         let list = blocking(move || {
@@ -53,7 +53,7 @@ impl Listing {
     }
 }
 
-/// The objects of a resource of which there are few enough to look at all of them again and again.
+/// Lists a resource that is small enough to poll.
 async fn find(server: &Server, target: &Target, source: Computed, parameters: &Parameters) -> Result<Listing, Status> {
     match source {
         Computed::CustomResourceDefinition => custom_resources::find(parameters),
@@ -72,7 +72,7 @@ async fn find(server: &Server, target: &Target, source: Computed, parameters: &P
     }
 }
 
-/// Answers a request.
+/// Dispatches a request by resource and verb.
 pub(crate) async fn handle(
     server: &Arc<Server>,
     target: &Target,
@@ -106,7 +106,12 @@ pub(crate) async fn handle(
         (Computed::ClosedSession, Verb::Get) => closed_sessions::get(server, target).await,
         (Computed::Session, Verb::Get) => sessions::get(server, target).await,
         (Computed::Session, Verb::List) => sessions::list(server, target, parameters).await,
-        (_, Verb::List) => find(server, target, source, parameters).await?.answer(target).await,
+        (_, Verb::List) => {
+            find(server, target, source, parameters)
+                .await?
+                .into_response(target)
+                .await
+        }
         (Computed::Session, Verb::Delete) => {
             let options = DeleteOptions::read(parameters, &payload)?;
             sessions::delete(server, target, options).await

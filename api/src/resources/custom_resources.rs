@@ -23,14 +23,14 @@ use crate::resources::types::{self, Metadata, RawObject};
 /// The release of the Gateway API that is served.
 const BUNDLE_VERSION: &str = "v1.6.1";
 
-/// Answers `GET` on one.
+/// Handles `GET` on one object.
 pub(crate) fn get(target: &Target) -> Result<Response<Body>, Status> {
     let kind = kinds().find(|kind| name(*kind) == target.name());
     let kind = kind.ok_or_else(|| Status::not_found(&target.resource, target.name()))?;
     Ok(response::json(StatusCode::OK, &target.view.one(target, encode(kind))))
 }
 
-/// Those that are selected, in one page.
+/// Lists the selected definitions in one page.
 pub(crate) fn find(parameters: &Parameters) -> Result<Listing, Status> {
     let selection = Selection::read(parameters, &["metadata.name"], usize::MAX)?;
     let selected = kinds().filter(|kind| selection.matches(|_| vec![name(*kind)]));

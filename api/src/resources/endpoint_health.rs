@@ -1,5 +1,5 @@
-//! `EndpointHealth` of `guideway.dev/v1alpha1`: what is agreed on about each endpoint that a route has checked, and what each
-//! node says of it; by the order of routes and endpoints.
+//! `EndpointHealth` of `guideway.dev/v1alpha1`: the cluster health status and node votes of each checked endpoint,
+//! ordered by route and endpoint.
 
 use std::net::SocketAddr;
 
@@ -14,7 +14,7 @@ use serde_json::Value;
 
 use crate::context::Server;
 use crate::http::blocking::blocking;
-use crate::http::names::{node_name, not_answered};
+use crate::http::names::{node_name, unresponsive_warning};
 use crate::http::query::Parameters;
 use crate::http::response;
 use crate::http::status::Status;
@@ -27,7 +27,7 @@ use crate::resources::types::endpoint_health::{
 };
 use crate::resources::types::{self, Metadata};
 
-/// Fields that they can be selected by.
+/// Selectable fields.
 const FIELDS: &[&str] = &[
     "metadata.name",
     "metadata.namespace",
@@ -36,17 +36,17 @@ const FIELDS: &[&str] = &[
     "status.health",
 ];
 
-/// Begins a `continue` token; the namespace and name of the last one follow.
-const FORMAT: &str = "eph.";
+/// Prefix of a `continue` token, followed by the last object's namespace and name.
+const TOKEN_PREFIX: &str = "eph.";
 
-/// An endpoint as one route has it checked.
+/// One health check of one route's endpoint.
 struct Row<'a> {
     name: String,
     route: &'a ObjectKey,
     watched: Watched,
 }
 
-/// Answers `GET` on one.
+/// Handles `GET` on one object.
 pub(crate) async fn get(server: &Server, target: &Target, parameters: &Parameters) -> Result<Response<Body>, Status> {
     let state = server.state(parameters.freshness()?).await?;
     let found = rows(&state, target.namespace.as_deref()).find(|row| row.name == target.name());
@@ -54,27 +54,26 @@ pub(crate) async fn get(server: &Server, target: &Target, parameters: &Parameter
     let probes = server.cluster.met(row.watched.clone()).await;
     let mut status = row.status(&state);
     let route = state.get(row.route).map(|route| route.meta().uid.clone());
-    add_met(&mut status, &state, &probes, route.as_ref());
+    add_local_health(&mut status, &state, &probes, route.as_ref());
     let object = row.encode(target, status);
     let mut response = response::json(StatusCode::OK, &target.view.one(target, object));
-    let silent = not_answered(&state, &probes.silent, "their probe results and ejections are missing");
-    response::warn(&mut response, silent.as_slice());
+    let unresponsive = unresponsive_warning(&state, &probes.silent, "their probe results and ejections are missing");
+    response::warn(&mut response, unresponsive.as_slice());
     Ok(response)
 }
 
-/// Adds to what each node says what its last probe came to, and whether it lets sessions of the route pass the endpoint by.
-/// Only one object at a time has it: every node is asked.
-fn add_met(status: &mut HealthStatus, state: &State, probes: &FoundProbes, route: Option<&Uid>) {
+/// Adds each node's last probe result and its ejection for the route. This queries every node, so lists omit it.
+fn add_local_health(status: &mut HealthStatus, state: &State, probes: &FoundProbes, route: Option<&Uid>) {
     for node in &mut status.nodes {
         let own = probes.met.iter().find(|(id, _)| node_name(state, *id) == node.name);
-        let Some((_, met)) = own else { continue };
-        let mut ejections = met.ejections.iter();
+        let Some((_, local)) = own else { continue };
+        let mut ejections = local.ejections.iter();
         let ejection = ejections.find(|ejection| Some(&ejection.pool.route) == route);
         node.ejected = ejection.map(|ejection| NodeEjection {
             reason: ejection.cause.into(),
             left_ms: ejection.left_ms,
         });
-        node.last_probe = met.probe.as_ref().map(|last| ProbeResult {
+        node.last_probe = local.probe.as_ref().map(|last| ProbeResult {
             passed: last.passed,
             took_us: last.took_us,
             age_ms: last.age_ms,
@@ -83,7 +82,7 @@ fn add_met(status: &mut HealthStatus, state: &State, probes: &FoundProbes, route
     }
 }
 
-/// One page of those that are selected.
+/// Lists one page of the selected objects.
 pub(crate) async fn find(server: &Server, target: &Target, parameters: &Parameters) -> Result<Listing, Status> {
     let selection = Selection::read(parameters, FIELDS, server.limits.list_page)?;
     let after = selection.continue_token.as_deref().map(decode_token).transpose()?;
@@ -93,7 +92,12 @@ pub(crate) async fn find(server: &Server, target: &Target, parameters: &Paramete
         let all = || rows(&state, target.namespace.as_deref());
         let begin = match &after {
             None => 0,
-            Some(after) => all().position(|row| row.place() == *after).ok_or_else(gone)? + 1,
+            Some(after) => {
+                all()
+                    .position(|row| row.position() == *after)
+                    .ok_or_else(token_expired)?
+                    + 1
+            }
         };
         let rows = all().skip(begin);
         let rows = rows.filter(|row| selection.matches(|field| row.values(&state, field)));
@@ -103,7 +107,7 @@ pub(crate) async fn find(server: &Server, target: &Target, parameters: &Paramete
         let token = rows
             .last()
             .filter(|_| more)
-            .map(|row| format!("{FORMAT}{}", row.place()));
+            .map(|row| format!("{TOKEN_PREFIX}{}", row.position()));
         Ok(Listing {
             items: rows.iter().map(|row| row.encode(&target, row.status(&state))).collect(),
             warnings: Vec::new(),
@@ -113,8 +117,8 @@ pub(crate) async fn find(server: &Server, target: &Target, parameters: &Paramete
     found.await?
 }
 
-/// The last one of the page before is not there any more.
-fn gone() -> Status {
+/// The error for a `continue` token whose object no longer exists.
+fn token_expired() -> Status {
     Status::expired(
         "The provided continue parameter refers to an endpoint that is no longer health-checked; start a new list \
          without it",
@@ -123,8 +127,8 @@ fn gone() -> Status {
 }
 
 fn decode_token(text: &str) -> Result<String, Status> {
-    let place = text.strip_prefix(FORMAT).map(str::to_owned);
-    place.ok_or_else(|| {
+    let position = text.strip_prefix(TOKEN_PREFIX).map(str::to_owned);
+    position.ok_or_else(|| {
         Status::bad_request(
             "continue key is not valid: it was not issued by a list of EndpointHealth objects; restart the list \
              without it",
@@ -132,7 +136,7 @@ fn decode_token(text: &str) -> Result<String, Status> {
     })
 }
 
-/// Every one, in one namespace or in all.
+/// All rows, optionally in one namespace.
 fn rows<'a>(state: &'a State, namespace: Option<&'a str>) -> impl Iterator<Item = Row<'a>> {
     let routes = state.watching_routes();
     let routes = routes.filter(move |(route, _)| namespace.is_none_or(|wanted| wanted == route.namespace));
@@ -140,7 +144,7 @@ fn rows<'a>(state: &'a State, namespace: Option<&'a str>) -> impl Iterator<Item 
         let mut last: Option<(SocketAddr, u32)> = None;
         let watched: Vec<Watched> = watched.iter().cloned().collect();
         watched.into_iter().map(move |watched| {
-            // An endpoint that a route has checked in two ways has two, next to each other.
+            // An endpoint with several checks has adjacent rows, which are numbered.
             let nth = match last {
                 Some((endpoint, nth)) if endpoint == watched.endpoint => nth + 1,
                 _ => 1,
@@ -166,18 +170,18 @@ fn name(route: &ObjectKey, endpoint: SocketAddr, nth: u32) -> String {
 }
 
 impl Row<'_> {
-    fn place(&self) -> String {
+    fn position(&self) -> String {
         format!("{}/{}", self.route.namespace, self.name)
     }
 
-    /// The values of a field that can be selected by.
+    /// The values of a selectable field.
     fn values(&self, state: &State, field: &str) -> Vec<String> {
         match field {
             "metadata.name" => vec![self.name.clone()],
             "metadata.namespace" => vec![self.route.namespace.clone()],
             "spec.route" => vec![self.route.name.clone(), self.route_name()],
             "spec.endpoint" => vec![self.watched.endpoint.to_string()],
-            "status.health" => vec![word(state.is_down(&self.watched)).to_owned()],
+            "status.health" => vec![health_label(state.is_down(&self.watched)).to_owned()],
             _ => Vec::new(),
         }
     }
@@ -209,30 +213,30 @@ impl Row<'_> {
 
     fn status(&self, state: &State) -> HealthStatus {
         let unknown = Verdict::default();
-        let verdict = state.verdict(&self.watched).unwrap_or(&unknown);
+        let health = state.verdict(&self.watched).unwrap_or(&unknown);
         let timestamp = |time: UnixMillis| (time > UnixMillis(0)).then(|| Timestamp::from(time));
         let live = state.nodes().filter(|(_, record)| record.live);
-        let nodes = live.map(|(id, record)| said(record, verdict, verdict.votes.get(&id)));
+        let nodes = live.map(|(id, record)| node_vote(record, health, health.votes.get(&id)));
         HealthStatus {
-            health: if verdict.down { Health::Down } else { Health::Up },
+            health: if health.down { Health::Down } else { Health::Up },
             takes_sessions: state.takes_sessions(self.route, self.watched.endpoint),
-            reason: non_empty(&verdict.reason),
-            since: timestamp(verdict.since),
-            returns_at: verdict.rises.and_then(timestamp),
-            relapses: verdict.relapses,
+            reason: non_empty(&health.reason),
+            since: timestamp(health.since),
+            returns_at: health.rises.and_then(timestamp),
+            relapses: health.relapses,
             nodes: nodes.collect(),
         }
     }
 }
 
-/// What a live node says. One that agrees says nothing to the cluster.
-fn said(record: &NodeRecord, verdict: &Verdict, vote: Option<&guideway_model::health::Vote>) -> NodeHealth {
+/// A live node's vote. A node that agrees with a healthy status casts none.
+fn node_vote(record: &NodeRecord, health: &Verdict, vote: Option<&guideway_model::health::Vote>) -> NodeHealth {
     NodeHealth {
         name: record.facts.name.clone(),
         vote: match vote {
             Some(vote) if vote.opinion.up => HealthVote::Up,
             Some(_) => HealthVote::Down,
-            None if verdict.down => HealthVote::Unknown,
+            None if health.down => HealthVote::Unknown,
             None => HealthVote::NoObjection,
         },
         since: vote.map(|vote| Timestamp::from(vote.since)),
@@ -246,6 +250,6 @@ fn non_empty(text: &str) -> Option<String> {
     (!text.is_empty()).then(|| text.to_owned())
 }
 
-fn word(down: bool) -> &'static str {
+fn health_label(down: bool) -> &'static str {
     if down { "Down" } else { "Up" }
 }

@@ -1,5 +1,5 @@
-//! `Event` of the core group: what has happened, or was done by a user, that no object shows. What has happened is as this
-//! node has applied it; what was done is asked of every node.
+//! `Event` of the core group. Cluster events come from this node's applied state, and user-action events are fetched
+//! from every node.
 
 mod addresses;
 mod health;
@@ -15,7 +15,7 @@ use guideway_model::{NodeId, Object, State};
 use serde_json::Value;
 
 use crate::context::Server;
-use crate::http::names::not_answered;
+use crate::http::names::unresponsive_warning;
 use crate::http::query::Parameters;
 use crate::http::response;
 use crate::http::status::Status;
@@ -39,7 +39,7 @@ const FIELDS: &[&str] = &[
     "type",
 ];
 
-/// Answers `GET` on one event.
+/// Handles `GET` on one event.
 pub(crate) async fn get(server: &Server, target: &Target, parameters: &Parameters) -> Result<Response<Body>, Status> {
     let state = server.state(parameters.freshness()?).await?;
     let (all, _) = objects(server, &state, target).await;
@@ -50,38 +50,41 @@ pub(crate) async fn get(server: &Server, target: &Target, parameters: &Parameter
     Ok(response::json(StatusCode::OK, &target.view.one(target, object)))
 }
 
-/// The events that are selected. There are few, so they come whole, whatever the limit.
+/// Lists the selected objects. There are few, so `limit` is ignored.
 pub(crate) async fn find(server: &Server, target: &Target, parameters: &Parameters) -> Result<Listing, Status> {
     let selection = Selection::read(parameters, FIELDS, State::EVENTS_KEPT + Deeds::KEPT)?;
     let state = server.state(selection.freshness).await?;
     let selected = |object: &Value| selection.matches(|field| values(object, field));
-    let (all, silent) = objects(server, &state, target).await;
+    let (all, unresponsive) = objects(server, &state, target).await;
     Ok(Listing {
         items: all.into_iter().filter(selected).collect(),
-        warnings: silent.into_iter().collect(),
+        warnings: unresponsive.into_iter().collect(),
         next: None,
     })
 }
 
-/// The events of the target's namespace, the newest last, and what is to be said of nodes that did not answer.
+/// The events in the target's namespace, oldest first, and a warning about unresponsive nodes.
 async fn objects(server: &Server, state: &State, target: &Target) -> (Vec<Value>, Option<String>) {
     let found = server.cluster.deeds().await;
-    let happened = state.events().flat_map(|event| {
-        let objects = happening(state, event).into_iter();
+    let cluster_events = state.events().flat_map(|event| {
+        let objects = encode_cluster_event(state, event).into_iter();
         objects.map(|object| (event.time, object))
     });
-    let done = found.deeds.iter().map(|deed| (deed.last, done(deed)));
-    let mut all: Vec<(UnixMillis, Value)> = happened.chain(done).collect();
+    let user_events = found
+        .deeds
+        .iter()
+        .map(|action| (action.last, encode_user_action(action)));
+    let mut all: Vec<(UnixMillis, Value)> = cluster_events.chain(user_events).collect();
     if let Some(wanted) = &target.namespace {
         all.retain(|(_, object)| object["metadata"]["namespace"] == wanted.as_str());
     }
     all.sort_by_key(|(time, _)| *time);
-    let silent = not_answered(
+    let unresponsive = unresponsive_warning(
         state,
         &found.silent,
         "events for user actions on those nodes are missing",
     );
-    (all.into_iter().map(|(_, object)| object).collect(), silent)
+    (all.into_iter().map(|(_, object)| object).collect(), unresponsive)
 }
 
 fn values(object: &Value, field: &str) -> Vec<String> {
@@ -90,7 +93,7 @@ fn values(object: &Value, field: &str) -> Vec<String> {
     vec![value.unwrap_or_default().to_owned()]
 }
 
-fn happening(state: &State, event: &Event) -> Vec<Value> {
+fn encode_cluster_event(state: &State, event: &Event) -> Vec<Value> {
     match &event.what {
         Happening::Health { watched, down, reason } => {
             let reason = down.then_some(reason.as_str());
@@ -101,12 +104,12 @@ fn happening(state: &State, event: &Event) -> Vec<Value> {
             routes.map(|route| activated(event.time, *generation, route)).collect()
         }
         Happening::Renamed(renaming) => names::changed(state, event.time, renaming),
-        _ => happened(event).into_iter().collect(),
+        _ => encode_single(event).into_iter().collect(),
     }
 }
 
-/// What is one event; those of health, of tables and of names are one for each route or Backend.
-fn happened(event: &Event) -> Option<Value> {
+/// Encodes an event that concerns one object. Health, table and DNS events instead fan out to routes or Backends.
+fn encode_single(event: &Event) -> Option<Value> {
     let time = event.time.0;
     Some(match &event.what {
         Happening::Health { .. } | Happening::Activated { .. } | Happening::Renamed(_) => return None,
@@ -118,8 +121,8 @@ fn happened(event: &Event) -> Option<Value> {
             );
             let id = format!("passed-over-{generation}");
             let uid = format!("event-passed-over-{node}-{generation}");
-            let told = (EventType::Warning, "PassedOver", message.as_str());
-            encode((&id, &uid), &about_node(*node, name), told, (1, [event.time; 2]))
+            let details = (EventType::Warning, "PassedOver", message.as_str());
+            encode((&id, &uid), &about_node(*node, name), details, (1, [event.time; 2]))
         }
         Happening::NodeLive { node, name, started } => {
             let message = match started {
@@ -128,31 +131,31 @@ fn happened(event: &Event) -> Option<Value> {
             };
             let id = format!("live-{time}");
             let uid = format!("event-live-{node}-{time}");
-            let told = (EventType::Normal, "NodeLive", message);
-            encode((&id, &uid), &about_node(*node, name), told, (1, [event.time; 2]))
+            let details = (EventType::Normal, "NodeLive", message);
+            encode((&id, &uid), &about_node(*node, name), details, (1, [event.time; 2]))
         }
         Happening::NodeLost { node, name } => {
             let message = "the leader receives no heartbeats from this node; its connections are lost, and clients that \
                  reconnect reach the same endpoints through other nodes";
             let id = format!("lost-{time}");
             let uid = format!("event-lost-{node}-{time}");
-            let told = (EventType::Warning, "NodeLost", message);
-            encode((&id, &uid), &about_node(*node, name), told, (1, [event.time; 2]))
+            let details = (EventType::Warning, "NodeLost", message);
+            encode((&id, &uid), &about_node(*node, name), details, (1, [event.time; 2]))
         }
         Happening::Elected { node, name, term } => {
             let message = format!("the node was elected leader in term {term}");
             let (id, uid) = (format!("elected-{term}"), format!("event-elected-{node}-{term}"));
-            let told = (EventType::Normal, "LeaderElected", message.as_str());
-            encode((&id, &uid), &about_node(*node, name), told, (1, [event.time; 2]))
+            let details = (EventType::Normal, "LeaderElected", message.as_str());
+            encode((&id, &uid), &about_node(*node, name), details, (1, [event.time; 2]))
         }
         Happening::AddressMoved(address) => addresses::moved(event.time, address)?,
-        Happening::Found(sighting) => sighted(event.time, sighting, true),
-        Happening::Over(sighting) => sighted(event.time, sighting, false),
+        Happening::Found(sighting) => encode_diagnosis(event.time, sighting, true),
+        Happening::Over(sighting) => encode_diagnosis(event.time, sighting, false),
     })
 }
 
-/// A node sees a cause of trouble, or sees it no more.
-fn sighted(time: UnixMillis, sighting: &Sighting, begins: bool) -> Value {
+/// The Event for a diagnosis that a node raised or cleared.
+fn encode_diagnosis(time: UnixMillis, sighting: &Sighting, raised: bool) -> Value {
     let Sighting {
         node, name, listener, ..
     } = sighting;
@@ -165,18 +168,18 @@ fn sighted(time: UnixMillis, sighting: &Sighting, begins: bool) -> Value {
         uid: sighting.uid.clone(),
     };
     let cause = sighting.finding.cause;
-    let place = format!("node {name:?}, listener {listener:?}");
-    let (kind, phase, message) = if begins {
-        let message = format!("{place}: {}: {}", explain(&sighting.finding), advice(cause));
+    let position = format!("node {name:?}, listener {listener:?}");
+    let (kind, phase, message) = if raised {
+        let message = format!("{position}: {}: {}", explain(&sighting.finding), advice(cause));
         (EventType::Warning, "found", message)
     } else {
         (
             EventType::Normal,
             "over",
-            format!("{place}: {} is resolved", cause.reason()),
+            format!("{position}: {} is resolved", cause.reason()),
         )
     };
-    let reason = if begins {
+    let reason = if raised {
         cause.reason().to_owned()
     } else {
         format!("{}Over", cause.reason())
@@ -187,14 +190,14 @@ fn sighted(time: UnixMillis, sighting: &Sighting, begins: bool) -> Value {
     encode((&id, &uid), &about, (kind, &reason, &message), (1, [time; 2]))
 }
 
-/// Who may see one route need not be one who may see the others.
+/// Each route gets its own Event, because a user may not be allowed to see the other routes.
 fn activated(time: UnixMillis, generation: u64, route: &Object) -> Value {
     let about = about(route);
     let message = format!("table generation {generation}, which changes this route, is active on all nodes");
     let id = format!("active-{}-{generation}", about.kind.to_lowercase());
     let uid = format!("event-active-{generation}-{}", about.uid.0);
-    let told = (EventType::Normal, "TablesActive", message.as_str());
-    encode((&id, &uid), &about, told, (1, [time; 2]))
+    let details = (EventType::Normal, "TablesActive", message.as_str());
+    encode((&id, &uid), &about, details, (1, [time; 2]))
 }
 
 fn about_node(node: NodeId, name: &str) -> About {
@@ -207,9 +210,9 @@ fn about_node(node: NodeId, name: &str) -> About {
     }
 }
 
-fn done(deed: &Deed) -> Value {
-    let by = &deed.by;
-    let (kind, reason, message) = match &deed.act {
+fn encode_user_action(action: &Deed) -> Value {
+    let by = &action.by;
+    let (kind, reason, message) = match &action.act {
         Act::ClosedSessions(1) => (EventType::Normal, "SessionsClosed", format!("{by} closed 1 session")),
         Act::ClosedSessions(count) => (
             EventType::Normal,
@@ -241,10 +244,10 @@ fn done(deed: &Deed) -> Value {
         ),
     };
     encode(
-        (&deed.id, &format!("event-{}", deed.id)),
-        &deed.about,
+        (&action.id, &format!("event-{}", action.id)),
+        &action.about,
         (kind, reason, &message),
-        (deed.count, [deed.first, deed.last]),
+        (action.count, [action.first, action.last]),
     )
 }
 
@@ -254,7 +257,7 @@ fn encode(
     (severity, reason, message): (EventType, &str, &str),
     (count, [first, last]): (u64, [UnixMillis; 2]),
 ) -> Value {
-    // Events about what has no namespace are in the default one, as in Kubernetes.
+    // Events about cluster-scoped objects go in the default namespace, as in Kubernetes.
     let namespace = match about.namespace.as_str() {
         "" => DEFAULT_NAMESPACE,
         namespace => namespace,

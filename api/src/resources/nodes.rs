@@ -1,4 +1,4 @@
-//! `Node` of `guideway.dev/v1alpha1`: members as they are when they are asked.
+//! `Node` of `guideway.dev/v1alpha1`: the current state of the cluster's members.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -20,7 +20,7 @@ use crate::resources::computed::Listing;
 use crate::resources::types;
 use crate::resources::types::node::{NodeAddress, NodeBody, NodeCondition, NodeDrain, NodeDriver, NodeStatus};
 
-/// Answers `GET` on one node.
+/// Handles `GET` on one node.
 pub(crate) async fn get(server: &Server, target: &Target) -> Result<Response<Body>, Status> {
     let nodes = server.cluster.nodes().await;
     let state = server.cluster.watch().borrow().state.clone();
@@ -30,7 +30,7 @@ pub(crate) async fn get(server: &Server, target: &Target) -> Result<Response<Bod
         .ok_or_else(|| Status::not_found(&target.resource, target.name()))
 }
 
-/// The nodes that are selected. There are few, so they come whole, whatever the limit.
+/// Lists the selected objects. There are few, so `limit` is ignored.
 pub(crate) async fn find(server: &Server, target: &Target, parameters: &Parameters) -> Result<Listing, Status> {
     let selector = parameters.selector()?;
     let mut nodes = server.cluster.nodes().await;
@@ -63,32 +63,32 @@ fn encode(node: &NodeView, state: &State, target: &Target) -> Value {
 }
 
 fn status(node: &NodeView, state: &State) -> NodeStatus {
-    let facts = &node.record.facts;
-    let figures = node.figures.as_ref();
-    let driver = figures.and_then(|figures| figures.driver.as_ref());
+    let info = &node.record.facts;
+    let stats = node.figures.as_ref();
+    let driver = stats.and_then(|stats| stats.driver.as_ref());
     let drain = state.draining_nodes().find(|(id, _)| *id == node.id);
     NodeStatus {
         id: node.id.0,
         role: node.role.into(),
         live: node.record.live,
-        version: facts.version.clone(),
-        supported_level: facts.level,
+        version: info.version.clone(),
+        supported_level: info.level,
         cluster_level: state.level(),
-        peer_address: facts.peer_address.clone(),
-        api_url: facts.api_url.clone(),
-        metrics_url: facts.metrics_url.clone(),
-        data_address: facts.data_address,
+        peer_address: info.peer_address.clone(),
+        api_url: info.api_url.clone(),
+        metrics_url: info.metrics_url.clone(),
+        data_address: info.data_address,
         addresses: addresses(node),
-        term: figures.map(|figures| figures.term),
-        applied_index: figures.map(|figures| figures.applied_index),
-        sessions: figures.map(|figures| figures.sessions),
-        plan_generation: figures.map(|figures| figures.plan_generation),
-        active_generation: figures.map(|figures| figures.active_generation),
-        prepared_generation: figures.and_then(|figures| figures.prepared_generation),
-        old_process_sessions: figures
-            .map(|figures| figures.old_process_sessions)
+        term: stats.map(|stats| stats.term),
+        applied_index: stats.map(|stats| stats.applied_index),
+        sessions: stats.map(|stats| stats.sessions),
+        plan_generation: stats.map(|stats| stats.plan_generation),
+        active_generation: stats.map(|stats| stats.active_generation),
+        prepared_generation: stats.and_then(|stats| stats.prepared_generation),
+        old_process_sessions: stats
+            .map(|stats| stats.old_process_sessions)
             .filter(|sessions| *sessions > 0),
-        source_addresses: figures.map(|figures| figures.source_addresses.clone()),
+        source_addresses: stats.map(|stats| stats.source_addresses.clone()),
         driver: driver.map(|driver| NodeDriver {
             name: driver.name.clone(),
             reason: driver.reason.clone(),
@@ -101,7 +101,7 @@ fn status(node: &NodeView, state: &State) -> NodeStatus {
     }
 }
 
-/// Where clients find the node: its own address, and those of Gateways on which it listens.
+/// The node's data address and the Gateway addresses on which it listens.
 fn addresses(node: &NodeView) -> Vec<NodeAddress> {
     let listens = node
         .record

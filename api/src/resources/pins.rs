@@ -37,10 +37,10 @@ const FIELDS: &[&str] = &[
     "spec.node",
 ];
 
-/// Begins a `continue` token.
-const FORMAT: &str = "pin.";
+/// Prefix of a `continue` token.
+const TOKEN_PREFIX: &str = "pin.";
 
-/// A pin with what the state says of its pool.
+/// A pin and its pool's route.
 struct Pin {
     name: PinName,
     holds: Vec<Hold>,
@@ -49,7 +49,7 @@ struct Pin {
     rule: u16,
 }
 
-/// Answers `GET` on one pin.
+/// Handles `GET` on one pin.
 pub(crate) async fn get(server: &Server, target: &Target, parameters: &Parameters) -> Result<Response<Body>, Status> {
     let state = server.state(parameters.freshness()?).await?;
     let not_found = || Status::not_found(&target.resource, target.name());
@@ -60,7 +60,7 @@ pub(crate) async fn get(server: &Server, target: &Target, parameters: &Parameter
     Ok(response::json(StatusCode::OK, &target.view.one(target, object)))
 }
 
-/// Answers `GET` on a collection: one page, by the order of keys.
+/// Handles `GET` on a collection: one page, by the order of keys.
 pub(crate) async fn list(server: &Server, target: &Target, parameters: &Parameters) -> Result<Response<Body>, Status> {
     let selection = Selection::read(parameters, FIELDS, server.limits.list_page)?;
     let after = selection.continue_token.as_deref().map(decode_token).transpose()?;
@@ -76,7 +76,7 @@ pub(crate) async fn list(server: &Server, target: &Target, parameters: &Paramete
     Ok(response::stream(Body::from(list.await?)))
 }
 
-/// What is selected after a key, and whether there is more.
+/// The selected pins after a key, and whether more follow.
 fn page(state: &State, target: &Target, selection: &Selection, after: Option<PinKey>) -> (Vec<Pin>, bool) {
     let mut routes = Routes::new(state);
     let pins = state.pins().iter_after(after);
@@ -96,18 +96,18 @@ fn page(state: &State, target: &Target, selection: &Selection, after: Option<Pin
     (pins, more)
 }
 
-/// What the pin of a key is called; `None` only for bytes that are no flow key.
+/// The Pin name for a key; `None` only if the flow key is malformed.
 pub(crate) fn pin_name(key: PinKey) -> Option<String> {
     PinName::of(key).map(|name| name.to_string())
 }
 
 /// The `continue` token: the key of the last pin of the page before.
 fn encode_token(last: &PinName) -> String {
-    format!("{FORMAT}{last}")
+    format!("{TOKEN_PREFIX}{last}")
 }
 
 fn decode_token(text: &str) -> Result<PinKey, Status> {
-    let name = text.strip_prefix(FORMAT).and_then(PinName::parse);
+    let name = text.strip_prefix(TOKEN_PREFIX).and_then(PinName::parse);
     name.map(|name| name.key).ok_or_else(|| {
         Status::bad_request(
             "continue key is not valid: it was not issued by a list of pins; restart the list without it",
@@ -115,7 +115,7 @@ fn decode_token(text: &str) -> Result<PinKey, Status> {
     })
 }
 
-/// Finds the routes of pools. Pins of one pool follow each other, so one is remembered.
+/// Looks up each pool's route. A pool's pins are adjacent, so one cached entry is enough.
 struct Routes<'a> {
     state: &'a State,
     last: Option<(PoolNumber, Option<(ObjectKey, u16)>)>,
@@ -126,7 +126,7 @@ impl<'a> Routes<'a> {
         Routes { state, last: None }
     }
 
-    /// A pin that is there, with the route of its pool.
+    /// Resolves a pin's route; `None` if the pin or the route does not exist.
     fn pin(&mut self, key: PinKey, holds: Vec<Hold>) -> Option<Pin> {
         let known = self.last.as_ref().is_some_and(|(pool, _)| *pool == key.pool);
         if !known {
@@ -145,7 +145,7 @@ impl<'a> Routes<'a> {
 }
 
 impl Pin {
-    /// The values of a field that can be selected by.
+    /// The values of a selectable field.
     fn values(&self, state: &State, field: &str) -> Vec<String> {
         let parts = &self.name.parts;
         match field {
@@ -203,7 +203,7 @@ impl Pin {
     }
 }
 
-/// The client's address, with its port if only one is meant.
+/// The client's address, with its port for a 5-tuple key.
 fn client(parts: &FlowParts) -> String {
     match parts.client_port {
         Some(port) => SocketAddr::new(parts.client, port).to_string(),
@@ -211,7 +211,7 @@ fn client(parts: &FlowParts) -> String {
     }
 }
 
-/// Who needs a pin, and whether that start of the node is still there.
+/// A pin's holder, and whether that incarnation is live.
 fn holder(state: &State, hold: &Hold) -> PinHolder {
     let record = state.node(hold.holder.node);
     let current = record.is_some_and(|record| record.live && record.incarnation == Some(hold.holder.incarnation));

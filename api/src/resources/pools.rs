@@ -1,5 +1,5 @@
-//! `Pool` of `guideway.dev/v1alpha1`: the endpoints behind each rule of a route, and how much of its table each of them has;
-//! as this node has applied it.
+//! `Pool` of `guideway.dev/v1alpha1`: the endpoints of each route rule and their table shares, from this node's applied
+//! state.
 
 mod forwarding;
 mod shares;
@@ -31,38 +31,37 @@ pub(crate) use self::shares::{Share, shares};
 /// Fields that pools can be selected by.
 const FIELDS: &[&str] = &["metadata.name", "metadata.namespace", "spec.route", "spec.routeKind"];
 
-/// Pools of one list at most: each route has one, and there can be as many routes as objects.
-const MOST: usize = State::OBJECTS_KEPT;
+/// Maximum pools in a list. Each route has one, so the object limit bounds them.
+const MAX_POOLS: usize = State::OBJECTS_KEPT;
 
 /// Kinds of routes.
 const ROUTES: [Kind; 3] = [Kind::TcpRoute, Kind::UdpRoute, Kind::TlsRoute];
 
-/// A pool and what leads to it.
-pub(crate) struct Found {
-    /// Its tables and endpoints.
+/// A pool with its route and listeners.
+pub(crate) struct RoutePool {
     pub(crate) pool: Arc<Pool>,
     kind: Kind,
     /// Namespace of the route.
     pub(crate) namespace: String,
     route: String,
     listeners: Vec<ListenerName>,
-    /// Of the listeners that have an address of their own.
+    /// The listeners' explicit bind addresses.
     addresses: BTreeSet<IpAddr>,
 }
 
-/// Answers `GET` on one pool.
+/// Handles `GET` on one pool.
 pub(crate) async fn get(server: &Server, target: &Target, parameters: &Parameters) -> Result<Response<Body>, Status> {
     let state = server.state(parameters.freshness()?).await?;
     let running = server.cluster.plan();
-    let asked = target.clone();
+    let requested = target.clone();
     let object = blocking(move || {
         let plan = plan::compile(&state, running.as_deref());
-        let all = found(&state, &plan);
+        let all = route_pools(&state, &plan);
         let mut own = all
             .iter()
-            .filter(|found| asked.namespace.as_ref() == Some(&found.namespace));
-        let found = own.find(|found| found.name() == asked.name())?;
-        Some(found.encode(&asked, &plan))
+            .filter(|entry| requested.namespace.as_ref() == Some(&entry.namespace));
+        let entry = own.find(|entry| entry.name() == requested.name())?;
+        Some(entry.encode(&requested, &plan))
     });
     let object = object.await?;
     let object = object.ok_or_else(|| Status::not_found(&target.resource, target.name()))?;
@@ -71,22 +70,22 @@ pub(crate) async fn get(server: &Server, target: &Target, parameters: &Parameter
 
 /// The pools that are selected, in the order of namespace and name.
 pub(crate) async fn find(server: &Server, target: &Target, parameters: &Parameters) -> Result<Listing, Status> {
-    let selection = Selection::read(parameters, FIELDS, MOST)?;
+    let selection = Selection::read(parameters, FIELDS, MAX_POOLS)?;
     let state = server.state(selection.freshness).await?;
     let running = server.cluster.plan();
     let target = target.clone();
     let items = blocking(move || {
         let plan = plan::compile(&state, running.as_deref());
-        let all = found(&state, &plan);
-        let wanted = |found: &&Found| {
+        let all = route_pools(&state, &plan);
+        let wanted = |entry: &&RoutePool| {
             let here = target
                 .namespace
                 .as_ref()
-                .is_none_or(|namespace| *namespace == found.namespace);
-            here && selection.matches(|field| found.values(field))
+                .is_none_or(|namespace| *namespace == entry.namespace);
+            here && selection.matches(|field| entry.values(field))
         };
         let wanted = all.iter().filter(wanted);
-        wanted.map(|found| found.encode(&target, &plan)).collect()
+        wanted.map(|entry| entry.encode(&target, &plan)).collect()
     });
     Ok(Listing {
         items: items.await?,
@@ -96,14 +95,14 @@ pub(crate) async fn find(server: &Server, target: &Target, parameters: &Paramete
 }
 
 /// Every pool of a plan, by namespace and name.
-pub(crate) fn found(state: &State, plan: &Plan) -> Vec<Found> {
-    let mut all: BTreeMap<(String, String), Found> = BTreeMap::new();
+pub(crate) fn route_pools(state: &State, plan: &Plan) -> Vec<RoutePool> {
+    let mut all: BTreeMap<(String, String), RoutePool> = BTreeMap::new();
     for listener in &plan.listeners {
-        for (name, route) in carried(&listener.service) {
+        for (name, route) in routes_of(&listener.service) {
             let Some(kind) = kind_of(state, route) else {
                 continue;
             };
-            let found = Found {
+            let entry = RoutePool {
                 pool: Arc::clone(&route.pool),
                 kind,
                 namespace: route.namespace.clone(),
@@ -111,10 +110,10 @@ pub(crate) fn found(state: &State, plan: &Plan) -> Vec<Found> {
                 listeners: Vec::new(),
                 addresses: BTreeSet::new(),
             };
-            let key = (found.namespace.clone(), found.name());
-            let found = all.entry(key).or_insert(found);
-            found.addresses.extend(listener.socket.address.resolve(None));
-            let listeners = &mut found.listeners;
+            let key = (entry.namespace.clone(), entry.name());
+            let entry = all.entry(key).or_insert(entry);
+            entry.addresses.extend(listener.socket.address.resolve(None));
+            let listeners = &mut entry.listeners;
             if !listeners.contains(name) {
                 listeners.push(name.clone());
             }
@@ -123,8 +122,8 @@ pub(crate) fn found(state: &State, plan: &Plan) -> Vec<Found> {
     all.into_values().collect()
 }
 
-/// Each route of a service with the listener that leads to it.
-fn carried(service: &ListenerService) -> Vec<(&ListenerName, &Route)> {
+/// A listener service's routes, each with its listener.
+fn routes_of(service: &ListenerService) -> Vec<(&ListenerName, &Route)> {
     match service {
         ListenerService::Opaque(listener) => listener.route.iter().map(|route| (&listener.name, route)).collect(),
         ListenerService::Tls(port) => {
@@ -136,7 +135,7 @@ fn carried(service: &ListenerService) -> Vec<(&ListenerName, &Route)> {
     }
 }
 
-/// The kind of a route, by its name and identity.
+/// Finds a route's kind by name and UID.
 fn kind_of(state: &State, route: &Route) -> Option<Kind> {
     ROUTES.into_iter().find(|kind| {
         let key = ObjectKey {
@@ -149,7 +148,7 @@ fn kind_of(state: &State, route: &Route) -> Option<Kind> {
     })
 }
 
-impl Found {
+impl RoutePool {
     /// `tcproute.NAME.RULE`
     pub(crate) fn name(&self) -> String {
         format!("{}.{}.{}", self.kind.info().singular, self.route, self.pool.id.rule)

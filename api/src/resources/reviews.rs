@@ -1,4 +1,4 @@
-//! `RouteReview` of `guideway.dev/v1alpha1`: where one client would go, and why. Only ever created, and never kept.
+//! `RouteReview` of `guideway.dev/v1alpha1`: explains which endpoint a client would reach. Create-only and not stored.
 
 pub(crate) mod pools;
 mod spec;
@@ -29,14 +29,14 @@ use crate::request::target::Target;
 use crate::resources::types::review::{RouteReviewSpec, RouteReviewStatus};
 use crate::resources::types::{ChoiceReason, ListenerRef, field_names, to_json};
 use crate::rest::decode;
-use crate::rest::managed_fields::take_sent;
+use crate::rest::managed_fields::take_managed_fields;
 
 use self::spec::{ListenerSelector, Spec};
 
-/// Begins the paths of faults in the manifest.
+/// Path prefix for errors in the manifest.
 const OBJECT: &str = "spec.withObject";
 
-/// Answers `POST`: the review with its status.
+/// Handles `POST`: returns the review with its status.
 pub(crate) async fn create(
     server: &Server,
     target: &Target,
@@ -54,24 +54,24 @@ pub(crate) async fn create(
     let object = spec.with_object.as_ref().map(|manifest| decode(manifest, &namespace));
     let object = object.transpose().map_err(invalid)?;
     if let Some(object) = &object {
-        // What would come of an object tells of what is there.
-        authorization::check_brought(server, target, object.kind(), object)?;
+        // Simulating a write reveals existing state, so it needs the same permission.
+        authorization::check_embedded(server, target, object.kind(), object)?;
     }
-    let _turn = server.rehearsal_turn(&target.caller).await;
+    let _guard = server.lock_dry_run(&target.caller).await;
     let state = server.state(Freshness::Linearizable).await?;
     let running = server.cluster.plan();
     let (caller, roles) = (Arc::clone(&target.caller), Arc::clone(&state));
     let found = blocking(move || {
-        // By the roles as they are: what is thought applied gives nothing.
+        // Authorize against the real state, so that the simulated object grants nothing.
         let own = namespace.clone();
-        let sees = |other: &str| other == own || authorization::sees_routes(&roles, &caller, other);
+        let is_visible = |other: &str| other == own || authorization::can_get_routes(&roles, &caller, other);
         let state = match object {
             Some(object) => Arc::new(state.foresee_object(object).map_err(not_applied)?),
             None => state,
         };
         let plan = plan::compile(&state, running.as_deref());
         let request = request(spec, namespace, &plan)?;
-        Ok(status(&state, &review_for(&state, &plan, &request, &sees)))
+        Ok(status(&state, &review_for(&state, &plan, &request, &is_visible)))
     });
     let status = found.await?.map_err(|cause| invalid(vec![cause]))?;
     complete(&mut body, to_json(status));
@@ -80,15 +80,14 @@ pub(crate) async fn create(
     Ok(response)
 }
 
-/// A review, or something else that is only created, as it was sent.
+/// The request body of a create-only kind.
 pub(crate) struct Received {
     pub(crate) body: Value,
     pub(crate) name: String,
-    /// What the client is told beside the answer.
     pub(crate) warnings: Vec<String>,
 }
 
-/// Reads one whose `spec` has these fields.
+/// Parses a create-only body whose `spec` has these fields.
 pub(crate) fn received(
     target: &Target,
     parameters: &WriteParameters,
@@ -112,7 +111,7 @@ pub(crate) fn received(
 
 fn request(spec: Spec, namespace: String, plan: &Plan) -> Result<ReviewRequest, Cause> {
     Ok(ReviewRequest {
-        listener: match spec.door {
+        listener: match spec.selector {
             ListenerSelector::Named(listener) => ReviewListener::Named(ListenerName {
                 namespace,
                 gateway: spec.gateway,
@@ -126,7 +125,7 @@ fn request(spec: Spec, namespace: String, plan: &Plan) -> Result<ReviewRequest, 
     })
 }
 
-/// The listener of a Gateway that has a port. Gateways with addresses of their own may share it with others.
+/// Finds a Gateway's listener by port. Gateways on other addresses may use the same port.
 fn at_port(
     plan: &Plan,
     (namespace, gateway): (&str, &str),
@@ -167,7 +166,7 @@ fn wrong_type(field: &str) -> Cause {
     }
 }
 
-/// Reads the manifest that is to be thought applied; without a namespace it is of that of the review.
+/// Decodes the manifest to simulate. Its namespace defaults to the review's.
 fn decode(manifest: &Value, namespace: &str) -> Result<Object, Vec<Cause>> {
     let text = |field: &str| manifest[field].as_str().unwrap_or_default();
     let found = Resource::of_manifest(text("apiVersion"), text("kind"));
@@ -185,7 +184,7 @@ fn decode(manifest: &Value, namespace: &str) -> Result<Object, Vec<Cause>> {
     if resource.namespaced && decode::metadata_text(&manifest, "namespace").is_empty() {
         manifest["metadata"]["namespace"] = Value::from(namespace);
     }
-    take_sent(&mut manifest);
+    take_managed_fields(&mut manifest);
     let decoded = Object::decode(kind, manifest, FieldValidation::Strict).map_err(|causes| {
         let below = causes.into_iter().map(|cause| Cause {
             field: match cause.field.as_str() {
@@ -227,7 +226,7 @@ fn status(state: &State, found: &Review) -> RouteReviewStatus {
     }
 }
 
-/// What was sent, with the answer in it.
+/// Turns the request body into the response by adding its status.
 pub(crate) fn complete(body: &mut Value, status: Value) {
     body["metadata"]["creationTimestamp"] = Value::from(now().to_string());
     body["status"] = status;

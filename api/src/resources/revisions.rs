@@ -27,10 +27,10 @@ use crate::rest::list::list_metadata;
 /// Fields that revisions can be selected by.
 const FIELDS: &[&str] = &["metadata.name", "spec.author"];
 
-/// Begins a `continue` token; the number of the next revision follows.
+/// Prefix of a `continue` token; the number of the next revision follows.
 const TOKEN_PREFIX: &str = "revision.";
 
-/// Answers `GET` on the collection. The changes have no manifests.
+/// Handles `GET` on the collection. The changes have no manifests.
 pub(crate) async fn list(server: &Server, target: &Target, parameters: &Parameters) -> Result<Response<Body>, Status> {
     let selection = Selection::read(parameters, FIELDS, server.limits.list_page)?;
     let first = match selection.continue_token.as_deref() {
@@ -67,7 +67,7 @@ pub(crate) async fn list(server: &Server, target: &Target, parameters: &Paramete
     Ok(response::stream(Body::from(list.await?)))
 }
 
-/// Answers `GET` on one revision, with the manifests before and after it.
+/// Handles `GET` on one revision, with the manifests before and after it.
 pub(crate) async fn get(server: &Server, target: &Target, parameters: &Parameters) -> Result<Response<Body>, Status> {
     let since = parameters.get("since").map(|text| {
         let parsed = text.parse::<u64>();
@@ -140,7 +140,7 @@ pub(super) fn difference(key: &ObjectKey, before: Option<&Object>, after: Option
 pub(super) fn decrypted_if_possible(object: &Object, sealer: &dyn Sealer) -> Object {
     match object {
         Object::Secret(secret) => match sealing::open(secret, sealer) {
-            Ok(opened) => Object::Secret(Arc::new(opened)),
+            Ok(plaintext) => Object::Secret(Arc::new(plaintext)),
             Err(_) => object.clone(),
         },
         _ => object.clone(),

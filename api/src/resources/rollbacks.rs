@@ -1,7 +1,8 @@
-//! `Rollback` of `guideway.dev/v1alpha1`: restores the configuration of an earlier revision. Create-only, and not stored.
+//! `Rollback` of `guideway.dev/v1alpha1`: restores the configuration of an earlier revision. Create-only, and not
+//! stored.
 //!
-//! A rollback consists of ordinary creates, replaces and deletes, which are authorized, audited and committed like those of a
-//! `ChangeSet`.
+//! A rollback consists of ordinary creates, replaces and deletes, which are authorized, audited and committed like
+//! those of a `ChangeSet`.
 
 mod order;
 mod plan;
@@ -30,9 +31,9 @@ use crate::resources::change_sets;
 use crate::resources::reviews::{Received, complete, received};
 use crate::resources::types::revision::{RollbackSpec, RollbackStatus};
 use crate::resources::types::{field_names, from_json, to_json};
-use crate::rest::patch::TRIES;
+use crate::rest::patch::MAX_ATTEMPTS;
 
-/// Answers `POST`.
+/// Handles `POST`.
 pub(crate) async fn create(
     server: &Server,
     target: &Target,
@@ -46,7 +47,7 @@ pub(crate) async fn create(
     };
     let Received { mut body, name, .. } = received(target, &strict, payload, &field_names::<RollbackSpec>())?;
     let request = read(&body["spec"]).map_err(|cause| Status::invalid(&target.resource, &name, vec![cause]))?;
-    for _ in 0..TRIES {
+    for _ in 0..MAX_ATTEMPTS {
         let state = server.state(Freshness::Linearizable).await?;
         if state.level() < State::HISTORY {
             let (needed, level) = (State::HISTORY, state.level());
@@ -68,7 +69,7 @@ pub(crate) async fn create(
         return Ok(response);
     }
     Err(Status::too_many_requests(format!(
-        "some of the objects were modified concurrently {TRIES} times during the rollback; nothing was written, try again"
+        "some of the objects were modified concurrently {MAX_ATTEMPTS} times during the rollback; nothing was written, try again"
     )))
 }
 
@@ -109,11 +110,11 @@ async fn execute(
     let mut authorized = Vec::with_capacity(steps.len());
     for Step { key, command } in steps {
         authorize(server, state, &target_of(rollback, &key), &command)?;
-        let command = server.sealed(command, state)?;
+        let command = server.encrypted(command, state)?;
         authorized.push(Step { key, command });
     }
     let (mut warnings, steps) = {
-        let _turn = server.rehearsal_turn(&rollback.caller).await;
+        let _guard = server.lock_dry_run(&rollback.caller).await;
         let state = Arc::clone(state);
         blocking(move || {
             (
@@ -123,9 +124,9 @@ async fn execute(
         })
         .await?
     };
-    let place = format!("rollback to revision {}", status.to_revision);
+    let label = format!("rollback to revision {}", status.to_revision);
     let targets: Vec<Target> = steps.iter().map(|step| target_of(rollback, &step.key)).collect();
-    let items: Vec<(&str, &Target)> = targets.iter().map(|target| (place.as_str(), target)).collect();
+    let items: Vec<(&str, &Target)> = targets.iter().map(|target| (label.as_str(), target)).collect();
     let commands = steps.into_iter().map(|step| step.command).collect();
     let written = change_sets::submit(server, state, &items, commands, dry_run, Some(status.to_revision)).await?;
     warnings.extend(written.warnings);

@@ -1,5 +1,4 @@
-//! `Session` of `guideway.dev/v1alpha1`: what the data planes of all nodes carry at the moment of asking. Deleting one
-//! closes it.
+//! `Session` of `guideway.dev/v1alpha1`: the active sessions of all nodes. Deleting one closes it.
 
 mod choice;
 mod encode;
@@ -20,7 +19,7 @@ use crate::audit::{Event, Record};
 use crate::catalog::Verb;
 use crate::context::Server;
 use crate::http::blocking::blocking;
-use crate::http::names::{MISSING, node_name, not_answered};
+use crate::http::names::{MISSING, node_name, unresponsive_warning};
 use crate::http::query::{Freshness, Parameters};
 use crate::http::response;
 use crate::http::status::Status;
@@ -30,13 +29,13 @@ use crate::rest::delete::DeleteOptions;
 use crate::rest::list::list_metadata;
 use crate::rest::user_events::Closing;
 
-use self::query::Wanted;
+use self::query::SessionSelection;
 pub(crate) use self::watch::watch;
 
-/// Sessions that one `deletecollection` closes at most; the answer says when there are more.
-const CLOSED_AT_ONCE: usize = 1_000_000;
+/// Maximum sessions that one `deletecollection` closes. The response warns if more match.
+const MAX_CLOSED_PER_REQUEST: usize = 1_000_000;
 
-/// Answers `GET` on one session.
+/// Handles `GET` on one session.
 pub(crate) async fn get(server: &Server, target: &Target) -> Result<Response<Body>, Status> {
     let state = server.state(Freshness::Local).await?;
     let (id, found) = find(server, &state, target, Look::Measure).await?;
@@ -45,14 +44,17 @@ pub(crate) async fn get(server: &Server, target: &Target) -> Result<Response<Bod
     Ok(response::json(StatusCode::OK, &target.view.one(target, object)))
 }
 
-/// Answers `GET` on a collection: one page.
+/// Handles `GET` on a collection: one page.
 pub(crate) async fn list(server: &Server, target: &Target, parameters: &Parameters) -> Result<Response<Body>, Status> {
     let state = server.state(Freshness::Local).await?;
-    let wanted = Wanted::read(parameters, target, server.limits.list_page)?.for_watch();
-    let FoundSessions { page, silent } = wanted.page(&*server.cluster, &state).await;
-    let silent = not_answered(&state, &silent, MISSING);
-    let version = wanted.version(&page);
-    let token = wanted.token_after(&page);
+    let selection = SessionSelection::read(parameters, target, server.limits.list_page)?.for_watch();
+    let FoundSessions {
+        page,
+        silent: unresponsive,
+    } = selection.page(&*server.cluster, &state).await;
+    let unresponsive = unresponsive_warning(&state, &unresponsive, MISSING);
+    let version = selection.version(&page);
+    let token = selection.token_after(&page);
     let target = target.clone();
     let list = blocking(move || {
         let sessions = page.sessions.iter();
@@ -66,11 +68,11 @@ pub(crate) async fn list(server: &Server, target: &Target, parameters: &Paramete
         target.view.list(&target, metadata, items).to_string()
     });
     let mut response = response::stream(Body::from(list.await?));
-    response::warn(&mut response, silent.as_slice());
+    response::warn(&mut response, unresponsive.as_slice());
     Ok(response)
 }
 
-/// Answers `DELETE` on one session: closes it.
+/// Handles `DELETE` on one session: closes it.
 pub(crate) async fn delete(server: &Server, target: &Target, options: DeleteOptions) -> Result<Response<Body>, Status> {
     let state = server.state(Freshness::Local).await?;
     let (id, found) = find(server, &state, target, Look::Glance).await?;
@@ -80,7 +82,7 @@ pub(crate) async fn delete(server: &Server, target: &Target, options: DeleteOpti
     } else {
         let closed = close(server, target, Verb::Delete, vec![id]).await?;
         if let Some(node) = closed.silent.first() {
-            return Err(silent(&state, *node));
+            return Err(node_unavailable(&state, *node));
         }
         if closed.closed > 0 {
             let mut closing = Closing::default();
@@ -97,7 +99,7 @@ pub(crate) async fn delete(server: &Server, target: &Target, options: DeleteOpti
     Ok(response::json(StatusCode::OK, &success(details, "")))
 }
 
-/// Answers `DELETE` on a collection: closes what is selected, or, as a dry run, counts it.
+/// Handles `DELETE` on a collection: closes the selected sessions, or counts them in a dry run.
 pub(crate) async fn delete_collection(
     server: &Server,
     target: &Target,
@@ -105,21 +107,24 @@ pub(crate) async fn delete_collection(
     options: DeleteOptions,
 ) -> Result<Response<Body>, Status> {
     let state = server.state(Freshness::Local).await?;
-    let mut wanted = Wanted::read(parameters, target, server.limits.list_page)?;
+    let mut selection = SessionSelection::read(parameters, target, server.limits.list_page)?;
     let mut ids: Vec<SessionId> = Vec::new();
     let mut closing = Closing::default();
     let mut silent_nodes = BTreeSet::new();
     let more = loop {
-        let FoundSessions { page, silent } = wanted.page(&*server.cluster, &state).await;
+        let FoundSessions {
+            page,
+            silent: unresponsive,
+        } = selection.page(&*server.cluster, &state).await;
         for session in &page.sessions {
             ids.push(session.id);
             closing.add(session.id, &session.row);
         }
-        silent_nodes.extend(silent);
-        if ids.len() >= CLOSED_AT_ONCE {
+        silent_nodes.extend(unresponsive);
+        if ids.len() >= MAX_CLOSED_PER_REQUEST {
             break page.next.is_some();
         }
-        if !wanted.advance(&page) {
+        if !selection.advance(&page) {
             break false;
         }
     };
@@ -149,18 +154,18 @@ pub(crate) async fn delete_collection(
     }
     if more {
         warnings.push(format!(
-            "more than {CLOSED_AT_ONCE} sessions match; repeat the delete to close the rest"
+            "more than {MAX_CLOSED_PER_REQUEST} sessions match; repeat the delete to close the rest"
         ));
     }
     let silent_nodes: Vec<NodeId> = silent_nodes.into_iter().collect();
-    warnings.extend(not_answered(&state, &silent_nodes, MISSING));
+    warnings.extend(unresponsive_warning(&state, &silent_nodes, MISSING));
     let details = json!({ "group": target.resource.group, "kind": target.resource.plural });
     let mut response = response::json(StatusCode::OK, &success(details, &message));
     response::warn(&mut response, &warnings);
     Ok(response)
 }
 
-/// Has sessions closed. What comes of it is in the audit log when this returns, also that nobody has said it.
+/// Closes sessions and audits the outcome, even if it is unknown.
 async fn close(server: &Server, target: &Target, verb: Verb, ids: Vec<SessionId>) -> Result<ClosedSessions, Status> {
     let mut slot = server.audit.admit().await?;
     let record = Record::of(Event::Write, &target.caller).on_target(verb, target);
@@ -173,25 +178,25 @@ async fn close(server: &Server, target: &Target, verb: Verb, ids: Vec<SessionId>
     Ok(closed)
 }
 
-/// The session that a path names, if it lives, and in that namespace.
+/// The active session in the path, which must be in the path's namespace.
 async fn find(
     server: &Server,
     state: &State,
     target: &Target,
-    look: Look,
+    depth: Look,
 ) -> Result<(SessionId, SessionDetail), Status> {
     let not_found = || Status::not_found(&target.resource, target.name());
     let id = encode::parse_name(target.name()).ok_or_else(not_found)?;
     if state.node(id.node).is_none() {
         return Err(not_found());
     }
-    let found = server.cluster.session(id, look).await;
-    let found = found.map_err(|failure| silent(state, failure.node))?;
+    let found = server.cluster.session(id, depth).await;
+    let found = found.map_err(|failure| node_unavailable(state, failure.node))?;
     let found = found.filter(|found| target.namespace.as_deref() == Some(found.row.namespace()));
     Ok((id, found.ok_or_else(not_found)?))
 }
 
-fn silent(state: &State, node: NodeId) -> Status {
+fn node_unavailable(state: &State, node: NodeId) -> Status {
     Status::unavailable(format!(
         "node {}, which handles the session, did not respond in time; it is safe to try again",
         node_name(state, node)

@@ -1,5 +1,5 @@
-//! `TrafficStats` of `guideway.dev/v1alpha1`. The objects come from this node's configuration, so idle routes are listed and
-//! no quorum is needed. Each page costs one request to every live node.
+//! `TrafficStats` of `guideway.dev/v1alpha1`. The objects come from this node's configuration, so idle routes are
+//! listed and no quorum is needed. Each page costs one request to every live node.
 
 use std::sync::Arc;
 
@@ -14,7 +14,7 @@ use crate::catalog::selector::FieldTerm;
 use crate::context::Server;
 use crate::http::blocking::blocking;
 use crate::http::clock::now;
-use crate::http::names::{node_name, not_answered, protocol_name};
+use crate::http::names::{node_name, protocol_name, unresponsive_warning};
 use crate::http::query::{Freshness, Parameters};
 use crate::http::response;
 use crate::http::status::Status;
@@ -44,8 +44,8 @@ const PAGE_OBJECTS: usize = 1000;
 /// Steps of history in a page, over all its objects; a page with a long history has fewer objects.
 const PAGE_STEPS: usize = 60_000;
 
-/// Begins a `continue` token; the position of the page's last object follows.
-const FORMAT: &str = "stats.";
+/// Prefix of a `continue` token; the position of the page's last object follows.
+const TOKEN_PREFIX: &str = "stats.";
 
 /// An object without its statistics.
 struct Row {
@@ -54,7 +54,7 @@ struct Row {
     item: Item,
 }
 
-/// Answers `GET` on one.
+/// Handles `GET` on one object.
 pub(crate) async fn get(server: &Server, target: &Target, parameters: &Parameters) -> Result<Response<Body>, Status> {
     let selection = Selection {
         freshness: Freshness::Local,
@@ -63,7 +63,7 @@ pub(crate) async fn get(server: &Server, target: &Target, parameters: &Parameter
             equal: true,
             value: target.name().to_owned(),
         }],
-        nothing: false,
+        matches_nothing: false,
         limit: 1,
         continue_token: None,
     };
@@ -106,19 +106,23 @@ async fn page(
         keys: rows.iter().map(|row| row.key.clone()).collect(),
         history: window,
     };
-    let asked = now();
+    let requested_at = now();
     let mut found = server.cluster.traffic_stats(query).await;
     let is_wanted = |node: NodeId| only.is_none_or(|wanted| wanted == node);
     found.nodes.retain(|(node, _)| is_wanted(*node));
     found.silent.retain(|node| is_wanted(*node));
-    let warnings = Vec::from_iter(not_answered(&state, &found.silent, "their statistics are missing"));
+    let warnings = Vec::from_iter(unresponsive_warning(
+        &state,
+        &found.silent,
+        "their statistics are missing",
+    ));
 
     let target = target.clone();
     let items = blocking(move || {
-        let encode = |(place, row): (usize, &Row)| {
+        let encode = |(index, row): (usize, &Row)| {
             let nodes = found.nodes.iter();
-            let nodes = nodes.filter_map(|(node, all)| Some((node_name(&state, *node), all.get(place)?.as_ref()?)));
-            row.encode(&target, row.status(nodes, window, asked))
+            let nodes = nodes.filter_map(|(node, all)| Some((node_name(&state, *node), all.get(index)?.as_ref()?)));
+            row.encode(&target, row.status(nodes, window, requested_at))
         };
         rows.iter().enumerate().map(encode).collect::<Vec<Value>>()
     })
@@ -136,7 +140,7 @@ fn select(rows: impl Iterator<Item = Row>, selection: &Selection, after: Option<
     let has_more = rows.len() > selection.limit;
     rows.truncate(selection.limit);
     let last = rows.last().filter(|_| has_more);
-    let next = last.map(|row| format!("{FORMAT}{}", row.position()));
+    let next = last.map(|row| format!("{TOKEN_PREFIX}{}", row.position()));
     (rows, next)
 }
 
@@ -159,7 +163,7 @@ pub(super) fn find_node(state: &State, name: &str) -> Result<NodeId, Status> {
 }
 
 fn decode_token(text: &str) -> Result<String, Status> {
-    text.strip_prefix(FORMAT).map(str::to_owned).ok_or_else(|| {
+    text.strip_prefix(TOKEN_PREFIX).map(str::to_owned).ok_or_else(|| {
         Status::bad_request(
             "continue key is not valid: it was not issued by a list of TrafficStats; restart the list without it",
         )
@@ -206,11 +210,11 @@ impl Row {
 
     /// The values of a selectable field. One that is absent equals the empty string.
     fn values(&self, field: &str) -> Vec<String> {
-        let word = |value: Value| value.as_str().unwrap_or_default().to_owned();
+        let label = |value: Value| value.as_str().unwrap_or_default().to_owned();
         match (field, &self.key) {
             ("metadata.name", _) => vec![self.name.clone()],
             ("metadata.namespace", key) => vec![key.namespace().to_owned()],
-            ("spec.scope", _) => vec![word(types::to_json(self.spec().scope))],
+            ("spec.scope", _) => vec![label(types::to_json(self.spec().scope))],
             ("spec.listener.gateway", Key::Listener(name)) => vec![name.gateway.clone()],
             ("spec.listener.name", Key::Listener(name)) => vec![name.listener.clone()],
             ("spec.route", Key::Route(route) | Key::Endpoint(route, _)) => {
@@ -220,7 +224,7 @@ impl Row {
                 vec![protocol_name(route.protocol).to_owned()]
             }
             ("spec.endpoint", Key::Endpoint(_, address)) => vec![address.to_string()],
-            ("status.state", _) => vec![word(types::to_json(StatsState::from(self.item.availability)))],
+            ("status.state", _) => vec![label(types::to_json(StatsState::from(self.item.availability)))],
             _ => vec![String::new()],
         }
     }
@@ -229,7 +233,7 @@ impl Row {
         &self,
         reports: impl Iterator<Item = (String, &'a Stats)>,
         window: Option<Window>,
-        asked: Timestamp,
+        requested_at: Timestamp,
     ) -> StatsStatus {
         let (mut sum, mut nodes) = (Stats::default(), Vec::new());
         for (name, stats) in reports {
@@ -247,7 +251,7 @@ impl Row {
             }),
             total: (&sum).into(),
             nodes,
-            history: window.map(|window| history(sum.history, window, asked)),
+            history: window.map(|window| history(sum.history, window, requested_at)),
         }
     }
 
@@ -259,7 +263,7 @@ impl Row {
     }
 }
 
-fn history(summed: History, window: Window, asked: Timestamp) -> StatsHistory {
+fn history(summed: History, window: Window, requested_at: Timestamp) -> StatsHistory {
     // It is empty if no node has had traffic.
     let padded = |mut values: Vec<u64>| {
         values.resize(window.steps, 0);
@@ -269,7 +273,7 @@ fn history(summed: History, window: Window, asked: Timestamp) -> StatsHistory {
     let [from_client, from_endpoint] = summed.bytes;
     StatsHistory {
         end: Timestamp {
-            unix_seconds: asked.unix_seconds - asked.unix_seconds % step_seconds.cast_signed(),
+            unix_seconds: requested_at.unix_seconds - requested_at.unix_seconds % step_seconds.cast_signed(),
         },
         step_seconds,
         active_sessions: padded(summed.active),

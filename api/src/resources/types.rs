@@ -187,8 +187,8 @@ pub(crate) enum ChoiceReason {
 }
 
 impl From<Why> for ChoiceReason {
-    fn from(why: Why) -> Self {
-        match why {
+    fn from(reason: Why) -> Self {
+        match reason {
             Why::Table => Self::Table,
             Why::Leaving => Self::Leaving,
             Why::Pin => Self::Pin,

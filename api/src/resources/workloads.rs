@@ -1,7 +1,7 @@
 //! Kubernetes' workload kinds, of which a load balancer has none.
 //!
-//! `kubectl apply --prune` stops unless it can resolve and list each of these. So they are in discovery, without verbs, which hides
-//! them from `kubectl api-resources`. Their lists are empty, and a write is refused by name.
+//! `kubectl apply --prune` stops unless it can resolve and list each of these. So they are in discovery, without verbs,
+//! which hides them from `kubectl api-resources`. Their lists are empty, and a write is refused by name.
 
 use axum::body::Body;
 use axum::http::{Method, Response, StatusCode};
@@ -26,7 +26,7 @@ const fn workload(group: &'static str, kind: &'static str, plural: &'static str)
     Workload { group, kind, plural }
 }
 
-/// What kubectl prunes by default, less what is served.
+/// The kinds that kubectl prunes by default, except those that Guideway serves.
 pub(crate) const ALL: [Workload; 11] = [
     workload("", "PersistentVolume", "persistentvolumes"),
     workload("", "PersistentVolumeClaim", "persistentvolumeclaims"),
@@ -41,7 +41,7 @@ pub(crate) const ALL: [Workload; 11] = [
     workload("networking.k8s.io", "Ingress", "ingresses"),
 ];
 
-/// Those of a group and version.
+/// The workload kinds in a group and version.
 pub(crate) fn of(group: &str, version: &str) -> impl Iterator<Item = Workload> {
     ALL.into_iter()
         .filter(move |workload| workload.group == group && version == VERSION)
@@ -53,8 +53,8 @@ impl Workload {
     }
 }
 
-/// The answer to a request on `rest` below a group and version; `None` if it is not about a workload.
-pub(crate) fn answer(
+/// Handles a request for the path `rest` under a group and version; `None` if it is not for a workload kind.
+pub(crate) fn handle_request(
     group: &str,
     version: &str,
     rest: &str,

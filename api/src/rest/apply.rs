@@ -1,4 +1,5 @@
-//! `PATCH` of type `application/apply-patch+yaml`: server-side apply. The client sends the fields that it wants and owns.
+//! `PATCH` of type `application/apply-patch+yaml`: server-side apply. The client sends the fields that it wants and
+//! owns.
 
 use axum::body::Body;
 use axum::http::{Response, StatusCode};
@@ -19,11 +20,11 @@ use crate::http::status::Status;
 use crate::ownership::{self, Apply, Config, Manager, Managers};
 use crate::request::target::Target;
 use crate::rest::decode::{self, Preconditions};
-use crate::rest::managed_fields::{layout, set, take_sent, too_large};
-use crate::rest::patch::{TRIES, without_status};
-use crate::rest::write::{answer_object, answer_written, stored, submit};
+use crate::rest::managed_fields::{layout, set, take_managed_fields, too_large};
+use crate::rest::patch::{MAX_ATTEMPTS, without_status};
+use crate::rest::write::{object_response, stored, submit, write_response};
 
-/// What is applied to one object, read and checked.
+/// A validated apply request for one object.
 pub(crate) struct Request<'a> {
     target: &'a Target,
     kind: Kind,
@@ -32,18 +33,18 @@ pub(crate) struct Request<'a> {
     parameters: &'a WriteParameters,
     config: Value,
     preconditions: Preconditions,
-    /// What the client is told whether or not anything changes.
+    /// Warnings to return even if nothing changes.
     pub(crate) warnings: Vec<String>,
 }
 
-/// The write that an apply means.
+/// The write that an apply resolves to.
 pub(crate) struct Planned {
     pub(crate) command: Command,
     code: StatusCode,
     pub(crate) warnings: Vec<String>,
 }
 
-/// Answers an apply to an object, which is created if it is not there, or to the status of one.
+/// Handles an apply to an object or its status. Creates the object if it does not exist.
 pub(crate) async fn apply(
     server: &Server,
     target: &Target,
@@ -55,27 +56,27 @@ pub(crate) async fn apply(
     let body = payload.applied(parameters.fields, &mut warnings)?;
     let request = Request::read(target, kind, parameters, (body, warnings))?;
     let key = target.key(kind);
-    let _turn = server.turn(&key).await;
-    for _ in 0..TRIES {
+    let _guard = server.lock_object(&key).await;
+    for _ in 0..MAX_ATTEMPTS {
         let state = server.state(Freshness::Linearizable).await?;
         let Some(planned) = request.planned(server, &state)? else {
-            let before = server.opened(stored(&state, target, &key)?)?;
-            return Ok(answer_object(target, StatusCode::OK, &before, &request.warnings));
+            let before = server.decrypted(stored(&state, target, &key)?)?;
+            return Ok(object_response(target, StatusCode::OK, &before, &request.warnings));
         };
         match submit(server, target, planned.command, parameters.dry_run).await {
             Err(status) if status.is_conflict() || status.is_already_exists() => {}
-            result => return Ok(answer_written(target, planned.code, &result?, planned.warnings)),
+            result => return Ok(write_response(target, planned.code, &result?, planned.warnings)),
         }
     }
     Err(Status::too_many_requests(format!(
-        "{} {:?} was modified concurrently {TRIES} times during this apply; nothing was written, try again",
+        "{} {:?} was modified concurrently {MAX_ATTEMPTS} times during this apply; nothing was written, try again",
         target.resource.qualified(),
         key.name
     )))
 }
 
 impl<'a> Request<'a> {
-    /// Reads what a manager wants of the object that `target` names, with the warnings that there are of it already.
+    /// Parses an apply body for `target`, keeping any earlier warnings.
     pub(crate) fn read(
         target: &'a Target,
         kind: Kind,
@@ -88,8 +89,8 @@ impl<'a> Request<'a> {
                 "Required value: is required for apply patch",
             ));
         };
-        decode::place(target, &mut body)?;
-        let sent = take_sent(&mut body);
+        decode::fill_from_path(target, &mut body)?;
+        let sent = take_managed_fields(&mut body);
         if sent.is_some_and(|sent| sent.as_array().is_some_and(|entries| !entries.is_empty())) {
             return Err(Status::bad_request(
                 "metadata.managedFields must be nil in an apply patch",
@@ -102,14 +103,14 @@ impl<'a> Request<'a> {
                 metadata.shift_remove(set_by_server);
             }
         }
-        let config = Config::read(body, layout(kind), part).map_err(|fault| {
+        let config = Config::read(body, layout(kind), part).map_err(|error| {
             Status::bad_request(format!(
-                "the apply patch for {} {:?} cannot be merged: {fault}",
+                "the apply patch for {} {:?} cannot be merged: {error}",
                 target.resource.qualified(),
                 target.name()
             ))
         })?;
-        judge(target, config.unknown, parameters.fields, &mut warnings)?;
+        check_unknown_fields(target, config.unknown, parameters.fields, &mut warnings)?;
         Ok(Request {
             target,
             kind,
@@ -122,7 +123,7 @@ impl<'a> Request<'a> {
         })
     }
 
-    /// The write that it means for this state; `None` if it changes nothing.
+    /// Plans the write against a state; `None` if nothing changes.
     pub(crate) fn planned(&self, server: &Server, state: &State) -> Result<Option<Planned>, Status> {
         let key = self.target.key(self.kind);
         match state.get(&key) {
@@ -131,7 +132,7 @@ impl<'a> Request<'a> {
                 self.creation(state, &key).map(Some)
             }
             Some(before) => {
-                let before = server.opened(before)?;
+                let before = server.decrypted(before)?;
                 self.change(&before)
             }
         }
@@ -139,7 +140,7 @@ impl<'a> Request<'a> {
 
     fn creation(&self, state: &State, key: &ObjectKey) -> Result<Planned, Status> {
         if self.part == Part::Status || self.preconditions.version.is_some() {
-            // Says which object is missing.
+            // Fails with 404.
             stored(state, self.target, key)?;
         }
         if self.preconditions.uid.is_some() {
@@ -165,7 +166,7 @@ impl<'a> Request<'a> {
         })
     }
 
-    /// The write for an object that is there; `None` if it changes nothing.
+    /// Plans the update of an existing object; `None` if nothing changes.
     fn change(&self, before: &Object) -> Result<Option<Planned>, Status> {
         let meta = before.meta();
         decode::check_preconditions(self.target, &self.preconditions, meta)?;
@@ -180,8 +181,8 @@ impl<'a> Request<'a> {
                 decode::decode_status(self.target, before, value, fields, &mut warnings)?
             }
         };
-        // When it is the same in all but the time, nothing is written.
-        if managers.own_the_same(&earlier) {
+        // Ignore `managedFields` timestamps when detecting a no-op.
+        if managers.same_ownership(&earlier) {
             object.meta_mut().managed_fields.clone_from(&meta.managed_fields);
         } else {
             set(&mut object, &managers);
@@ -223,12 +224,12 @@ impl<'a> Request<'a> {
     }
 
     fn decode(&self, value: Value, warnings: &mut Vec<String>) -> Result<Object, Status> {
-        // Unknown fields have been judged; the live object has none.
+        // The configuration's unknown fields were already handled, and the live object has none.
         decode::decode(self.target, self.kind, value, FieldValidation::Ignore, warnings)
     }
 }
 
-fn judge(
+fn check_unknown_fields(
     target: &Target,
     unknown: Vec<String>,
     fields: FieldValidation,

@@ -10,21 +10,20 @@ use crate::catalog::{Resource, api_version};
 use crate::http::body::Payload;
 use crate::http::document::SEVERAL_DOCUMENTS;
 use crate::http::query::WriteParameters;
-use crate::http::status::{Status, located};
+use crate::http::status::{Status, format_cause};
 use crate::request::target::Target;
-use crate::rest::managed_fields::take_sent;
+use crate::rest::managed_fields::take_managed_fields;
 
-/// What the writer believes is stored.
+/// Optimistic concurrency preconditions.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Preconditions {
-    /// Version it saw; `None` for any.
+    /// The expected `resourceVersion`; `None` for any.
     pub(crate) version: Option<u64>,
-    /// Identity it saw; `None` for any.
+    /// The expected UID; `None` for any.
     pub(crate) uid: Option<Uid>,
 }
 
-/// Reads a body that is to be written, or looked at, where the path says; and what it says of managed fields, which is not
-/// part of the object.
+/// Parses a body and fills in the fields from the path. Returns its `managedFields` separately.
 pub(crate) fn received(
     target: &Target,
     parameters: &WriteParameters,
@@ -32,13 +31,13 @@ pub(crate) fn received(
     warnings: &mut Vec<String>,
 ) -> Result<(Value, Option<Value>), Status> {
     let mut body = payload.object(parameters.fields, warnings)?;
-    place(target, &mut body)?;
-    let sent = take_sent(&mut body);
+    fill_from_path(target, &mut body)?;
+    let sent = take_managed_fields(&mut body);
     Ok((body, sent))
 }
 
 /// Fills in `apiVersion`, `kind`, namespace and name from the path; refuses a body that says otherwise.
-pub(crate) fn place(target: &Target, body: &mut Value) -> Result<(), Status> {
+pub(crate) fn fill_from_path(target: &Target, body: &mut Value) -> Result<(), Status> {
     let Value::Object(fields) = body else {
         return Err(Status::bad_request("the body is not an object"));
     };
@@ -65,7 +64,7 @@ pub(crate) fn place(target: &Target, body: &mut Value) -> Result<(), Status> {
         return Ok(());
     };
     if !target.resource.namespaced {
-        // Kustomize puts one into everything that it does not know.
+        // Kustomize adds a namespace to every kind that it does not know.
         metadata.remove("namespace");
     }
     let namespace = target.namespace.as_deref().unwrap_or_default();
@@ -85,7 +84,7 @@ pub(crate) fn place(target: &Target, body: &mut Value) -> Result<(), Status> {
     Ok(())
 }
 
-/// Sets an absent or empty field; `Err` with what is there if it differs. Wrong types are left for decoding to name.
+/// Sets an absent or empty field, or returns the conflicting value. Decoding reports wrong types later.
 fn fill(fields: &mut Map<String, Value>, name: &str, expected: &str) -> Result<(), String> {
     match fields.get(name) {
         None | Some(Value::Null) => {}
@@ -116,7 +115,7 @@ pub(crate) fn decode(
     Ok(decoded.object)
 }
 
-/// Like [`decode`], for what is to replace `stored`.
+/// Like [`decode`], for an update of `stored`.
 pub(crate) fn decode_update(
     target: &Target,
     stored: &Object,
@@ -159,7 +158,7 @@ pub(crate) fn preconditions(body: &Value) -> Result<Preconditions, Status> {
     })
 }
 
-/// Refuses a write that believes another version or another object to be stored.
+/// Fails with 409 if the stored version or UID differs from the expected one.
 pub(crate) fn check_preconditions(target: &Target, seen: &Preconditions, meta: &ObjectMeta) -> Result<(), Status> {
     if seen.version.is_some_and(|version| version != meta.resource_version) {
         return Err(Status::conflict(
@@ -178,7 +177,7 @@ pub(crate) fn check_preconditions(target: &Target, seen: &Preconditions, meta: &
     Ok(())
 }
 
-/// A version as clients write it.
+/// Parses a `resourceVersion`.
 pub(crate) fn parse_version(field: &str, text: &str) -> Result<u64, Status> {
     text.parse()
         .map_err(|_| Status::bad_request(format!("{field}: {text:?} is not a valid resourceVersion")))
@@ -189,7 +188,7 @@ pub(crate) fn metadata_text<'a>(body: &'a Value, field: &str) -> &'a str {
     body["metadata"][field].as_str().unwrap_or_default()
 }
 
-/// The refusal of fields that the kind does not have.
+/// The error for unknown fields.
 pub(crate) fn unknown_fields(target: &Target, paths: &[String]) -> Status {
     let causes = paths.iter().map(|path| Cause {
         field: path.clone(),
@@ -199,23 +198,23 @@ pub(crate) fn unknown_fields(target: &Target, paths: &[String]) -> Status {
     undecodable(target, target.name(), causes.collect())
 }
 
-/// Unknown fields are a malformed request, as Kubernetes sees it; broken rules make an invalid object.
+/// As in Kubernetes, unknown fields give 400 and other validation errors 422.
 fn undecodable(target: &Target, name: &str, causes: Vec<Cause>) -> Status {
     let Resource { name: kind, .. } = target.resource;
     if !causes.iter().any(|cause| cause.reason == CauseReason::UnexpectedField) {
         return Status::invalid(&target.resource, name, causes);
     }
-    let faults: Vec<String> = causes
+    let errors: Vec<String> = causes
         .iter()
         .map(|cause| match cause.reason {
             CauseReason::UnexpectedField => format!("unknown field {:?}", cause.field),
-            _ => located(cause),
+            _ => format_cause(cause),
         })
         .collect();
     Status::bad_request(format!(
         "{kind} in version {:?} cannot be handled as a {kind}: strict decoding error: {}",
         target.version,
-        faults.join(", ")
+        errors.join(", ")
     ))
     .about(target.resource.group, kind, name)
     .with_causes(causes)

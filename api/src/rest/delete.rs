@@ -19,22 +19,20 @@ use crate::request::target::Target;
 use crate::rest::decode::{Preconditions, check_preconditions, parse_version};
 use crate::rest::dry_run::DryRun;
 use crate::rest::list::list_metadata;
-use crate::rest::write::{answer_written, submit};
+use crate::rest::write::{submit, write_response};
 
-/// Deletes of one collection on their way at once.
+/// Maximum deletes in flight for one `deletecollection`.
 const CONCURRENT_DELETES: usize = 32;
 
 /// `DeleteOptions`, from body and query.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct DeleteOptions {
-    /// What the client believes to be there.
     pub(crate) preconditions: Preconditions,
-    /// Everything but the delete itself.
     pub(crate) dry_run: bool,
 }
 
 impl DeleteOptions {
-    /// Reads them. Nothing here has finalizers or dependents to wait for, so every `propagationPolicy` means the same.
+    /// Parses the options. There are no finalizers or dependents to wait for, so `propagationPolicy` has no effect.
     pub(crate) fn read(parameters: &Parameters, payload: &Payload) -> Result<DeleteOptions, Status> {
         let mut options = DeleteOptions {
             dry_run: parameters.dry_run()?,
@@ -70,7 +68,7 @@ impl DeleteOptions {
         Ok(options)
     }
 
-    /// Refuses to delete an object of a computed resource, which has no versions, if another one is meant.
+    /// Checks the preconditions against a computed object, which has a UID but no version.
     pub(crate) fn check_computed(&self, target: &Target, uid: &str) -> Result<(), Status> {
         let meta = ObjectMeta {
             uid: Uid(uid.to_owned()),
@@ -89,7 +87,7 @@ fn check_policy(policy: Option<&str>) -> Result<(), Status> {
     }
 }
 
-/// Answers `DELETE` on an object.
+/// Handles `DELETE` on an object.
 pub(crate) async fn delete(
     server: &Server,
     target: &Target,
@@ -102,15 +100,15 @@ pub(crate) async fn delete(
         uid: options.preconditions.uid,
     };
     let deleted = submit(server, target, command, options.dry_run).await?;
-    if target.resource.answers_delete_with_object() {
-        return Ok(answer_written(target, StatusCode::OK, &deleted, Vec::new()));
+    if target.resource.delete_returns_object() {
+        return Ok(write_response(target, StatusCode::OK, &deleted, Vec::new()));
     }
     let mut response = response::json(StatusCode::OK, &success(target, &deleted.object));
     response::warn(&mut response, &deleted.warnings);
     Ok(response)
 }
 
-/// Answers `DELETE` on a collection: every selected object, each deleted unless it has been replaced meanwhile.
+/// Handles `DELETE` on a collection: every selected object, each deleted unless it has been replaced meanwhile.
 pub(crate) async fn delete_collection(
     server: &Server,
     target: &Target,
@@ -126,15 +124,15 @@ pub(crate) async fn delete_collection(
         .map(|object| (object.key(), object.meta().uid.clone()))
         .collect();
     let mut warnings = Vec::new();
-    let mut gone: Vec<Object> = if options.dry_run {
+    let mut deleted: Vec<Object> = if options.dry_run {
         target.caller.set_audited();
-        let mut rehearsal = DryRun::begin(Arc::clone(&state));
+        let mut simulation = DryRun::begin(Arc::clone(&state));
         let commands = selected.into_iter().map(|(key, uid)| delete_command(key, uid));
-        let gone = commands
-            .map(|command| Ok(server.opened_last(rehearsal.apply(command)?)))
+        let deleted = commands
+            .map(|command| Ok(server.decrypted_or_redacted(simulation.apply(command)?)))
             .collect::<Result<_, Status>>()?;
-        warnings = rehearsal.warnings(server, &target.caller).await?;
-        gone
+        warnings = simulation.warnings(server, &target.caller).await?;
+        deleted
     } else {
         stream::iter(selected.into_iter().map(|(key, uid)| async move {
             match submit(server, target, delete_command(key, uid), false).await {
@@ -144,12 +142,12 @@ pub(crate) async fn delete_collection(
             }
         }))
         .buffer_unordered(CONCURRENT_DELETES)
-        .try_filter_map(|gone| async move { Ok(gone) })
+        .try_filter_map(|deleted| async move { Ok(deleted) })
         .try_collect()
         .await?
     };
-    gone.sort_by_key(Object::key);
-    let items = gone.iter().map(|object| object.encode(target.version)).collect();
+    deleted.sort_by_key(Object::key);
+    let items = deleted.iter().map(|object| object.encode(target.version)).collect();
     let version = server.state(Freshness::Local).await?.revision();
     let list = target.view.list(target, list_metadata(version, None), items);
     let mut response = response::json(StatusCode::OK, &list);

@@ -13,14 +13,14 @@ use crate::http::status::Status;
 use crate::ports::{SessionImpact, TriedChange};
 use crate::request::caller::Caller;
 
-/// Commands of one change that nodes are asked to measure; of larger ones only the tables are compared.
-const COMMANDS: usize = 256;
-/// Nodes that warnings name; the others are added up.
-const NODES: usize = 6;
-/// Routes that warnings name; the others are counted.
-const ROUTES: usize = 6;
+/// Maximum commands for which nodes estimate the session impact. Larger changes only compare tables.
+const MAX_COMMANDS: usize = 256;
+/// Maximum nodes named in warnings. The rest are summed.
+const MAX_NAMED_NODES: usize = 6;
+/// Maximum routes named in warnings. The rest are counted.
+const MAX_NAMED_ROUTES: usize = 6;
 
-/// A copy of the state that nobody else sees.
+/// A private copy of the state.
 pub(crate) struct DryRun {
     before: Arc<State>,
     after: State,
@@ -28,7 +28,7 @@ pub(crate) struct DryRun {
 }
 
 impl DryRun {
-    /// From the state as it is.
+    /// Starts from the given state.
     pub(crate) fn begin(before: Arc<State>) -> DryRun {
         DryRun {
             after: State::clone(&before),
@@ -37,12 +37,12 @@ impl DryRun {
         }
     }
 
-    /// Tries a command; gives the object as it would be.
+    /// Applies a command to the copy and returns the resulting object.
     pub(crate) fn apply(&mut self, command: Command) -> Result<Object, Status> {
         object_of(self.outcome(command))
     }
 
-    /// Tries a command.
+    /// Applies a command to the copy.
     pub(crate) fn outcome(&mut self, command: Command) -> Outcome {
         let time = self.after.time();
         let proposal = Proposal {
@@ -56,23 +56,23 @@ impl DryRun {
         outcome
     }
 
-    /// What the commands would do to the traffic: nothing is said if they would do nothing.
+    /// Warnings about the commands' effect on traffic; empty if there is none.
     pub(crate) async fn warnings(self, server: &Server, caller: &Caller) -> Result<Vec<String>, Status> {
         if self.commands.is_empty() {
             return Ok(Vec::new());
         }
-        let _turn = server.rehearsal_turn(caller).await;
+        let _guard = server.lock_dry_run(caller).await;
         let running = server.cluster.plan();
         let DryRun {
             before: state,
             after,
             commands,
         } = self;
-        let few = commands.len() <= COMMANDS;
-        let foreseen = {
+        let within_limit = commands.len() <= MAX_COMMANDS;
+        let predicted = {
             let (state, commands) = (Arc::clone(&state), commands.clone());
             blocking(move || {
-                let after = if few { foresee(&state, commands) } else { None }.unwrap_or(after);
+                let after = if within_limit { foresee(&state, commands) } else { None }.unwrap_or(after);
                 let deadlines = Deadlines::new(&state, &after);
                 let moves = state
                     .nodes()
@@ -85,29 +85,29 @@ impl DryRun {
                 differ.then(|| (Arc::new(before), Arc::new(after), impact))
             })
         };
-        let Some((before, after, impact)) = foreseen.await? else {
+        let Some((before, after, impact)) = predicted.await? else {
             return Ok(Vec::new());
         };
         let mut warnings = Vec::new();
-        if few {
+        if within_limit {
             let change = TriedChange {
                 commands,
                 before,
                 after,
             };
-            warnings.extend(of_sessions(&state, &server.cluster.impact(Arc::new(change)).await));
+            warnings.extend(session_warnings(&state, &server.cluster.impact(Arc::new(change)).await));
         } else {
             warnings.push(format!(
                 "{} objects would change, which is too many to estimate the impact on active sessions",
                 commands.len()
             ));
         }
-        warnings.extend(of_tables(&impact));
+        warnings.extend(table_warnings(&impact));
         Ok(warnings)
     }
 }
 
-/// The state that the commands lead to, once every node has prepared it; `None` where that cannot be said.
+/// The state after the commands, once every node has prepared it; `None` if the simulation fails.
 fn foresee(state: &State, commands: Vec<Command>) -> Option<State> {
     let mut after = State::clone(state);
     for command in commands {
@@ -116,21 +116,26 @@ fn foresee(state: &State, commands: Vec<Command>) -> Option<State> {
     Some(after)
 }
 
-/// What becomes of the live sessions, node by node.
-fn of_sessions(state: &State, impact: &SessionImpact) -> Vec<String> {
-    let touched = impact.nodes.iter().filter(|(_, counts)| {
+/// Per-node warnings about active sessions.
+fn session_warnings(state: &State, impact: &SessionImpact) -> Vec<String> {
+    let affected = impact.nodes.iter().filter(|(_, counts)| {
         counts.pinned + counts.moved + counts.closed + counts.closed_at_deadline + counts.reset > 0
     });
-    let touched: Vec<_> = touched.collect();
-    let named = touched.iter().take(NODES);
-    let named = named.map(|(node, counts)| format!("on node {}: {}", node_name(state, *node), in_words(*counts)));
+    let affected: Vec<_> = affected.collect();
+    let named = affected.iter().take(MAX_NAMED_NODES);
+    let named =
+        named.map(|(node, counts)| format!("on node {}: {}", node_name(state, *node), describe_effects(*counts)));
     let mut warnings: Vec<String> = named.collect();
     let mut rest = EffectCounts::default();
-    for (_, counts) in touched.iter().skip(NODES) {
+    for (_, counts) in affected.iter().skip(MAX_NAMED_NODES) {
         rest += *counts;
     }
-    if touched.len() > NODES {
-        warnings.push(format!("on {} more nodes: {}", touched.len() - NODES, in_words(rest)));
+    if affected.len() > MAX_NAMED_NODES {
+        warnings.push(format!(
+            "on {} more nodes: {}",
+            affected.len() - MAX_NAMED_NODES,
+            describe_effects(rest)
+        ));
     }
     if !impact.silent.is_empty() {
         let names: Vec<String> = impact.silent.iter().map(|node| node_name(state, *node)).collect();
@@ -142,25 +147,25 @@ fn of_sessions(state: &State, impact: &SessionImpact) -> Vec<String> {
     warnings
 }
 
-fn in_words(counts: EffectCounts) -> String {
-    let mut words = format!(
+fn describe_effects(counts: EffectCounts) -> String {
+    let mut text = format!(
         "{} active sessions would move to another endpoint, {} be pinned, {} be closed",
         counts.moved, counts.pinned, counts.closed
     );
     if counts.reset > 0 {
-        words.push_str(&format!(
+        text.push_str(&format!(
             ", {} be reset because their floating address leaves the node",
             counts.reset
         ));
     }
     if counts.closed_at_deadline > 0 {
-        words.push_str(&format!(", {} be closed at the deadline", counts.closed_at_deadline));
+        text.push_str(&format!(", {} be closed at the deadline", counts.closed_at_deadline));
     }
-    words
+    text
 }
 
-/// What becomes of the tables, route by route.
-fn of_tables(impact: &Impact) -> Vec<String> {
+/// Per-route warnings about table changes.
+fn table_warnings(impact: &Impact) -> Vec<String> {
     let gone = impact.routes_gone.iter();
     let gone = gone.map(|route| format!("{route}: would no longer receive traffic"));
     let listeners = impact.listeners_gone.iter();
@@ -187,15 +192,15 @@ fn of_tables(impact: &Impact) -> Vec<String> {
         text
     });
     let mut texts: Vec<String> = listeners.chain(gone).chain(changed).collect();
-    let more = texts.len().saturating_sub(ROUTES);
+    let more = texts.len().saturating_sub(MAX_NAMED_ROUTES);
     if more > 0 {
-        texts.truncate(ROUTES);
+        texts.truncate(MAX_NAMED_ROUTES);
         texts.push(format!("and {more} more listeners and routes would change"));
     }
     texts
 }
 
-/// A share in percent with one digit behind the point.
+/// Formats a percentage with one decimal place.
 fn share(part: u64, whole: u64) -> String {
     match part.saturating_mul(1000) / whole.max(1) {
         0 if part > 0 => "less than 0.1 %".to_owned(),

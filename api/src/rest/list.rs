@@ -1,4 +1,4 @@
-//! Lists: pages, versions and selectors. Answers are streamed, so their size does not bound the list's.
+//! List requests: pagination, versions and selectors. Responses are streamed, so they are never buffered whole.
 
 mod history;
 mod token;
@@ -18,12 +18,12 @@ use crate::http::query::{Freshness, ListParameters};
 use crate::http::response;
 use crate::http::status::Status;
 use crate::request::target::Target;
-use crate::rest::secrets::opened;
+use crate::rest::secrets::decrypted;
 
 pub(crate) use self::history::objects_at;
 use self::token::PageToken;
 
-/// Objects encoded into one chunk of the answer.
+/// Objects per response chunk.
 const CHUNK: usize = 128;
 
 /// One page of a list.
@@ -33,7 +33,7 @@ struct Page {
     continue_token: Option<String>,
 }
 
-/// Answers a list of a stored kind.
+/// Handles a list of a stored kind.
 pub(crate) async fn list(
     server: &Server,
     target: &Target,
@@ -68,7 +68,7 @@ fn page(
     kind: Kind,
     parameters: &ListParameters,
     token: Option<&PageToken>,
-    most: usize,
+    max: usize,
 ) -> Result<Page, Status> {
     let version = match (token, parameters.freshness) {
         (Some(token), _) => token.version.unwrap_or(state.revision()),
@@ -86,7 +86,7 @@ fn page(
             continue_token: None,
         });
     };
-    let limit = limit.min(most);
+    let limit = limit.min(max);
     let mut objects: Vec<Object> = selected.take(limit + 1).collect();
     let more = objects.len() > limit;
     objects.truncate(limit);
@@ -135,13 +135,13 @@ pub(crate) fn list_metadata(version: impl ToString, continue_token: Option<&str>
     Value::Object(metadata)
 }
 
-/// Encodes a page chunk by chunk, as fast as the client takes it. The permit is held to the end. A Secret that does not
-/// open is the answer if it is in the first chunk; later it cuts the answer off, so that nobody takes it for the whole.
+/// Streams a page at the client's pace, holding the permit until the end. A Secret that cannot be decrypted gives an
+/// error response in the first chunk, and aborts the body in later ones, so that the list never looks complete.
 fn stream_page(server: &Server, target: &Target, page: Page, permit: Permit) -> Result<Response<Body>, Status> {
     let metadata = list_metadata(page.version, page.continue_token.as_deref());
     let mut head = target.view.list(target, metadata, Vec::new()).to_string();
     let (cluster, target) = (Arc::clone(&server.cluster), target.clone());
-    // The head ends with the empty array and the object around it; items go between.
+    // Remove the closing brackets, so that items can be appended to the empty array.
     head.truncate(head.len() - "]}".len());
     let objects = page.objects;
     let last = objects.len().div_ceil(CHUNK);
@@ -157,7 +157,7 @@ fn stream_page(server: &Server, target: &Target, page: Page, permit: Permit) -> 
             if index > 0 {
                 bytes.push(b',');
             }
-            let object = opened(cluster.sealer(), object)?;
+            let object = decrypted(cluster.sealer(), object)?;
             let item = target.view.item(&target, object.encode(target.version));
             bytes.extend_from_slice(item.to_string().as_bytes());
         }
@@ -167,7 +167,7 @@ fn stream_page(server: &Server, target: &Target, page: Page, permit: Permit) -> 
         Ok::<Bytes, Status>(Bytes::from(bytes))
     });
     let first = chunks.next().transpose()?;
-    let rest = chunks.map(|chunk| chunk.map_err(|_told| std::io::Error::other("failed to decrypt a Secret")));
+    let rest = chunks.map(|chunk| chunk.map_err(|_logged| std::io::Error::other("failed to decrypt a Secret")));
     let body = stream::iter(first.map(Ok).into_iter().chain(rest));
     Ok(response::stream(Body::from_stream(body)))
 }

@@ -29,12 +29,12 @@ pub(crate) fn layout(kind: Kind) -> &'static Layout {
     LAYOUTS.get(&kind).unwrap_or(&NO_FIELDS)
 }
 
-/// Takes `metadata.managedFields` off a body: what the client says of them, if it says anything.
-pub(crate) fn take_sent(body: &mut Value) -> Option<Value> {
+/// Removes `metadata.managedFields` from a body and returns it.
+pub(crate) fn take_managed_fields(body: &mut Value) -> Option<Value> {
     body.get_mut("metadata")?.as_object_mut()?.shift_remove("managedFields")
 }
 
-/// Notes in `object`, which a client other than an applier writes, who owns what after it.
+/// Updates the managed fields of `object` for a write other than apply.
 pub(crate) fn attribute(
     target: &Target,
     before: Option<&Object>,
@@ -42,7 +42,7 @@ pub(crate) fn attribute(
     sent: Option<Value>,
     (writer, part): (&str, Part),
 ) -> Result<(), Status> {
-    // The sub-resource is no way to write them.
+    // Managed fields cannot be set through the status subresource.
     let sent = sent.filter(|_| part == Part::Main);
     let stored = before.map_or(&[][..], |before| before.meta().managed_fields.as_slice());
     let managers = Managers::before(stored, sent);
@@ -62,8 +62,8 @@ pub(crate) fn set(object: &mut Object, managers: &Managers) {
     object.meta_mut().managed_fields = managers.encode();
 }
 
-/// A bound of the entries was met.
-pub(crate) fn too_large(fault: TooLarge) -> Status {
+/// The error for an exceeded `managedFields` limit.
+pub(crate) fn too_large(error: TooLarge) -> Status {
     metrics::refused(metrics::Bound::Managers);
-    Status::object_too_large(fault.to_string())
+    Status::object_too_large(error.to_string())
 }

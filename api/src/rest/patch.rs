@@ -1,4 +1,4 @@
-//! `PATCH`: read, change, write; again if another write came between.
+//! `PATCH`: read-modify-write, retried on conflict.
 
 mod json;
 mod merge_keys;
@@ -17,7 +17,7 @@ use crate::http::query::{Freshness, WriteParameters};
 use crate::http::status::Status;
 use crate::request::target::Target;
 use crate::rest::apply::apply;
-use crate::rest::write::{answer_object, answer_written, stored, submit};
+use crate::rest::write::{object_response, stored, submit, write_response};
 use crate::rest::{decode, managed_fields};
 
 pub(crate) use self::merge_keys::{Field, Merging, fields_of};
@@ -27,31 +27,31 @@ const MERGE_PATCH: &str = "application/merge-patch+json";
 const STRATEGIC_MERGE_PATCH: &str = "application/strategic-merge-patch+json";
 const APPLY_PATCH: &str = "application/apply-patch+yaml";
 
-/// Times a patch is applied to a newer version before the client is asked to come back. Patches through one node take
-/// turns, so only writes through other nodes and the cluster's own status changes come between.
-pub(crate) const TRIES: usize = 32;
+/// Maximum attempts before the client gets 429. Patches through one node are serialized, so conflicts come only from
+/// other nodes and from status updates.
+pub(crate) const MAX_ATTEMPTS: usize = 32;
 
-/// A patch that was read.
+/// A parsed patch.
 #[derive(Debug)]
 enum Patch {
     /// RFC 6902
     Json(json::JsonPatch),
     /// RFC 7386
     Merge(Value),
-    /// Kubernetes' own, with the fields of the kind.
+    /// A Kubernetes strategic merge patch, with the kind's merge keys.
     Strategic(Value, &'static [Field]),
 }
 
 /// Content types that a resource's patches may have.
 pub(crate) fn content_types(resource: &Resource) -> &'static [&'static str] {
-    if resource.takes_strategic_merge() {
+    if resource.supports_strategic_merge() {
         &[JSON_PATCH, MERGE_PATCH, STRATEGIC_MERGE_PATCH, APPLY_PATCH]
     } else {
         &[JSON_PATCH, MERGE_PATCH, APPLY_PATCH]
     }
 }
 
-/// Answers `PATCH` on an object or its status.
+/// Handles `PATCH` on an object or its status.
 pub(crate) async fn patch(
     server: &Server,
     target: &Target,
@@ -71,21 +71,21 @@ pub(crate) async fn patch(
     let mut patch_warnings = Vec::new();
     let patch = Patch::read(&target.resource, payload, parameters, &mut patch_warnings)?;
     let key = target.key(kind);
-    let _turn = server.turn(&key).await;
-    for _ in 0..TRIES {
+    let _guard = server.lock_object(&key).await;
+    for _ in 0..MAX_ATTEMPTS {
         let mut warnings = patch_warnings.clone();
         let state = server.state(Freshness::Linearizable).await?;
-        let before = server.opened(stored(&state, target, &key)?)?;
+        let before = server.decrypted(stored(&state, target, &key)?)?;
         let Some(command) = patch.command(target, &before, parameters, &mut warnings)? else {
-            return Ok(answer_object(target, StatusCode::OK, &before, &warnings));
+            return Ok(object_response(target, StatusCode::OK, &before, &warnings));
         };
         match submit(server, target, command, parameters.dry_run).await {
             Err(status) if status.is_conflict() => {}
-            result => return Ok(answer_written(target, StatusCode::OK, &result?, warnings)),
+            result => return Ok(write_response(target, StatusCode::OK, &result?, warnings)),
         }
     }
     Err(Status::too_many_requests(format!(
-        "{} {:?} was modified concurrently {TRIES} times during this patch; nothing was written, try again",
+        "{} {:?} was modified concurrently {MAX_ATTEMPTS} times during this patch; nothing was written, try again",
         target.resource.qualified(),
         key.name
     )))
@@ -126,7 +126,7 @@ impl Patch {
         })
     }
 
-    /// The write that this patch means for `before`; `None` if it changes nothing.
+    /// The command that applies this patch to `before`; `None` if nothing changes.
     fn command(
         &self,
         target: &Target,
@@ -140,17 +140,17 @@ impl Patch {
             return Ok(None);
         }
         let seen_main = without_status(unpatched);
-        decode::place(target, &mut patched)?;
+        decode::fill_from_path(target, &mut patched)?;
         let meta = before.meta();
         decode::check_preconditions(target, &decode::preconditions(&patched)?, meta)?;
-        let sent = managed_fields::take_sent(&mut patched);
+        let sent = managed_fields::take_managed_fields(&mut patched);
         let part = target.part();
         let mut object = match part {
             Part::Status => decode::decode_status(target, before, patched, parameters.fields, warnings)?,
             Part::Main => decode::decode_update(target, before, patched, parameters.fields, warnings)?,
         };
         managed_fields::attribute(target, Some(before), &mut object, sent, (&parameters.writer, part))?;
-        // kubectl sends lists whole, without the defaults in them; filled in, they are often what is stored.
+        // kubectl sends whole lists without defaults, which often equal the stored ones after defaulting.
         if part == Part::Main && without_status(object.encode(target.version)) == seen_main {
             return Ok(None);
         }
@@ -175,7 +175,7 @@ impl Patch {
     }
 }
 
-/// An object as the writer of its main part sees it.
+/// Removes `status` from an object.
 pub(crate) fn without_status(mut object: Value) -> Value {
     if let Value::Object(fields) = &mut object {
         fields.shift_remove("status");

@@ -13,29 +13,29 @@ use crate::context::Server;
 use crate::http::status::Status;
 
 impl Server {
-    /// An object as clients see it.
-    pub(crate) fn opened<'a>(&self, object: &'a Object) -> Result<Cow<'a, Object>, Status> {
-        opened(self.cluster.sealer(), object)
+    /// Decrypts an object if it is a Secret.
+    pub(crate) fn decrypted<'a>(&self, object: &'a Object) -> Result<Cow<'a, Object>, Status> {
+        decrypted(self.cluster.sealer(), object)
     }
 
-    /// An object that is gone, as clients see it: one that does not open can be deleted, and is shown without its data.
-    pub(crate) fn opened_last(&self, object: Object) -> Object {
-        match (self.opened(&object), &object) {
-            (Ok(opened), _) => opened.into_owned(),
-            (Err(_told), Object::Secret(secret)) => {
+    /// Decrypts a deleted object. An undecryptable Secret can still be deleted, and is returned without its data.
+    pub(crate) fn decrypted_or_redacted(&self, object: Object) -> Object {
+        match (self.decrypted(&object), &object) {
+            (Ok(plaintext), _) => plaintext.into_owned(),
+            (Err(_logged), Object::Secret(secret)) => {
                 let mut secret = Secret::clone(secret);
                 secret.sealed = None;
                 Object::Secret(Arc::new(secret))
             }
-            (Err(_told), _) => object,
+            (Err(_logged), _) => object,
         }
     }
 
-    /// A command as it is proposed. `state` is what the writer has seen, or later.
-    pub(crate) fn sealed(&self, command: Command, state: &State) -> Result<Command, Status> {
+    /// Encrypts a command's Secret. `state` must be at least as new as the one that the writer read.
+    pub(crate) fn encrypted(&self, command: Command, state: &State) -> Result<Command, Status> {
         Ok(match command {
             Command::Create { object, uid } => Command::Create {
-                object: self.sealed_object(object, &uid, state)?,
+                object: self.encrypted_object(object, &uid, state)?,
                 uid,
             },
             Command::Replace {
@@ -44,7 +44,7 @@ impl Server {
                 expected,
                 uid: Some(uid),
             } => Command::Replace {
-                object: self.sealed_object(object, &uid, state)?,
+                object: self.encrypted_object(object, &uid, state)?,
                 part: Part::Main,
                 expected,
                 uid: Some(uid),
@@ -59,7 +59,7 @@ impl Server {
         })
     }
 
-    fn sealed_object(&self, object: Object, uid: &Uid, state: &State) -> Result<Object, Status> {
+    fn encrypted_object(&self, object: Object, uid: &Uid, state: &State) -> Result<Object, Status> {
         let key = object.key();
         let Object::Secret(secret) = object else {
             return Ok(object);
@@ -69,24 +69,24 @@ impl Server {
             _ => None,
         };
         let sealed = sealing::seal(Arc::unwrap_or_clone(secret), uid, stored, self.cluster.sealer());
-        let sealed = sealed.map_err(|error| unopened(&error))?;
+        let sealed = sealed.map_err(|error| encryption_error(&error))?;
         Ok(Object::Secret(Arc::new(sealed)))
     }
 }
 
-/// An object as clients see it.
-pub(crate) fn opened<'a>(sealer: &dyn Sealer, object: &'a Object) -> Result<Cow<'a, Object>, Status> {
+/// Decrypts an object if it is a Secret.
+pub(crate) fn decrypted<'a>(sealer: &dyn Sealer, object: &'a Object) -> Result<Cow<'a, Object>, Status> {
     match object {
         Object::Secret(secret) if secret.sealed.is_some() => {
-            let opened = sealing::open(secret, sealer);
-            let opened = opened.map_err(|error| unopened(&error))?;
-            Ok(Cow::Owned(Object::Secret(Arc::new(opened))))
+            let plaintext = sealing::open(secret, sealer);
+            let plaintext = plaintext.map_err(|error| encryption_error(&error))?;
+            Ok(Cow::Owned(Object::Secret(Arc::new(plaintext))))
         }
         _ => Ok(Cow::Borrowed(object)),
     }
 }
 
-fn unopened(error: &SealingError) -> Status {
+fn encryption_error(error: &SealingError) -> Status {
     tracing::error!(%error, "failed to encrypt or decrypt a Secret");
     Status::internal(format!(
         "{error}; compare identity/sealing.key in the data directory of this node with that of another member"

@@ -1,4 +1,4 @@
-//! Records Events for what users do.
+//! Records Events for user actions.
 
 use std::collections::BTreeMap;
 
@@ -15,20 +15,19 @@ use crate::context::Server;
 use crate::request::caller::Caller;
 use crate::request::target::Target;
 
-/// Counts sessions that are about to be closed, by what they belong to.
+/// Counts sessions to be closed, by route or node.
 #[derive(Default)]
 pub(crate) struct Closing(BTreeMap<(String, Vec<Kind>, NodeId), u64>);
 
 impl Closing {
-    /// One more.
     pub(crate) fn add(&mut self, id: SessionId, row: &SessionRow) {
-        // A route's name is that of one kind for UDP; for TCP the session has a name to go by only on a TLS port.
+        // Sessions record only the route's name. For TCP, SNI suggests which kind to try first.
         let kinds = match (row.id.protocol, &row.sni) {
             (Protocol::Udp, _) => vec![Kind::UdpRoute],
             (Protocol::Tcp, Some(_)) => vec![Kind::TlsRoute, Kind::TcpRoute],
             (Protocol::Tcp, None) => vec![Kind::TcpRoute, Kind::TlsRoute],
         };
-        // One without a route is its node's.
+        // A session without a route is attributed to its node.
         let node = if row.route.is_empty() {
             id.node
         } else {
@@ -37,7 +36,7 @@ impl Closing {
         *self.0.entry((row.route.to_string(), kinds, node)).or_default() += 1;
     }
 
-    /// They have been closed.
+    /// Records the Events once the sessions are closed.
     pub(crate) fn note(self, server: &Server, state: &State, caller: &Caller) {
         for ((route, kinds, node), sessions) in self.0 {
             let about = match route.split_once('/') {
@@ -45,16 +44,18 @@ impl Closing {
                 None => about_node(state, |id, _| id == node),
             };
             if let Some(about) = about {
-                server.cluster.note(about, Act::ClosedSessions(sessions), &who(caller));
+                server
+                    .cluster
+                    .note(about, Act::ClosedSessions(sessions), &display_name(caller));
             }
         }
     }
 }
 
-/// An object has been written or deleted.
-pub(crate) fn note_write(server: &Server, state: &State, caller: &Caller, (verb, object): (Verb, &Object)) {
+/// Records an Event for a write or delete.
+pub(crate) fn record_write(server: &Server, state: &State, caller: &Caller, (verb, object): (Verb, &Object)) {
     if let Object::Drain(drain) = object {
-        return note_drain(server, state, caller, (verb, object, drain));
+        return record_drain(server, state, caller, (verb, object, drain));
     }
     if is_viewed(object.kind()) {
         let act = match verb {
@@ -62,12 +63,12 @@ pub(crate) fn note_write(server: &Server, state: &State, caller: &Caller, (verb,
             Verb::Delete => Act::Deleted,
             _ => Act::Changed,
         };
-        server.cluster.note(about(object), act, &who(caller));
+        server.cluster.note(about(object), act, &display_name(caller));
     }
 }
 
-/// A caller may not do this to the target. Of what is not there nothing is noted: Events are about objects.
-pub(crate) fn note_refusal(server: &Server, target: &Target, verb: Verb) {
+/// Records an Event for a denied request, if the target object exists.
+pub(crate) fn record_denial(server: &Server, target: &Target, verb: Verb) {
     let Source::Stored(kind) = target.resource.source else {
         return;
     };
@@ -77,12 +78,12 @@ pub(crate) fn note_refusal(server: &Server, target: &Target, verb: Verb) {
     let state = server.cluster.watch().borrow().state.clone();
     if let Some(object) = state.get(&target.key(kind)) {
         let act = Act::Refused(verb.as_str().to_owned());
-        server.cluster.note(about(object), act, &who(&target.caller));
+        server.cluster.note(about(object), act, &display_name(&target.caller));
     }
 }
 
-/// That concerns the Drain and what it empties.
-fn note_drain(server: &Server, state: &State, caller: &Caller, (verb, object, drain): (Verb, &Object, &Drain)) {
+/// Records Events on both the Drain and its target.
+fn record_drain(server: &Server, state: &State, caller: &Caller, (verb, object, drain): (Verb, &Object, &Drain)) {
     let name = drain.metadata.name.clone();
     let act = match verb {
         Verb::Create => Act::BeganDrain(name),
@@ -99,10 +100,10 @@ fn note_drain(server: &Server, state: &State, caller: &Caller, (verb, object, dr
         .as_ref()
         .and_then(|node| about_node(state, |_, name| name == node.name));
     let all = [Some(about(object)), backend, node].into_iter().flatten();
-    all.for_each(|about| server.cluster.note(about, act.clone(), &who(caller)));
+    all.for_each(|about| server.cluster.note(about, act.clone(), &display_name(caller)));
 }
 
-fn who(caller: &Caller) -> String {
+fn display_name(caller: &Caller) -> String {
     match &caller.impersonator {
         Some(other) => format!("{} (by {other})", caller.user.name),
         None => caller.user.name.clone(),
@@ -118,7 +119,7 @@ fn about_one_of(state: &State, kinds: &[Kind], namespace: &str, name: &str) -> O
     keys.find_map(|key| state.get(&key)).map(about)
 }
 
-/// What an Event about an object says of it.
+/// The `involvedObject` reference for an object.
 pub(crate) fn about(object: &Object) -> About {
     let (info, meta) = (object.kind().info(), object.meta());
     About {
@@ -130,9 +131,9 @@ pub(crate) fn about(object: &Object) -> About {
     }
 }
 
-fn about_node(state: &State, is_meant: impl Fn(NodeId, &str) -> bool) -> Option<About> {
+fn about_node(state: &State, matches: impl Fn(NodeId, &str) -> bool) -> Option<About> {
     let mut all = state.nodes();
-    let (id, record) = all.find(|(id, record)| is_meant(*id, &record.facts.name))?;
+    let (id, record) = all.find(|(id, record)| matches(*id, &record.facts.name))?;
     Some(About {
         api_version: "guideway.dev/v1alpha1".to_owned(),
         kind: "Node".to_owned(),

@@ -1,8 +1,8 @@
 //! Watches: a stream of JSON lines, one event each.
 //!
-//! Nothing is spawned: a watch lives in its response body and is driven by the connection. It ends when its time is
-//! over, when its caller loses the right, when the node shuts down, when it has fallen behind the ring of changes (410), or with the connection. A client
-//! that stops reading holds one place among the watches until the connection's stall timeout closes it.
+//! No task is spawned: the connection drives the watch through its response body. A watch ends on timeout, loss of
+//! authorization, shutdown or disconnect, or with 410 when it falls behind the change ring buffer. A client that stops
+//! reading holds its watch slot until the write stall timeout.
 
 pub(crate) mod event;
 
@@ -19,7 +19,7 @@ use guideway_model::{Kind, State};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until};
 
-use crate::auth::authorization::Right;
+use crate::auth::authorization::WatchAuthorization;
 use crate::catalog::selector::Selector;
 use crate::context::Server;
 use crate::http::limits::Permit;
@@ -32,15 +32,15 @@ use crate::request::target::Target;
 
 use self::event::Encoder;
 
-/// Changes or objects looked at between two chunks of the answer.
+/// Changes or objects examined per response chunk.
 const CHUNK: usize = 256;
 
-/// Answers a watch of a stored kind.
+/// Handles a watch of a stored kind.
 pub(crate) async fn watch(
     server: &Server,
     target: &Target,
     kind: Kind,
-    (parameters, right): (WatchParameters, Right),
+    (parameters, authorization): (WatchParameters, WatchAuthorization),
     shutdown: Option<ShutdownSignal>,
 ) -> Result<Response<Body>, Status> {
     let permit = server.admit_watch(&target.caller)?;
@@ -62,7 +62,7 @@ pub(crate) async fn watch(
                 Freshness::NotOlderThan(version) | Freshness::Exact(version) => version,
                 Freshness::Linearizable | Freshness::Local => state.revision(),
             };
-            // A watch that cannot even start says so as an answer, not as an event.
+            // An expired start version is an HTTP error instead of a watch event.
             if let Err(expired) = state.changes_since(position).map(drop) {
                 return Err(event::expired(expired));
             }
@@ -82,12 +82,12 @@ pub(crate) async fn watch(
         receiver,
         phase,
         position,
-        ends: now + parameters.timeout.map_or(longest, |asked| asked.min(longest)),
+        deadline: now + parameters.timeout.map_or(longest, |requested| requested.min(longest)),
         bookmarks: parameters.bookmarks.then(|| Bookmarks {
             next: now + server.limits.bookmark_interval,
             interval: server.limits.bookmark_interval,
         }),
-        right,
+        authorization,
         shutdown,
         _permit: permit,
         _count: WatchCount::start(target.resource.plural),
@@ -106,23 +106,23 @@ struct Watcher {
     selector: Selector,
     receiver: watch::Receiver<Applied>,
     phase: Phase,
-    /// Every change up to this version has been looked at.
+    /// The last version processed.
     position: u64,
-    ends: Instant,
+    deadline: Instant,
     bookmarks: Option<Bookmarks>,
-    right: Right,
+    authorization: WatchAuthorization,
     shutdown: Option<ShutdownSignal>,
     _permit: Permit,
     _count: WatchCount,
 }
 
 enum Phase {
-    /// The objects that were there at the start are being sent.
+    /// Sending the initial events.
     Objects(Initial),
-    /// Changes are followed.
+    /// Streaming changes.
     Changes,
     /// The last event has been sent.
-    Over,
+    Finished,
 }
 
 struct Initial {
@@ -136,7 +136,7 @@ struct Bookmarks {
     interval: std::time::Duration,
 }
 
-/// Why a wait was over.
+/// The reason for a wakeup.
 enum Wake {
     Applied,
     Bookmark,
@@ -147,16 +147,16 @@ impl Watcher {
     /// The next lines; `None` ends the stream.
     async fn next_chunk(&mut self) -> Option<Bytes> {
         loop {
-            if matches!(self.phase, Phase::Over) {
+            if matches!(self.phase, Phase::Finished) {
                 return None;
             }
-            // What is told and who may hear it are taken from one state.
+            // Use the same state for authorization and for the events.
             let state = Arc::clone(&self.receiver.borrow_and_update().state);
-            if let Err(status) = self.right.judge(&state).await {
+            if let Err(status) = self.authorization.reauthorize(&state).await {
                 return Some(self.end_with(&status).into());
             }
             let lines = match &self.phase {
-                Phase::Over => return None,
+                Phase::Finished => return None,
                 Phase::Objects(_) => self.objects(),
                 Phase::Changes => match self.due() {
                     Some(Wake::End) => return None,
@@ -168,7 +168,7 @@ impl Watcher {
                 return Some(lines.into());
             }
             if !matches!(self.phase, Phase::Changes) || self.is_behind() {
-                // Nothing in this chunk was selected: let others work, then look at the next.
+                // Nothing in this chunk matched, so yield before examining the next.
                 tokio::task::yield_now().await;
                 continue;
             }
@@ -178,7 +178,7 @@ impl Watcher {
         }
     }
 
-    /// Synthetic `ADDED` events for the next objects of the start.
+    /// The next chunk of synthetic `ADDED` events.
     fn objects(&mut self) -> Vec<u8> {
         let Phase::Objects(initial) = &mut self.phase else {
             return Vec::new();
@@ -235,9 +235,9 @@ impl Watcher {
         lines
     }
 
-    /// The last event.
+    /// Ends the watch with an `ERROR` event.
     fn end_with(&mut self, status: &Status) -> Vec<u8> {
-        self.phase = Phase::Over;
+        self.phase = Phase::Finished;
         let mut lines = Vec::new();
         self.encoder.error(status, &mut lines);
         lines
@@ -254,10 +254,10 @@ impl Watcher {
         self.encoder.bookmark(self.position, initial_end)
     }
 
-    /// What time has come for. Looked at before every chunk, so that a busy watch ends and is bookmarked too.
+    /// Checks the timers. Called before every chunk, so that a busy watch also times out and sends bookmarks.
     fn due(&self) -> Option<Wake> {
         let now = Instant::now();
-        if now >= self.ends || self.shutdown.as_ref().is_some_and(ShutdownSignal::is_raised) {
+        if now >= self.deadline || self.shutdown.as_ref().is_some_and(ShutdownSignal::is_raised) {
             Some(Wake::End)
         } else if self.bookmarks.as_ref().is_some_and(|bookmarks| now >= bookmarks.next) {
             Some(Wake::Bookmark)
@@ -267,13 +267,19 @@ impl Watcher {
     }
 
     async fn wait(&mut self) -> Wake {
-        let bookmark = self.bookmarks.as_ref().map_or(self.ends, |bookmarks| bookmarks.next);
-        let next = self.right.ends().map_or(bookmark, |ends| ends.min(bookmark));
+        let bookmark = self
+            .bookmarks
+            .as_ref()
+            .map_or(self.deadline, |bookmarks| bookmarks.next);
+        let next = self
+            .authorization
+            .expires()
+            .map_or(bookmark, |deadline| deadline.min(bookmark));
         let stopped = stopped(&mut self.shutdown);
         tokio::select! {
             biased;
             () = stopped => Wake::End,
-            () = sleep_until(self.ends.min(next)) => self.due().unwrap_or(Wake::Bookmark),
+            () = sleep_until(self.deadline.min(next)) => self.due().unwrap_or(Wake::Bookmark),
             changed = self.receiver.changed() => match changed {
                 Ok(()) => Wake::Applied,
                 Err(_closed) => Wake::End,

@@ -25,19 +25,19 @@ use crate::request::caller::Caller;
 use crate::request::target::Target;
 use crate::rest::decode::{self, Preconditions, metadata_text};
 use crate::rest::dry_run::DryRun;
-use crate::rest::patch::TRIES;
+use crate::rest::patch::MAX_ATTEMPTS;
 use crate::rest::{managed_fields, user_events};
 
-/// Random characters behind `generateName`.
+/// Number of random characters appended to `generateName`.
 const SUFFIX_LENGTH: usize = 5;
 /// Longest prefix taken from `generateName`, so that the name stays a DNS label.
 const PREFIX_LENGTH: usize = 63 - SUFFIX_LENGTH;
-/// Without vowels and look-alikes, so that no words come out.
+/// Omits vowels and look-alikes, so that suffixes cannot spell words.
 const SUFFIX_ALPHABET: &[u8] = b"bcdfghjklmnpqrstvwxz2456789";
 /// Names tried before `generateName` gives up.
 const NAME_TRIES: usize = 8;
 
-/// Answers `POST` on a collection.
+/// Handles `POST` on a collection.
 pub(crate) async fn create(
     server: &Server,
     target: &Target,
@@ -73,10 +73,10 @@ pub(crate) async fn create(
             (result, _) => break result?,
         }
     };
-    Ok(answer_written(target, StatusCode::CREATED, &created, warnings))
+    Ok(write_response(target, StatusCode::CREATED, &created, warnings))
 }
 
-/// Answers `PUT` on an object or its status.
+/// Handles `PUT` on an object or its status.
 pub(crate) async fn update(
     server: &Server,
     target: &Target,
@@ -89,12 +89,12 @@ pub(crate) async fn update(
     let preconditions = decode::preconditions(&body)?;
     let part = target.part();
     let key = target.key(kind);
-    let _turn = server.turn(&key).await;
-    for _ in 0..TRIES {
+    let _guard = server.lock_object(&key).await;
+    for _ in 0..MAX_ATTEMPTS {
         let mut warnings = body_warnings.clone();
         let (body, sent) = (body.clone(), sent.clone());
-        let state = seen_state(server, &key, &preconditions).await?;
-        let stored = &*server.opened(stored(&state, target, &key)?)?;
+        let state = state_for_update(server, &key, &preconditions).await?;
+        let stored = &*server.decrypted(stored(&state, target, &key)?)?;
         let mut object = match part {
             Part::Status => decode::decode_status(target, stored, body, parameters.fields, &mut warnings)?,
             Part::Main => decode::decode_update(target, stored, body, parameters.fields, &mut warnings)?,
@@ -108,20 +108,20 @@ pub(crate) async fn update(
             uid: Some(stored.meta().uid.clone()),
         };
         match submit(server, target, command, parameters.dry_run).await {
-            // Who owns what was worked out from a version that is no longer there.
+            // Field ownership was computed from a stale version, so retry.
             Err(status) if status.is_conflict() && preconditions.version.is_none() => {}
-            result => return Ok(answer_written(target, StatusCode::OK, &result?, warnings)),
+            result => return Ok(write_response(target, StatusCode::OK, &result?, warnings)),
         }
     }
     Err(Status::too_many_requests(format!(
-        "{} {:?} was modified concurrently {TRIES} times during this update; nothing was written, try again",
+        "{} {:?} was modified concurrently {MAX_ATTEMPTS} times during this update; nothing was written, try again",
         target.resource.qualified(),
         key.name
     )))
 }
 
-/// A state with the object as the writer saw it, if this node has it; else one that holds every acknowledged write.
-async fn seen_state(server: &Server, key: &ObjectKey, seen: &Preconditions) -> Result<Arc<State>, Status> {
+/// The local state if it has the expected version of the object, otherwise a linearizable read.
+async fn state_for_update(server: &Server, key: &ObjectKey, seen: &Preconditions) -> Result<Arc<State>, Status> {
     if let Some(version) = seen.version {
         let local = server.state(Freshness::Local).await?;
         let has = |object: &Object| object.meta().resource_version == version;
@@ -132,16 +132,15 @@ async fn seen_state(server: &Server, key: &ObjectKey, seen: &Preconditions) -> R
     server.state(Freshness::Linearizable).await
 }
 
-/// What a write gave.
+/// The result of a write.
 pub(crate) struct Written {
-    /// The object as it then is.
+    /// The object after the write.
     pub(crate) object: Object,
-    /// What the state has against it; for a dry run also what it would do to the traffic.
+    /// Admission warnings and, for a dry run, the effect on traffic.
     pub(crate) warnings: Vec<String>,
 }
 
-/// Has the cluster carry a command out, or tries it on a copy of the present state. What comes of it is in the audit log
-/// when this returns.
+/// Commits a command and audits its outcome, or dry-runs it on a copy of the state.
 pub(crate) async fn submit(
     server: &Server,
     target: &Target,
@@ -162,25 +161,25 @@ pub(crate) async fn submit(
     }
     let command = {
         let state = server.state(Freshness::Local).await?;
-        server.sealed(command, &state)?
+        server.encrypted(command, &state)?
     };
     if dry_run {
         target.caller.set_audited();
-        let mut rehearsal = DryRun::begin(server.state(Freshness::Linearizable).await?);
+        let mut simulation = DryRun::begin(server.state(Freshness::Linearizable).await?);
         let deletes = matches!(command, Command::Delete { .. });
-        let object = rehearsal.apply(command)?;
+        let object = simulation.apply(command)?;
         return Ok(Written {
             object: if deletes {
-                server.opened_last(object)
+                server.decrypted_or_redacted(object)
             } else {
-                server.opened(&object)?.into_owned()
+                server.decrypted(&object)?.into_owned()
             },
-            warnings: [warnings, rehearsal.warnings(server, &target.caller).await?].concat(),
+            warnings: [warnings, simulation.warnings(server, &target.caller).await?].concat(),
         });
     }
     let mut slot = server.audit.admit().await?;
     let planned = Planned::of(&command, &server.cluster.watch().borrow().state);
-    slot.begin(&target.caller, [planned.begun(target)]);
+    slot.begin(&target.caller, [planned.pending_record(target)]);
     let command = authored(server, &target.caller, command, None);
     let committed = server.cluster.propose(command).await;
     let result = match committed {
@@ -192,16 +191,16 @@ pub(crate) async fn submit(
         Err(status) => planned.failed(target, status),
     };
     if matches!(&result, Err(status) if status.is_conflict()) {
-        // One that is tried again with a newer version has not failed.
-        slot.give_back();
+        // The caller may retry a conflict, so do not audit it as a failure here.
+        slot.cancel();
     } else {
         slot.write(record);
         target.caller.set_audited();
     }
     Ok(Written {
         object: match planned.verb {
-            Verb::Delete => server.opened_last(result?.0),
-            _ => server.opened(&result?.0)?.into_owned(),
+            Verb::Delete => server.decrypted_or_redacted(result?.0),
+            _ => server.decrypted(&result?.0)?.into_owned(),
         },
         warnings,
     })
@@ -222,25 +221,25 @@ pub(crate) fn authored(server: &Server, caller: &Caller, command: Command, rollb
     }
 }
 
-/// What a command is about to do, for the audit log.
+/// A pending write's details, for the audit log.
 pub(crate) struct Planned {
     verb: Verb,
     name: String,
-    /// Version of the object that it is done to, as this node has it.
+    /// The object's version before the write, according to this node.
     before: Option<u64>,
-    /// Its metadata then, if its main part is replaced.
+    /// The previous metadata, if the main part is replaced.
     replaced: Option<ObjectMeta>,
 }
 
 impl Planned {
-    /// By a state that is not newer than the command.
+    /// Describes a command. `state` must predate it.
     pub(crate) fn of(command: &Command, state: &State) -> Planned {
         let (verb, key, expected) = match command {
             Command::Create { object, .. } => (Verb::Create, object.key(), None),
             Command::Delete { key, expected, .. } => (Verb::Delete, key.clone(), *expected),
             Command::Replace { object, expected, .. } => (Verb::Update, object.key(), *expected),
-            // Nothing else is about an object.
-            _ => return Planned::of_nothing(),
+            // Other commands have no target object.
+            _ => return Planned::without_object(),
         };
         let stored = || Some(state.get(&key)?.meta().resource_version);
         let before = match verb {
@@ -256,20 +255,20 @@ impl Planned {
         }
     }
 
-    /// The line that says what is tried.
-    pub(crate) fn begun(&self, target: &Target) -> Record {
+    /// The audit record without an outcome.
+    pub(crate) fn pending_record(&self, target: &Target) -> Record {
         self.record(target).versions(self.before, None)
     }
 
-    /// The line that says that it was done at an index of the log. Events tell of it, too.
+    /// The audit record for a write committed at `index`. Also records the user-action Event.
     pub(crate) fn done(&self, server: &Server, target: &Target, object: &Object, index: u64) -> Record {
-        // Of what is gone, the version at which it went.
+        // For a delete, this is the version of the deletion.
         let after = Some(object.meta().resource_version);
         if self.before != after
             && !(self.replaced.as_ref()).is_some_and(|old| is_same_configuration(old, object.meta()))
         {
             let state = server.cluster.watch().borrow().state.clone();
-            user_events::note_write(server, &state, &target.caller, (self.verb, object));
+            user_events::record_write(server, &state, &target.caller, (self.verb, object));
         }
         let code = match self.verb {
             Verb::Create => StatusCode::CREATED,
@@ -278,9 +277,9 @@ impl Planned {
         self.record(target).versions(self.before, after).at(index).done(code)
     }
 
-    /// The line that says that it was not done, or is not known to be.
+    /// The audit record for a failure or an unknown outcome.
     pub(crate) fn failed(&self, target: &Target, status: &Status) -> Record {
-        self.begun(target).answered(status)
+        self.pending_record(target).with_error(status)
     }
 
     fn record(&self, target: &Target) -> Record {
@@ -288,7 +287,7 @@ impl Planned {
         record.named(&self.name)
     }
 
-    fn of_nothing() -> Planned {
+    fn without_object() -> Planned {
         Planned {
             verb: Verb::Update,
             name: String::new(),
@@ -298,7 +297,7 @@ impl Planned {
     }
 }
 
-/// Whether a write changed only the record of who applied the object, or its status.
+/// Whether a write changed only status, managed fields or the last-applied annotation.
 fn is_same_configuration(old: &ObjectMeta, new: &ObjectMeta) -> bool {
     fn annotations(meta: &ObjectMeta) -> impl Iterator<Item = (&String, &String)> {
         let all = meta.annotations.iter();
@@ -316,25 +315,30 @@ pub(crate) fn stored<'a>(state: &'a State, target: &Target, key: &ObjectKey) -> 
         .ok_or_else(|| Status::not_found(&target.resource, &key.name))
 }
 
-/// What was written as the answer, with the warnings that came before.
-pub(crate) fn answer_written(
+/// The response to a write, with earlier `warnings` first.
+pub(crate) fn write_response(
     target: &Target,
     code: StatusCode,
     written: &Written,
     mut warnings: Vec<String>,
 ) -> Response<Body> {
     warnings.extend_from_slice(&written.warnings);
-    answer_object(target, code, &written.object, &warnings)
+    object_response(target, code, &written.object, &warnings)
 }
 
-/// An object as the answer, with warnings.
-pub(crate) fn answer_object(target: &Target, code: StatusCode, object: &Object, warnings: &[String]) -> Response<Body> {
+/// A response with one object and warnings.
+pub(crate) fn object_response(
+    target: &Target,
+    code: StatusCode,
+    object: &Object,
+    warnings: &[String],
+) -> Response<Body> {
     let mut response = response::json(code, &target.view.one(target, object.encode(target.version)));
     response::warn(&mut response, warnings);
     response
 }
 
-/// The prefix for a name that the server makes; `None` if the body has a name, or no prefix either.
+/// The `generateName` prefix; `None` if the body has a name or no prefix.
 fn generate_prefix(body: &Value) -> Option<String> {
     let prefix = metadata_text(body, "generateName");
     let wanted = metadata_text(body, "name").is_empty() && !prefix.is_empty();
@@ -361,7 +365,7 @@ mod tests {
         assert!(one.starts_with("web-"));
         assert_ne!(one, generated_name("web-"));
         let body = serde_json::json!({"metadata": {"generateName": "x".repeat(200)}});
-        let prefix = generate_prefix(&body).expect("wanted");
+        let prefix = generate_prefix(&body).expect("a prefix");
         assert_eq!(generated_name(&prefix).len(), 63);
         let named = serde_json::json!({"metadata": {"generateName": "x", "name": "y"}});
         assert_eq!(generate_prefix(&named), None);

@@ -10,7 +10,7 @@ use axum::response::IntoResponse;
 
 use crate::audit::{Event, Record};
 use crate::auth::authorization;
-use crate::auth::authorization::Right;
+use crate::auth::authorization::WatchAuthorization;
 use crate::catalog::{Source, Verb};
 use crate::context::Server;
 use crate::http::body::Payload;
@@ -26,8 +26,7 @@ use crate::resources::{computed, workloads};
 use crate::rest::delete::{self, DeleteOptions};
 use crate::rest::{list, patch, user_events, watch, write};
 
-/// Answers a request on `rest` under a group and version, in time, counts it, and has it written down if it is one to be
-/// audited.
+/// Handles a request for the path `rest` under a group and version, with timeout, metrics and auditing.
 pub(crate) async fn serve(
     server: Arc<Server>,
     group: &str,
@@ -36,14 +35,14 @@ pub(crate) async fn serve(
     request: Request,
 ) -> Response<Body> {
     let started = Instant::now();
-    let (verb, resource, result) = match plan(group, version, rest, &request) {
-        Ok(plan) => {
-            let (verb, resource) = (plan.verb, plan.target.resource.plural);
-            (verb.as_str(), resource, audited(&server, plan, request).await)
+    let (verb, resource, result) = match parse(group, version, rest, &request) {
+        Ok(parsed) => {
+            let (verb, resource) = (parsed.verb, parsed.target.resource.plural);
+            (verb.as_str(), resource, audited(&server, parsed, request).await)
         }
         Err(status) => {
-            let answer = workloads::answer(group, version, rest, request.method());
-            ("other", "unknown", answer.unwrap_or(Err(status)))
+            let workload_response = workloads::handle_request(group, version, rest, request.method());
+            ("other", "unknown", workload_response.unwrap_or(Err(status)))
         }
     };
     let response = result.unwrap_or_else(IntoResponse::into_response);
@@ -51,46 +50,46 @@ pub(crate) async fn serve(
     response
 }
 
-/// Carries the request out if its caller may. What changes something takes its place in the audit log itself, before it is tried;
-/// here the rest is written down: what failed before that, and of what was only read that it was refused.
-async fn audited(server: &Arc<Server>, plan: Plan, request: Request) -> Result<Response<Body>, Status> {
-    let (verb, target) = (plan.verb, plan.target.clone());
+/// Authorizes and runs a request. Write handlers audit the changes that they attempt. This function audits the rest:
+/// denials, and writes that ended before any attempt.
+async fn audited(server: &Arc<Server>, parsed: ParsedRequest, request: Request) -> Result<Response<Body>, Status> {
+    let (verb, target) = (parsed.verb, parsed.target.clone());
     let record = |event| Record::of(event, &target.caller).on_target(verb, &target);
-    if let Err(status) = authorization::check(server, &target, verb, &plan.parameters) {
-        server.audit.note(record(Event::Refused).answered(&status)).await;
-        user_events::note_refusal(server, &target, verb);
+    if let Err(status) = authorization::check(server, &target, verb, &parsed.parameters) {
+        server.audit.log(record(Event::Refused).with_error(&status)).await;
+        user_events::record_denial(server, &target, verb);
         return Err(status);
     }
-    let writes = verb.writes() && !target.resource.is_only_asked();
+    let writes = verb.writes() && !target.resource.is_review();
     let limit = server.limits.request_timeout;
-    let result = tokio::time::timeout(limit, handle(server, plan, request)).await;
-    // What had begun has its lines by now, also where the time was over.
-    let has_begun = target.caller.is_audited();
-    let result = result.unwrap_or_else(|_elapsed| Err(out_of_time(has_begun, limit.as_secs())));
-    if has_begun {
+    let result = tokio::time::timeout(limit, handle(server, parsed, request)).await;
+    // A proposed write has been audited by now, even if it timed out.
+    let was_proposed = target.caller.is_audited();
+    let result = result.unwrap_or_else(|_elapsed| Err(timeout_status(was_proposed, limit.as_secs())));
+    if was_proposed {
         return result;
     }
     let record = match &result {
         Ok(response) if writes => record(Event::Write).done(response.status()),
         Err(status) if status.code() == StatusCode::FORBIDDEN => {
-            user_events::note_refusal(server, &target, verb);
-            record(Event::Refused).answered(status)
+            user_events::record_denial(server, &target, verb);
+            record(Event::Refused).with_error(status)
         }
-        Err(status) if writes => record(Event::Write).answered(status).not_begun(),
+        Err(status) if writes => record(Event::Write).with_error(status).not_proposed(),
         Ok(_) | Err(_) => return result,
     };
-    server.audit.note(record).await;
+    server.audit.log(record).await;
     result
 }
 
-/// What a request's head asks for.
-struct Plan {
+/// The parsed request line and headers.
+struct ParsedRequest {
     target: Target,
     verb: Verb,
     parameters: Parameters,
 }
 
-fn plan(group: &str, version: &str, rest: &str, request: &Request) -> Result<Plan, Status> {
+fn parse(group: &str, version: &str, rest: &str, request: &Request) -> Result<ParsedRequest, Status> {
     let mut target = Target::parse(group, version, rest)?;
     let parameters = Parameters::of(request.uri())?;
     let verb = target.verb(request.method(), parameters.wants_watch()?, request.uri().path())?;
@@ -99,19 +98,19 @@ fn plan(group: &str, version: &str, rest: &str, request: &Request) -> Result<Pla
     target.caller = caller
         .cloned()
         .ok_or_else(|| Status::internal("the request bypassed the authentication middleware"))?;
-    Ok(Plan {
+    Ok(ParsedRequest {
         target,
         verb,
         parameters,
     })
 }
 
-async fn handle(server: &Arc<Server>, plan: Plan, request: Request) -> Result<Response<Body>, Status> {
-    let Plan {
+async fn handle(server: &Arc<Server>, parsed: ParsedRequest, request: Request) -> Result<Response<Body>, Status> {
+    let ParsedRequest {
         mut target,
         verb,
         parameters,
-    } = plan;
+    } = parsed;
     target.current = Current::of(server.cluster.watch());
     let kind = match target.resource.source {
         Source::Stored(kind) => kind,
@@ -121,8 +120,8 @@ async fn handle(server: &Arc<Server>, plan: Plan, request: Request) -> Result<Re
     };
     if verb == Verb::Watch {
         let shutdown = request.extensions().get::<ShutdownSignal>().cloned();
-        let right = Right::new(server, &target, verb, &parameters);
-        return watch::watch(server, &target, kind, (parameters.watch()?, right), shutdown).await;
+        let authorization = WatchAuthorization::new(server, &target, verb, &parameters);
+        return watch::watch(server, &target, kind, (parameters.watch()?, authorization), shutdown).await;
     }
     let permit = server.admit_request(&target.caller)?;
     let (head, body) = request.into_parts();
@@ -130,8 +129,8 @@ async fn handle(server: &Arc<Server>, plan: Plan, request: Request) -> Result<Re
     match verb {
         Verb::Get => {
             let state = server.state(parameters.freshness()?).await?;
-            let object = server.opened(write::stored(&state, &target, &target.key(kind))?)?;
-            Ok(write::answer_object(&target, StatusCode::OK, &object, &[]))
+            let object = server.decrypted(write::stored(&state, &target, &target.key(kind))?)?;
+            Ok(write::object_response(&target, StatusCode::OK, &object, &[]))
         }
         Verb::List => list::list(server, &target, kind, &parameters.list()?, permit).await,
         Verb::Create => write::create(server, &target, kind, &parameters.write(&head.headers)?, &payload).await,
@@ -149,9 +148,9 @@ async fn handle(server: &Arc<Server>, plan: Plan, request: Request) -> Result<Re
     }
 }
 
-fn out_of_time(has_begun: bool, seconds: u64) -> Status {
+fn timeout_status(was_proposed: bool, seconds: u64) -> Status {
     metrics::refused(metrics::Bound::Time);
-    let outcome = if has_begun {
+    let outcome = if was_proposed {
         "the write may have happened or may still happen: read the object before trying again"
     } else {
         "it is safe to try again"

@@ -27,15 +27,15 @@ pub(crate) fn version(own: &str) -> Value {
     })
 }
 
-/// One line if all is well and nothing more is wanted, otherwise one line a check.
+/// Returns `ok`, or one line per check if any fails or `verbose` is set.
 pub(crate) fn report(name: &str, checks: &[ReadinessCheck], verbose: bool) -> Response<Body> {
     let healthy = checks.iter().all(|check| check.result.is_ok());
     let mut text = String::new();
     if verbose || !healthy {
         for check in checks {
             let line = match &check.result {
-                Ok(told) if told.is_empty() => format!("[+]{} ok\n", check.name),
-                Ok(told) => format!("[+]{} ok: {told}\n", check.name),
+                Ok(details) if details.is_empty() => format!("[+]{} ok\n", check.name),
+                Ok(details) => format!("[+]{} ok: {details}\n", check.name),
                 Err(waits_for) => format!("[-]{} failed: {waits_for}\n", check.name),
             };
             text.push_str(&line);

@@ -1,8 +1,8 @@
-//! Serving the router on a listener, with bounds on connections, heads and time.
+//! Serves the router on a listener, with connection limits, header limits and timeouts.
 //!
-//! Who lives here: one task for each connection, owned by a `JoinSet` in [`serve`]. At shutdown each finishes the
-//! request it is at; those that still run after the grace are aborted, which is safe because a connection owns nothing
-//! but its requests, and a request that is dropped leaves the cluster to finish or refuse what was proposed.
+//! Each connection has one task, owned by a `JoinSet` in [`serve`]. At shutdown, tasks finish their current requests
+//! and are aborted after the grace period. Aborting is safe: a connection owns only its requests, and the cluster
+//! completes or rejects a proposal on its own.
 
 mod handshake_limit;
 mod stall;
@@ -35,33 +35,33 @@ use crate::http::limits::Limits;
 use crate::http::metrics::{self, AuthFailureKind, ConnectionCount};
 use crate::http::shutdown::ShutdownSignal;
 use crate::request::caller::{Caller, Peer};
-use crate::server::tls::{Retirements, ServerTls, is_about_certificate};
+use crate::server::tls::{Retirements, ServerTls, is_certificate_error};
 
-/// Pause after a failed accept, which is mostly a want of file descriptors.
+/// Backoff after a failed accept, which usually means that file descriptors ran out.
 const ACCEPT_BACKOFF: Duration = Duration::from_millis(100);
-/// How long one handshake keeps others from their turn; then it goes on beside them. What takes longer waits for the client.
-const TURN: Duration = Duration::from_millis(250);
+/// How long a handshake holds its permit. A slower one is waiting for the client, and continues without it.
+const PERMIT_HOLD_TIME: Duration = Duration::from_millis(250);
 /// Header fields in one request; beyond it 431.
 const MAX_HEADERS: usize = 100;
 /// Streams of one HTTP/2 connection; beyond it new ones are refused.
 const MAX_STREAMS: u32 = 256;
-/// How often an HTTP/2 client is asked whether it is still there.
+/// Interval of HTTP/2 keep-alive pings.
 const PING_INTERVAL: Duration = Duration::from_secs(30);
 /// First byte of a TLS handshake (RFC 8446, section 5.1); no HTTP request begins with it.
 const TLS_HANDSHAKE: u8 = 0x16;
 
-/// How connections are made.
+/// The protocols that a listener accepts.
 #[derive(Clone, Debug)]
 pub enum Transport {
-    /// By TLS; clients may have certificates.
+    /// TLS, with optional client certificates.
     Tls(ServerTls),
-    /// As they are: whoever can listen on the way reads along, so only for loopback.
+    /// Plaintext. Use it only on loopback.
     Plain,
-    /// By TLS if the client begins a handshake, and otherwise as they are: only for loopback, too.
+    /// TLS or plaintext, detected from the first byte. Use it only on loopback.
     Both(ServerTls),
 }
 
-/// What every connection of one server shares.
+/// State shared by a server's connections.
 #[derive(Clone)]
 struct Shared {
     router: Router,
@@ -70,12 +70,12 @@ struct Shared {
     transport: Transport,
     audit: AuditLog,
     handshakes: Arc<Semaphore>,
-    doorstep: Arc<HandshakeLimiter>,
+    handshake_limiter: Arc<HandshakeLimiter>,
 }
 
 /// Serves until `shutdown` completes, then ends watches and lets other requests finish for [`Limits::shutdown_grace`].
 ///
-/// `audit` is that of the router: handshakes that fail for the client's certificate are written to it.
+/// Pass the router's audit log as `audit`. It records handshakes that fail client certificate verification.
 pub async fn serve(
     listener: TcpListener,
     (router, transport, audit): (Router, Transport, AuditLog),
@@ -90,7 +90,7 @@ pub async fn serve(
     let shared = Shared {
         router,
         handshakes: Arc::new(Semaphore::new(limits.handshakes)),
-        doorstep: Arc::new(HandshakeLimiter::new(limits.handshakes_per_address)),
+        handshake_limiter: Arc::new(HandshakeLimiter::new(limits.handshakes_per_address)),
         limits: limits.clone(),
         signal,
         transport,
@@ -138,7 +138,7 @@ pub async fn serve(
 
 async fn connection(stream: TcpStream, address: SocketAddr, entry: Arc<Connection>, shared: Shared) {
     let _count = ConnectionCount::start();
-    // Answers are small and wanted at once; a failure only delays them.
+    // Disable Nagle's algorithm for the small responses. A failure only adds latency.
     let _delayed = stream.set_nodelay(true).is_err();
     let retirements = match &shared.transport {
         Transport::Plain => None,
@@ -169,7 +169,7 @@ async fn connection(stream: TcpStream, address: SocketAddr, entry: Arc<Connectio
     }
 }
 
-/// Serves a connection until a key rotation revokes what it has authenticated with.
+/// Serves a connection until a key rotation revokes its credential.
 async fn until_revoked(
     requests: impl Future<Output = ()>,
     retirements: Option<Retirements>,
@@ -185,40 +185,41 @@ async fn until_revoked(
     }
 }
 
-/// Whether the client begins a TLS handshake; `None` if it says nothing in time.
-async fn begins_handshake(stream: &TcpStream, patience: Duration) -> Option<bool> {
+/// Whether the client starts a TLS handshake; `None` if it sends nothing before the timeout.
+async fn begins_handshake(stream: &TcpStream, timeout: Duration) -> Option<bool> {
     let mut first = [0];
-    let peeked = tokio::time::timeout(patience, stream.peek(&mut first)).await.ok()?;
-    // Who has gone without a word is found out by who reads on.
+    let peeked = tokio::time::timeout(timeout, stream.peek(&mut first)).await.ok()?;
+    // The next read detects EOF and errors.
     Some(peeked.is_ok() && first == [TLS_HANDSHAKE])
 }
 
-/// Shakes hands in time, in turn with others: a handshake is work for a core. Who says nothing has no turn.
+/// Runs the TLS handshake with a timeout. Handshakes are CPU-bound, so their concurrency is limited; a client takes a
+/// permit only after it sends data.
 async fn handshake(
     tls: &ServerTls,
     stream: TcpStream,
     address: SocketAddr,
     shared: &Shared,
 ) -> Option<(TlsStream<TcpStream>, Option<UserIdentity>)> {
-    let Some(_waiting) = shared.doorstep.enter(address.ip()) else {
+    let Some(_waiting) = shared.handshake_limiter.try_acquire(address.ip()) else {
         metrics::handshake_failed("crowd");
         return None;
     };
-    let shaken = async {
+    let accept = async {
         stream.peek(&mut [0]).await?;
         // The semaphore is never closed.
-        let turn = shared.handshakes.acquire().await;
-        let mut shaken = pin!(tls.accept(stream));
-        match tokio::time::timeout(TURN, shaken.as_mut()).await {
-            Ok(shaken) => shaken,
+        let permit = shared.handshakes.acquire().await;
+        let mut accept = pin!(tls.accept(stream));
+        match tokio::time::timeout(PERMIT_HOLD_TIME, accept.as_mut()).await {
+            Ok(result) => result,
             Err(_elapsed) => {
-                drop(turn);
-                shaken.await
+                drop(permit);
+                accept.await
             }
         }
     };
-    let error = match tokio::time::timeout(shared.limits.handshake_timeout, shaken).await {
-        Ok(Ok(shaken)) => return Some(shaken),
+    let error = match tokio::time::timeout(shared.limits.handshake_timeout, accept).await {
+        Ok(Ok(accepted)) => return Some(accepted),
         Ok(Err(error)) => error,
         Err(_elapsed) => {
             metrics::handshake_failed("timeout");
@@ -226,15 +227,15 @@ async fn handshake(
         }
     };
     debug!(%address, %error, "a TLS handshake failed");
-    if !is_about_certificate(&error) {
+    if !is_certificate_error(&error) {
         metrics::handshake_failed("other");
         return None;
     }
     metrics::handshake_failed("certificate");
     metrics::sign_in_failed(AuthFailureKind::Certificate);
     let caller = Caller::anonymous(Some(address));
-    let record = Record::of(Event::SignInFailed, &caller).because(error.to_string());
-    shared.audit.note(record).await;
+    let record = Record::of(Event::SignInFailed, &caller).with_cause(error.to_string());
+    shared.audit.log(record).await;
     None
 }
 

@@ -1,4 +1,4 @@
-//! Entry point: which path is answered by which module.
+//! The entry point, which routes paths to handlers.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -17,7 +17,7 @@ use serde_json::Value;
 use crate::audit::{Event, Record};
 use crate::auth::{login, middleware};
 use crate::context::{Options, Server};
-use crate::http::errors::not_read;
+use crate::http::errors::read_failed;
 use crate::http::query::Parameters;
 use crate::http::status::Status;
 use crate::http::{metrics, response};
@@ -27,7 +27,6 @@ use crate::request::caller::Caller;
 use crate::server::{dispatch, health};
 use crate::ui;
 
-/// Where a backup is taken.
 const BACKUP: &str = "/backup";
 
 type Shared = State<Arc<Server>>;
@@ -61,8 +60,8 @@ pub fn router(cluster: Arc<dyn Cluster>, options: Options) -> Router {
             login::PATH,
             get(login::show).post(login::sign_in).delete(login::sign_out),
         )
-        .route(login::PASS_PATH, post(login::give_pass))
-        .route(login::BARE_PATH, get(ui::lead))
+        .route(login::TICKET_PATH, post(login::issue_ticket))
+        .route(login::BARE_PATH, get(ui::redirect))
         .route(login::UI_PATH, get(ui::page))
         .route("/ui/{*name}", get(ui::file))
         .route("/metrics", get(metrics_text))
@@ -84,7 +83,7 @@ async fn groups(headers: HeaderMap) -> Response<Body> {
     discovered(&headers, false, discovery::group_list)
 }
 
-/// Discovery in the aggregated form if the client takes it.
+/// Returns aggregated discovery if the client accepts it.
 fn discovered(headers: &HeaderMap, core: bool, plain: fn() -> Value) -> Response<Body> {
     let mut response = if discovery::wants_aggregated(headers) {
         let mut response = response::json(StatusCode::OK, &discovery::aggregated(core));
@@ -99,18 +98,18 @@ fn discovered(headers: &HeaderMap, core: bool, plain: fn() -> Value) -> Response
 }
 
 async fn core_resources(Path(version): Path<String>) -> Response<Body> {
-    answered(discovery::resource_list("", &version))
+    json_response(discovery::resource_list("", &version))
 }
 
 async fn group(Path(group): Path<String>) -> Response<Body> {
-    answered(discovery::group(&group))
+    json_response(discovery::group(&group))
 }
 
 async fn group_resources(Path((group, version)): Path<(String, String)>) -> Response<Body> {
-    answered(discovery::resource_list(&group, &version))
+    json_response(discovery::resource_list(&group, &version))
 }
 
-fn answered(result: Result<Value, Status>) -> Response<Body> {
+fn json_response(result: Result<Value, Status>) -> Response<Body> {
     match result {
         Ok(body) => response::json(StatusCode::OK, &body),
         Err(status) => status.into_response(),
@@ -156,8 +155,8 @@ async fn metrics_text(State(server): Shared, uri: Uri) -> Response<Body> {
     ([(CONTENT_TYPE, "text/plain; version=0.0.4; charset=utf-8")], text()).into_response()
 }
 
-/// The replicated state as a file. The roles give it to `cluster-admin` alone: it holds the key of the flow hash, and the
-/// digests of tokens.
+/// Streams a backup of the replicated state. Of the built-in roles only `cluster-admin` may take one, because it
+/// contains the flow hash key and token digests.
 async fn backup(State(server): Shared, Extension(caller): Extension<Arc<Caller>>) -> Result<Response<Body>, Status> {
     let permit = server.admit_request(&caller)?;
     let slot = server.audit.admit().await?;
@@ -165,24 +164,24 @@ async fn backup(State(server): Shared, Extension(caller): Extension<Arc<Caller>>
     let applied = match server.cluster.linearizable().await {
         Ok(applied) => applied,
         Err(failure) => {
-            let status = not_read(&failure);
-            slot.write(record.answered(&status));
+            let status = read_failed(&failure);
+            slot.write(record.with_error(&status));
             return Err(status);
         }
     };
     slot.write(record.at(applied.index).done(StatusCode::OK));
-    let pieces = server.cluster.backup(applied).map(move |piece| {
+    let chunks = server.cluster.backup(applied).map(move |chunk| {
         let _held = &permit;
-        Ok::<Bytes, Infallible>(Bytes::from(piece))
+        Ok::<Bytes, Infallible>(Bytes::from(chunk))
     });
-    let mut response = response::stream(Body::from_stream(stream::iter(pieces)));
+    let mut response = response::stream(Body::from_stream(stream::iter(chunks)));
     let binary = HeaderValue::from_static("application/octet-stream");
     response.headers_mut().insert(CONTENT_TYPE, binary);
     Ok(response)
 }
 
 async fn alive(uri: Uri) -> Response<Body> {
-    // That this runs is what is asked.
+    // Responding at all proves liveness.
     let ping = ReadinessCheck {
         name: "ping",
         result: Ok(String::new()),
@@ -209,7 +208,7 @@ async fn no_such_path(uri: Uri) -> Status {
 async fn method_not_allowed(method: Method, uri: Uri) -> Status {
     let allowed: &[&str] = match uri.path() {
         login::PATH => &["GET", "POST", "DELETE"],
-        login::PASS_PATH => &["POST"],
+        login::TICKET_PATH => &["POST"],
         _ => &["GET"],
     };
     Status::method_not_allowed(method.as_str(), uri.path(), allowed)

@@ -1,4 +1,4 @@
-//! TLS of the API: the node's certificate, and the authority whose clients are known.
+//! The API's TLS configuration: the node's certificate and the CAs for client certificates.
 
 use std::sync::{Arc, PoisonError, RwLock};
 
@@ -17,11 +17,11 @@ use tokio_rustls::server::TlsStream;
 /// Application protocols, the preferred one first.
 const PROTOCOLS: [&[u8]; 2] = [b"h2", b"http/1.1"];
 
-/// What new connections are accepted with; the certificate can be replaced while connections are open. Clones share it.
+/// The TLS acceptor for new connections, shared between clones. Its certificate can be replaced at run time.
 #[derive(Clone, Debug)]
 pub struct ServerTls {
     trust: watch::Sender<Trust>,
-    shown: Arc<Shown>,
+    resolver: Arc<CertificateResolver>,
 }
 
 /// The CAs whose client certificates are accepted.
@@ -43,8 +43,8 @@ pub(crate) struct Retirements {
 }
 
 impl Retirements {
-    /// Completes when a retirement revokes the connection's certificate chain, or `has_used_cookie`, since cookies are signed with a key
-    /// derived from the CA.
+    /// Completes when a retirement revokes the connection's certificate chain, or `has_used_cookie`, since cookies are
+    /// signed with a key derived from the CA.
     pub(crate) async fn revoked(mut self, chain: Vec<CertificateDer<'static>>, has_used_cookie: impl Fn() -> bool) {
         loop {
             let seen = self.seen;
@@ -62,45 +62,46 @@ impl Retirements {
     }
 }
 
-/// The certificate that is shown, whatever name is asked for: the node has one.
+/// Presents the node's only certificate, regardless of SNI.
 #[derive(Debug)]
-struct Shown(RwLock<Arc<CertifiedKey>>);
+struct CertificateResolver(RwLock<Arc<CertifiedKey>>);
 
-impl ResolvesServerCert for Shown {
+impl ResolvesServerCert for CertificateResolver {
     fn resolve(&self, _hello: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
         // Nothing under the lock panics.
         Some(Arc::clone(&self.0.read().unwrap_or_else(PoisonError::into_inner)))
     }
 }
 
-/// An authority that a server cannot use.
+/// An unusable client CA.
 #[derive(Debug, thiserror::Error)]
 pub enum ServerTlsError {
-    /// The PEM is damaged, or holds none.
+    /// The PEM is not a valid certificate.
     #[error("the cluster CA is not a valid PEM certificate: {0}")]
     Authority(String),
-    /// Clients cannot be verified by it.
+    /// The client certificate verifier cannot be built.
     #[error("cannot verify client certificates with the cluster CA: {0}")]
     Clients(String),
 }
 
 impl ServerTls {
-    /// Shows `certified`, and knows clients whose certificates `authority`, in PEM, issued.
+    /// Presents `certified`, and accepts client certificates issued by the PEM CA `authority`.
     ///
     /// # Errors
-    /// The authority cannot be read or used.
+    /// The CA cannot be parsed or used.
     pub fn new(authority: &str, certified: Arc<CertifiedKey>) -> Result<ServerTls, ServerTlsError> {
-        let shown = Arc::new(Shown(RwLock::new(certified)));
-        let trust = watch::Sender::new(trust(authority, Arc::clone(&shown))?);
-        Ok(ServerTls { trust, shown })
+        let resolver = Arc::new(CertificateResolver(RwLock::new(certified)));
+        let trust = watch::Sender::new(trust(authority, Arc::clone(&resolver))?);
+        Ok(ServerTls { trust, resolver })
     }
 
-    /// Accepts client certificates of these CAs, in PEM, and of no others. Open connections that rely on a removed CA are closed.
+    /// Accepts client certificates of these CAs, in PEM, and of no others. Open connections that rely on a removed CA
+    /// are closed.
     ///
     /// # Errors
     /// The CAs cannot be read or used; the previous ones stay.
     pub fn trust(&self, authorities: &str) -> Result<(), ServerTlsError> {
-        let mut next = trust(authorities, Arc::clone(&self.shown))?;
+        let mut next = trust(authorities, Arc::clone(&self.resolver))?;
         self.trust.send_modify(|trust| {
             let is_retired = trust.authorities.iter().any(|old| !next.authorities.contains(old));
             next.retirements = trust.retirements + u64::from(is_retired);
@@ -120,13 +121,13 @@ impl ServerTls {
         }
     }
 
-    /// Shows this certificate to new connections; open ones stay as they are.
+    /// Replaces the server certificate for new connections.
     pub fn show(&self, certified: Arc<CertifiedKey>) {
-        *self.shown.0.write().unwrap_or_else(PoisonError::into_inner) = certified;
+        *self.resolver.0.write().unwrap_or_else(PoisonError::into_inner) = certified;
     }
 
-    /// Shakes hands. The client's certificate, if it sent one, was issued by the authority and is good now. That of a node
-    /// counts for nothing: it proves a member to members, and would outlast the membership here.
+    /// Runs the handshake, and returns the user of a verified client certificate. Node certificates are ignored: they
+    /// are for peer authentication, and would stay valid here after the node is removed.
     pub(crate) async fn accept(
         &self,
         stream: TcpStream,
@@ -144,7 +145,7 @@ impl ServerTls {
     }
 }
 
-fn trust(authority: &str, shown: Arc<Shown>) -> Result<Trust, ServerTlsError> {
+fn trust(authority: &str, resolver: Arc<CertificateResolver>) -> Result<Trust, ServerTlsError> {
     let unreadable = |error: &dyn std::error::Error| ServerTlsError::Authority(error.to_string());
     let mut roots = RootCertStore::empty();
     let authorities = certificates(authority).map_err(|error| unreadable(&error))?;
@@ -161,7 +162,7 @@ fn trust(authority: &str, shown: Arc<Shown>) -> Result<Trust, ServerTlsError> {
         .with_protocol_versions(&[&rustls::version::TLS13, &rustls::version::TLS12])
         .map_err(|error| unusable(&error))?
         .with_client_cert_verifier(Arc::clone(&clients))
-        .with_cert_resolver(shown);
+        .with_cert_resolver(resolver);
     config.alpn_protocols = PROTOCOLS.map(<[u8]>::to_vec).to_vec();
     Ok(Trust {
         authorities,
@@ -171,8 +172,8 @@ fn trust(authority: &str, shown: Arc<Shown>) -> Result<Trust, ServerTlsError> {
     })
 }
 
-/// Whether a failed handshake failed for the client's certificate.
-pub(crate) fn is_about_certificate(error: &std::io::Error) -> bool {
+/// Whether the client's certificate caused a handshake failure.
+pub(crate) fn is_certificate_error(error: &std::io::Error) -> bool {
     let inner = error.get_ref().and_then(|inner| inner.downcast_ref::<rustls::Error>());
     matches!(inner, Some(rustls::Error::InvalidCertificate(_)))
 }

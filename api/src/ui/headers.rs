@@ -1,14 +1,14 @@
-//! What browsers are told a page of the dashboard may do: nothing but run its own files and talk to its own cluster.
+//! The dashboard's security headers. The CSP allows only its own files and requests to its own cluster.
 
 use std::collections::BTreeSet;
 
 use axum::http::{HeaderMap, HeaderValue, Uri};
 use guideway_model::State;
 
-/// Nodes that a page may look for when its own does not answer; further ones can be opened by hand. It bounds the header.
-const OTHERS: usize = 32;
+/// Maximum failover origins in the CSP, which bounds the header's size. Other nodes must be opened manually.
+const MAX_ORIGINS: usize = 32;
 
-/// The same for every file.
+/// Headers sent with every file.
 const FIXED: [(&str, &str); 5] = [
     ("x-content-type-options", "nosniff"),
     ("referrer-policy", "no-referrer"),
@@ -39,10 +39,10 @@ pub(super) fn secure(headers: &mut HeaderMap, others: &[String]) {
 pub(super) fn origins(state: &State) -> Vec<String> {
     let urls = state.nodes().map(|(_, record)| record.facts.api_url.as_str());
     let origins: BTreeSet<String> = urls.filter_map(origin).collect();
-    origins.into_iter().take(OTHERS).collect()
+    origins.into_iter().take(MAX_ORIGINS).collect()
 }
 
-/// Scheme, host and port of a URL. What a node says of itself must not write directives of its own.
+/// A URL's scheme, host and port. Other characters are rejected, so that a node's URL cannot inject CSP directives.
 fn origin(url: &str) -> Option<String> {
     let uri: Uri = url.parse().ok()?;
     let (scheme, authority) = (uri.scheme_str()?, uri.authority()?.as_str());
@@ -56,7 +56,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_origin_is_scheme_host_and_port_and_nothing_else() {
+    fn origin_rejects_unsafe_urls() {
         for (url, expected) in [
             ("https://10.0.0.1:7443", Some("https://10.0.0.1:7443")),
             ("https://box-1.example:7443/x?y", Some("https://box-1.example:7443")),
@@ -73,7 +73,7 @@ mod tests {
     }
 
     #[test]
-    fn a_page_may_reach_its_own_cluster_and_load_nothing_else() {
+    fn csp_allows_only_own_cluster() {
         let mut headers = HeaderMap::new();
         secure(&mut headers, &["https://box-2:7443".to_owned()]);
         let policy = headers["content-security-policy"].to_str().expect("text");

@@ -1,4 +1,4 @@
-//! Acting as someone else: `kubectl --as` and `--as-group`.
+//! Impersonation: `kubectl --as` and `--as-group`.
 
 use axum::http::HeaderMap;
 use guideway_model::State;
@@ -10,8 +10,8 @@ use crate::http::status::Status;
 const IMPERSONATE_USER: &str = "impersonate-user";
 const IMPERSONATE_GROUP: &str = "impersonate-group";
 
-/// As whom `user` wants to act, if these headers say so and they may.
-pub(super) fn wanted(state: &State, user: &User, headers: &HeaderMap) -> Result<Option<User>, Refused> {
+/// Returns the user that the headers ask to impersonate, if any, after authorizing `user` to do so.
+pub(super) fn requested_user(state: &State, user: &User, headers: &HeaderMap) -> Result<Option<User>, Refused> {
     let text = |name: &str| -> Vec<String> {
         let values = headers.get_all(name).iter();
         values
@@ -37,7 +37,7 @@ pub(super) fn wanted(state: &State, user: &User, headers: &HeaderMap) -> Result<
 
 /// Whether `user` may act as `other`.
 pub(super) fn check(state: &State, user: &User, other: &User) -> Result<(), Refused> {
-    // That everyone who has signed in is in this group is nobody's to give.
+    // Every authenticated user is in this group, so it needs no permission.
     let groups = other.groups.iter().filter(|group| *group != AUTHENTICATED);
     let all = std::iter::once(("users", &other.name)).chain(groups.map(|group| ("groups", group)));
     for (resource, value) in all {

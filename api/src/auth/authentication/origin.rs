@@ -1,61 +1,60 @@
-//! Whether a request comes from a page of this API's own, so that no other page makes a browser act for its user.
+//! Request origin checks for CSRF protection.
 //!
-//! What a browser adds by itself, a cookie or a certificate, says who it is and not what they want. Browsers say which
-//! page asks: `Sec-Fetch-Site` (W3C Fetch Metadata) where the address is one of TLS or of loopback, `Origin` (RFC 6454)
-//! elsewhere. No page can write either.
+//! Browsers attach cookies and client certificates automatically, so these prove identity but not intent. The
+//! requesting page is identified by `Sec-Fetch-Site` (W3C Fetch Metadata) for TLS and loopback addresses, and by
+//! `Origin` (RFC 6454) elsewhere. A page cannot forge either.
 
 use axum::http::header::{HOST, ORIGIN};
 use axum::http::{HeaderMap, Uri};
 
-/// The header that the dashboard sends along: another page cannot without being asked for by CORS, which is not served.
-pub(crate) const PAGE: &str = "x-guideway-page";
+/// The dashboard's CSRF header. A cross-origin page would need a CORS preflight to send it, which the API does not
+/// serve.
+pub(crate) const CSRF_HEADER: &str = "x-guideway-page";
 
-/// Which page has a browser ask.
+/// The origin of the page that made a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Origin {
-    /// One of ours.
-    Own,
-    /// Another.
-    Foreign,
-    /// That is not said: it is no browser, or one whose user has typed the address.
-    Unsaid,
+    Same,
+    Cross,
+    /// The client is not a browser, or the user typed the URL.
+    Unspecified,
 }
 
 impl Origin {
-    /// Reads it off a request.
+    /// Classifies a request by its headers.
     pub(crate) fn of(uri: &Uri, headers: &HeaderMap) -> Origin {
         let text = |name: &str| headers.get(name).map(|value| value.to_str().unwrap_or_default());
         match text("sec-fetch-site") {
-            Some("same-origin") => return Origin::Own,
-            Some("none") => return Origin::Unsaid,
-            Some(_) => return Origin::Foreign,
+            Some("same-origin") => return Origin::Same,
+            Some("none") => return Origin::Unspecified,
+            Some(_) => return Origin::Cross,
             None => {}
         }
         let Some(origin) = text(ORIGIN.as_str()) else {
-            return Origin::Unsaid;
+            return Origin::Unspecified;
         };
-        let asked = uri
+        let host = uri
             .authority()
             .map(|authority| authority.as_str())
             .or(text(HOST.as_str()));
         let page = origin.split_once("://").map(|(_, authority)| authority);
-        match (page, asked) {
-            (Some(page), Some(asked)) if page.eq_ignore_ascii_case(asked) => Origin::Own,
-            _ => Origin::Foreign,
+        match (page, host) {
+            (Some(page), Some(host)) if page.eq_ignore_ascii_case(host) => Origin::Same,
+            _ => Origin::Cross,
         }
     }
 }
 
-/// Whether the browser reached us by TLS although we see none: a proxy on this machine ends it.
-pub(crate) fn is_by_tls(headers: &HeaderMap) -> bool {
+/// Whether the browser used HTTPS, even if a local proxy terminated it.
+pub(crate) fn is_https(headers: &HeaderMap) -> bool {
     headers
         .get(ORIGIN)
         .is_some_and(|origin| origin.as_bytes().starts_with(b"https://"))
 }
 
-/// Whether the dashboard's own header is there.
-pub(crate) fn is_from_page(headers: &HeaderMap) -> bool {
-    headers.get(PAGE).is_some_and(|value| !value.is_empty())
+/// Whether the request has the dashboard's CSRF header.
+pub(crate) fn has_csrf_header(headers: &HeaderMap) -> bool {
+    headers.get(CSRF_HEADER).is_some_and(|value| !value.is_empty())
 }
 
 #[cfg(test)]
@@ -71,38 +70,38 @@ mod tests {
     }
 
     #[test]
-    fn what_browsers_say_goes_before_what_can_be_compared() {
+    fn sec_fetch_site_overrides_origin() {
         let own = ("origin", "https://box-1:7443");
         let host = ("host", "box-1:7443");
         for (headers, expected) in [
-            (vec![], Origin::Unsaid),
-            (vec![host], Origin::Unsaid),
-            (vec![("sec-fetch-site", "none")], Origin::Unsaid),
+            (vec![], Origin::Unspecified),
+            (vec![host], Origin::Unspecified),
+            (vec![("sec-fetch-site", "none")], Origin::Unspecified),
             (
                 vec![("sec-fetch-site", "same-origin"), ("origin", "https://proxy")],
-                Origin::Own,
+                Origin::Same,
             ),
-            (vec![("sec-fetch-site", "same-site"), own, host], Origin::Foreign),
-            (vec![("sec-fetch-site", "cross-site")], Origin::Foreign),
-            (vec![("sec-fetch-site", "new-word"), own, host], Origin::Foreign),
-            (vec![own, host], Origin::Own),
-            (vec![own, ("host", "BOX-1:7443")], Origin::Own),
-            (vec![own, ("host", "box-1")], Origin::Foreign),
-            (vec![own, ("host", "box-1:7444")], Origin::Foreign),
-            (vec![("origin", "https://box-1:7443.evil.test"), host], Origin::Foreign),
-            (vec![("origin", "null"), host], Origin::Foreign),
-            (vec![own], Origin::Foreign),
+            (vec![("sec-fetch-site", "same-site"), own, host], Origin::Cross),
+            (vec![("sec-fetch-site", "cross-site")], Origin::Cross),
+            (vec![("sec-fetch-site", "new-word"), own, host], Origin::Cross),
+            (vec![own, host], Origin::Same),
+            (vec![own, ("host", "BOX-1:7443")], Origin::Same),
+            (vec![own, ("host", "box-1")], Origin::Cross),
+            (vec![own, ("host", "box-1:7444")], Origin::Cross),
+            (vec![("origin", "https://box-1:7443.evil.test"), host], Origin::Cross),
+            (vec![("origin", "null"), host], Origin::Cross),
+            (vec![own], Origin::Cross),
         ] {
             assert_eq!(origin(&headers), expected, "{headers:?}");
         }
     }
 
     #[test]
-    fn the_address_of_http_2_is_compared_too() {
+    fn origin_is_compared_with_http2_authority() {
         let mut headers = HeaderMap::new();
         headers.insert(ORIGIN, "https://box-1:7443".parse().expect("a value"));
-        let ask = |uri: &'static str| Origin::of(&Uri::from_static(uri), &headers);
-        assert_eq!(ask("https://box-1:7443/api"), Origin::Own);
-        assert_eq!(ask("https://box-2:7443/api"), Origin::Foreign);
+        let classify = |uri: &'static str| Origin::of(&Uri::from_static(uri), &headers);
+        assert_eq!(classify("https://box-1:7443/api"), Origin::Same);
+        assert_eq!(classify("https://box-2:7443/api"), Origin::Cross);
     }
 }

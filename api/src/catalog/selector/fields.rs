@@ -2,8 +2,8 @@
 
 use guideway_model::meta::ObjectMeta;
 
-/// Characters of a client's text that a message repeats.
-const LONGEST_NAMED: usize = 200;
+/// Maximum characters of client input quoted in an error.
+const MAX_QUOTED_CHARS: usize = 200;
 
 /// Terms that must all hold.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -16,12 +16,12 @@ struct Term {
     value: String,
 }
 
-/// One term, of whatever field; the kinds that are computed have fields of their own.
+/// A term on any field, since computed kinds define their own.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct FieldTerm {
     /// Path of the field.
     pub(crate) field: String,
-    /// Whether the field must have the value, or must not.
+    /// True for `=`, false for `!=`.
     pub(crate) equal: bool,
     /// The value, without escapes.
     pub(crate) value: String,
@@ -33,23 +33,15 @@ enum Field {
     Namespace,
 }
 
-/// A field selector that cannot be read.
+/// An invalid field selector.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum FieldSelectorError {
     /// Objects of the kind cannot be selected by this field.
     #[error("field label not supported: {field:?}; supported are {supported}")]
-    Unsupported {
-        /// What was asked for.
-        field: String,
-        /// What could have been.
-        supported: String,
-    },
+    Unsupported { field: String, supported: String },
     /// Not `field=value`.
     #[error("{term:?} is not of the form field=value, field==value or field!=value")]
-    Syntax {
-        /// The term.
-        term: String,
-    },
+    Syntax { term: String },
 }
 
 impl FieldSelector {
@@ -84,13 +76,13 @@ impl FieldSelector {
     }
 }
 
-/// The terms of a selector for a kind that can be selected by the fields `supported`.
+/// Parses a selector, rejecting fields that are not in `supported`.
 pub(crate) fn terms(text: &str, supported: &[&str]) -> Result<Vec<FieldTerm>, FieldSelectorError> {
     let terms = split_unescaped(text).map(parse_term).collect::<Result<Vec<_>, _>>()?;
     match terms.iter().find(|term| !supported.contains(&term.field.as_str())) {
         Some(term) => Err(FieldSelectorError::Unsupported {
-            field: term.field.chars().take(LONGEST_NAMED).collect(),
-            supported: enumerated(supported),
+            field: term.field.chars().take(MAX_QUOTED_CHARS).collect(),
+            supported: join_with_and(supported),
         }),
         None => Ok(terms),
     }
@@ -98,7 +90,7 @@ pub(crate) fn terms(text: &str, supported: &[&str]) -> Result<Vec<FieldTerm>, Fi
 
 fn parse_term(term: &str) -> Result<FieldTerm, FieldSelectorError> {
     let syntax = || FieldSelectorError::Syntax {
-        term: term.chars().take(LONGEST_NAMED).collect(),
+        term: term.chars().take(MAX_QUOTED_CHARS).collect(),
     };
     let at = term.find(['=', '!']).ok_or_else(syntax)?;
     let (field, rest) = term.split_at(at);
@@ -116,11 +108,11 @@ fn parse_term(term: &str) -> Result<FieldTerm, FieldSelectorError> {
 }
 
 /// `a, b and c`
-fn enumerated(words: &[&str]) -> String {
+fn join_with_and(words: &[&str]) -> String {
     match words {
         [] => "none".to_owned(),
         [one] => (*one).to_owned(),
-        [most @ .., last] => format!("{} and {last}", most.join(", ")),
+        [rest @ .., last] => format!("{} and {last}", rest.join(", ")),
     }
 }
 
@@ -135,7 +127,7 @@ pub(crate) fn split_unescaped(text: &str) -> impl Iterator<Item = &str> {
     .filter(|term| !term.is_empty())
 }
 
-/// Takes `\\`, `\,` and `\=` back; `None` for any other escape and for a bare `=`.
+/// Unescapes `\\`, `\,` and `\=`. Returns `None` for any other escape or a bare `=`.
 fn unescape(value: &str) -> Option<String> {
     let mut plain = String::with_capacity(value.len());
     let mut characters = value.chars();
@@ -154,7 +146,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn matching() {
+    fn field_selectors_match() {
         let meta = ObjectMeta {
             name: "web".to_owned(),
             namespace: "shop".to_owned(),
@@ -175,7 +167,7 @@ mod tests {
     }
 
     #[test]
-    fn refusals_name_what_is_supported() {
+    fn errors_list_supported_fields() {
         let error = FieldSelector::parse("spec.type=ClusterIP").expect_err("unsupported");
         assert!(
             error

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Most requirements in one selector; more are refused.
+/// Longer selectors are rejected.
 const MAX_REQUIREMENTS: usize = 256;
 
 /// Requirements that must all hold.
@@ -18,7 +18,7 @@ struct Requirement {
 #[derive(Clone, Debug, PartialEq)]
 enum Test {
     In(BTreeSet<String>),
-    /// Holds too where the label is absent.
+    /// Also matches if the label is absent.
     NotIn(BTreeSet<String>),
     Exists,
     Absent,
@@ -26,17 +26,15 @@ enum Test {
     Below(i64),
 }
 
-/// A label selector that cannot be read.
+/// An invalid label selector.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum LabelSelectorError {
-    /// Something else was expected at this place.
+    /// An unexpected token.
     #[error("found {found:?} at character {at}, expected {expected}")]
     Syntax {
-        /// What is there.
         found: String,
-        /// From 1.
+        /// 1-based position.
         at: usize,
-        /// What may be there.
         expected: &'static str,
     },
     /// Not a label key.
@@ -44,25 +42,16 @@ pub(crate) enum LabelSelectorError {
         "{key:?} is not a label key: an optional DNS prefix of at most 253 characters and a slash, then 1 to 63 \
          letters, digits, '-', '_' or '.', with a letter or digit at both ends"
     )]
-    Key {
-        /// The key.
-        key: String,
-    },
+    Key { key: String },
     /// Not a label value.
     #[error(
         "{value:?} is not a label value: at most 63 letters, digits, '-', '_' or '.', with a letter or digit at both ends"
     )]
-    Value {
-        /// The value.
-        value: String,
-    },
+    Value { value: String },
     /// `>` and `<` compare whole numbers.
     #[error("{value:?} is not an integer, which > and < require")]
-    Number {
-        /// The value.
-        value: String,
-    },
-    /// Too long.
+    Number { value: String },
+    /// Too many requirements.
     #[error("more than {MAX_REQUIREMENTS} requirements")]
     TooMany,
 }
@@ -233,7 +222,7 @@ impl<'a> Tokens<'a> {
         token
     }
 
-    /// The token at the current place and where it ends.
+    /// The current token and its end offset.
     fn token(&self) -> (Token<'a>, usize) {
         let rest = self.text[self.at..].trim_start();
         let start = self.text.len() - rest.len();
@@ -300,7 +289,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn matching() {
+    fn label_selectors_match() {
         let labels = BTreeMap::from([
             ("app".to_owned(), "web".to_owned()),
             ("example.com/tier".to_owned(), "3".to_owned()),
@@ -337,7 +326,7 @@ mod tests {
     }
 
     #[test]
-    fn refusals_name_the_place() {
+    fn errors_report_position_and_rule() {
         for (text, part) in [
             ("app=web app", "expected a comma"),
             ("app in web", "found \"web\" at character 8, expected ("),

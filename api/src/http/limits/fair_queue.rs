@@ -1,4 +1,4 @@
-//! Round-robin access to something that serves one request at a time.
+//! A mutex that serves users in round-robin order.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, PoisonError, Weak};
@@ -14,15 +14,15 @@ pub(crate) struct FairQueue {
 }
 
 /// Exclusive access, until it is dropped.
-pub(crate) struct Turn<'a> {
+pub(crate) struct FairGuard<'a> {
     _common: MutexGuard<'a, ()>,
     _own: OwnedMutexGuard<()>,
 }
 
 impl FairQueue {
-    pub(crate) async fn turn(&self, user: &str) -> Turn<'_> {
+    pub(crate) async fn lock(&self, user: &str) -> FairGuard<'_> {
         let own = self.queue_of(user).lock_owned().await;
-        Turn {
+        FairGuard {
             _common: self.common.lock().await,
             _own: own,
         }
@@ -44,10 +44,10 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_user_does_not_wait_behind_the_backlog_of_another() {
+    async fn backlog_does_not_delay_other_users() {
         let (queue, order) = (&FairQueue::default(), &std::sync::Mutex::new(String::new()));
         join_all(["a", "a", "a", "b"].map(|user| async move {
-            let _turn = queue.turn(user).await;
+            let _guard = queue.lock(user).await;
             tokio::task::yield_now().await;
             order.lock().expect("not poisoned").push_str(user);
         }))

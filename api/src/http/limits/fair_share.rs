@@ -1,8 +1,8 @@
 //! Shares a bounded number of slots between users.
 //!
-//! The rule is the dynamic threshold of shared packet buffers, with a factor of 1: a user gets a slot only while holding fewer than are
-//! free. One user alone gets half, and each further one finds room. An eighth of the slots is reserved for administrators, who may also take
-//! any other free slot.
+//! The rule is the dynamic threshold of shared packet buffers, with a factor of 1: a user gets a slot only while
+//! holding fewer than are free. One user alone gets half, and each further one finds room. An eighth of the slots is
+//! reserved for administrators, who may also take any other free slot.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -34,7 +34,7 @@ pub(crate) struct Permit {
 /// Why there is no slot.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Exhausted {
-    /// All of this many are taken.
+    /// All of the node's slots are taken. Holds the capacity.
     Node(usize),
     /// The user holds this many, and the rest is kept for others.
     Share(usize),
@@ -101,7 +101,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn greedy_users_leave_room_for_the_next_and_for_administrators() {
+    fn capacity_remains_for_others_and_administrators() {
         let slots = FairShare::new(64);
         let grab = |user: &str, is_administrator: bool| -> Vec<Permit> {
             std::iter::from_fn(|| slots.acquire(user, None, || is_administrator).ok()).collect()

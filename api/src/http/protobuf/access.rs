@@ -1,4 +1,4 @@
-//! Field numbers of roles, bindings and the reviews of access.
+//! Field numbers of roles, bindings and access reviews.
 
 use super::tables::{Kind, Message, OBJECT_META, many, one};
 

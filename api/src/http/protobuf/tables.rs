@@ -1,7 +1,7 @@
-//! Field numbers of the messages that are read, from Kubernetes' `generated.proto` files. No message contains itself, so
-//! reading one is never deeper than its table. `metadata.managedFields` are left out: what is stored of them then stands.
+//! Field numbers from Kubernetes' `generated.proto` files. No message is recursive, so decoding depth is bounded.
+//! `metadata.managedFields` is omitted, which keeps the stored value.
 
-/// Rows of one message.
+/// The fields of a message.
 pub(super) struct Message(pub(super) &'static [Field]);
 
 /// One field.
@@ -11,7 +11,7 @@ pub(super) struct Field {
     pub(super) name: &'static str,
     pub(super) kind: Kind,
     pub(super) repeated: bool,
-    /// A pointer in Kubernetes: a zero is a value and not an absence.
+    /// A pointer in Kubernetes' Go type, so zero differs from unset.
     pub(super) optional: bool,
 }
 

@@ -6,7 +6,7 @@ const SERVICE: &[u8] = b"k8s\0\x0a\x0d\x0a\x02v1\x12\x07Service\x12\x60\x0a\x1b\
     \x28\0\x12\x08\x0a\x03app\x12\x01x\x1a\0\x22\x09ClusterIP\x3a\0\x42\0\x52\0\x5a\0\x60\0\x68\0\x1a\x02\x0a\0\x1a\0\x22\0";
 
 #[test]
-fn a_service_as_kubectl_sends_it() {
+fn decodes_service_from_kubectl() {
     let expected = json!({
         "apiVersion": "v1",
         "kind": "Service",
@@ -22,7 +22,7 @@ fn a_service_as_kubectl_sends_it() {
 
 /// A Secret, an EndpointSlice and a Namespace as client-go sends them, cut to a few fields.
 #[test]
-fn bytes_times_and_items() {
+fn decodes_bytes_timestamps_and_lists() {
     let secret = b"k8s\0\x0a\x0c\x0a\x02v1\x12\x06Secret\x12&\x0a\x03\x0a\x01x\x12\x0c\x0a\x07tls.crt\x12\x01\xff\x1a\x11kubernetes.io/tls";
     let expected = json!({
         "apiVersion": "v1", "kind": "Secret", "metadata": { "name": "x" },
@@ -46,7 +46,7 @@ fn bytes_times_and_items() {
 }
 
 #[test]
-fn options_of_a_delete() {
+fn decodes_delete_options() {
     let body = b"k8s\0\x0a\x13\x0a\x02v1\x12\x0dDeleteOptions\x12\x0b\x08\0\x12\x03\x0a\x01u\x2a\x02ab";
     let expected = json!({
         "apiVersion": "v1",
@@ -59,7 +59,7 @@ fn options_of_a_delete() {
 }
 
 #[test]
-fn what_is_refused() {
+fn invalid_bodies_are_rejected() {
     let unknown = ProtobufError::UnknownKind { kind: "Pod".to_owned() };
     let table: [(&[u8], ProtobufError); 4] = [
         (b"{}", ProtobufError::NoMagic),
@@ -81,7 +81,7 @@ fn what_is_refused() {
 #[test]
 fn no_truncation_panics() {
     for length in 0..SERVICE.len() {
-        // Some prefixes are whole messages; none may do worse than be refused.
+        // Some prefixes are valid messages, so only check that none panics.
         let _either = decode(&SERVICE[..length]).is_ok();
     }
 }

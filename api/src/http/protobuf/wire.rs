@@ -1,4 +1,4 @@
-//! Protobuf's wire format: numbered fields, each a number or a run of bytes.
+//! The protobuf wire format.
 
 /// Reads the fields of one message.
 pub(super) struct Reader<'a> {
@@ -14,7 +14,7 @@ pub(super) enum Scalar<'a> {
     Fixed,
 }
 
-/// Bytes that are not a message.
+/// Invalid wire data.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum WireError {
     /// The message ends inside a field.
@@ -23,7 +23,7 @@ pub(crate) enum WireError {
     /// A number has more than 64 bits.
     #[error("varint longer than 64 bits")]
     NumberTooLong,
-    /// A field of a type that protobuf does not have, or has given up.
+    /// An unknown or deprecated wire type.
     #[error("unknown wire type {0}")]
     WireType(u64),
 }
@@ -81,7 +81,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn fields() {
+    fn reads_each_wire_type() {
         let mut reader = Reader::new(&[0x08, 0xac, 0x02, 0x12, 0x02, b'o', b'k', 0x1d, 1, 2, 3, 4]);
         assert_eq!(reader.next(), Ok(Some((1, Scalar::Varint(300)))));
         assert_eq!(reader.next(), Ok(Some((2, Scalar::Bytes(b"ok")))));
@@ -90,7 +90,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_a_message() {
+    fn malformed_input_is_rejected() {
         let table: [(&[u8], WireError); 5] = [
             (&[0x08], WireError::Truncated),
             (&[0x12, 0x05, b'x'], WireError::Truncated),

@@ -1,6 +1,7 @@
-//! The version 2 document in the protobuf form that client-go reads. Field numbers are those of gnostic's `OpenAPIv2.proto`.
+//! The version 2 document in the protobuf form that client-go reads. Field numbers are those of gnostic's
+//! `OpenAPIv2.proto`.
 //!
-//! It has what clients use: definitions, and of operations their media types, query parameters and extensions.
+//! It includes only what clients use: definitions, and each operation's media types, query parameters and extensions.
 
 use serde_json::Value;
 
@@ -36,7 +37,7 @@ impl Message {
             .fold(self, |all, message| all.bytes(number, &message.0))
     }
 
-    /// Values are YAML, of which JSON is a part.
+    /// Values are YAML, which is a superset of JSON.
     fn extensions(self, number: usize, object: &Value) -> Message {
         let extensions = entries(object).filter(|(name, _)| name.starts_with("x-"));
         let any = |value: &Value| Message::default().bytes(2, value.to_string().as_bytes());

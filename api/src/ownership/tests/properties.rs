@@ -1,4 +1,4 @@
-//! What holds for any Service and any managers.
+//! Property tests of apply, with generated Services.
 
 use proptest::collection::{btree_map, vec};
 use proptest::prelude::*;
@@ -7,8 +7,8 @@ use serde_json::{Map, Value, json};
 use super::super::fields::Fields;
 use super::super::fields_of::fields_of;
 use super::super::merge::merge;
-use super::super::path::Step;
-use super::{Live, config, layout, service, settled};
+use super::super::path::PathElement;
+use super::{Live, config, layout, normalized, service};
 
 /// A Service that sets some of the labels, annotations and ports with the given prefix and numbers.
 fn part(prefix: &'static str, first_port: u16) -> impl Strategy<Value = Value> {
@@ -47,13 +47,13 @@ fn part(prefix: &'static str, first_port: u16) -> impl Strategy<Value = Value> {
 }
 
 fn any_fields() -> impl Strategy<Value = Fields> {
-    let step = prop_oneof![
-        "[a-c]".prop_map(Step::Field),
-        (1..3_u16).prop_map(|port| Step::parse(&format!("k:{{\"port\":{port}}}")).expect("a step")),
-        "[a-b]".prop_map(|text| Step::item(&json!(text))),
-        (0..2_u64).prop_map(Step::Index),
+    let element = prop_oneof![
+        "[a-c]".prop_map(PathElement::Field),
+        (1..3_u16).prop_map(|port| PathElement::parse(&format!("k:{{\"port\":{port}}}")).expect("a step")),
+        "[a-b]".prop_map(|text| PathElement::item(&json!(text))),
+        (0..2_u64).prop_map(PathElement::Index),
     ];
-    vec(vec(step, 1..4), 0..8).prop_map(|paths| {
+    vec(vec(element, 1..4), 0..8).prop_map(|paths| {
         let mut fields = Fields::default();
         paths.iter().for_each(|path| fields.insert(path));
         fields
@@ -62,12 +62,12 @@ fn any_fields() -> impl Strategy<Value = Fields> {
 
 proptest! {
     #[test]
-    fn sets_of_fields_survive_the_trip(fields in any_fields()) {
+    fn field_sets_round_trip(fields in any_fields()) {
         prop_assert_eq!(Fields::from_json(&fields.to_json()), Ok(fields));
     }
 
     #[test]
-    fn sets_of_fields_are_sets(one in any_fields(), other in any_fields()) {
+    fn field_sets_obey_set_laws(one in any_fields(), other in any_fields()) {
         let both = one.intersection(&other);
         prop_assert_eq!(&both, &other.intersection(&one));
         prop_assert_eq!(one.union(&other), other.union(&one));
@@ -76,49 +76,49 @@ proptest! {
     }
 
     #[test]
-    fn applying_twice_is_applying_once(first in part("a", 1), again in part("a", 1)) {
-        let live = Live::nothing().apply("a", first);
+    fn apply_is_idempotent(first in part("a", 1), again in part("a", 1)) {
+        let live = Live::empty().apply("a", first);
         let once = live.apply("a", again.clone());
         prop_assert_eq!(once.apply("a", again), once);
     }
 
     #[test]
-    fn the_last_apply_alone_decides(first in part("a", 1), second in part("a", 1)) {
-        let alone = Live::nothing().apply("a", second.clone());
-        let after = Live::nothing().apply("a", first).apply("a", second);
+    fn result_depends_only_on_last_apply(first in part("a", 1), second in part("a", 1)) {
+        let alone = Live::empty().apply("a", second.clone());
+        let after = Live::empty().apply("a", first).apply("a", second);
         prop_assert_eq!(after.owned("a"), alone.owned("a"));
         let leaves = |object: &Value| fields_of(object, &layout());
-        // Empty maps may be left where there was something.
+        // Pruning may leave empty maps.
         let extra = leaves(&after.object).difference(&leaves(&alone.object));
         prop_assert!(extra.is_empty(), "{}", extra.to_json());
     }
 
     #[test]
-    fn managers_of_different_fields_never_meet(
+    fn disjoint_managers_never_conflict(
         ours in part("a", 1), theirs in part("b", 11), ours_later in part("a", 1),
     ) {
-        let live = Live::nothing().apply("a", ours);
+        let live = Live::empty().apply("a", ours);
         let both = live.try_apply("b", false, theirs.clone());
         let both = both.expect("no conflict");
         let later = both.try_apply("a", false, ours_later).expect("no conflict");
         prop_assert_eq!(later.owned("b"), both.owned("b"));
-        // All that the other applied is still there, as it was.
+        // The other manager's fields are unchanged.
         let wanted = config(theirs);
-        prop_assert_eq!(settled(merge(&later.object, &wanted, &layout())), later.object);
+        prop_assert_eq!(normalized(merge(&later.object, &wanted, &layout())), later.object);
     }
 
     #[test]
-    fn whoever_forces_owns_what_it_sets(ours in part("a", 1), theirs in part("a", 1)) {
-        let live = Live::nothing().apply("a", ours);
+    fn forced_apply_takes_ownership(ours in part("a", 1), theirs in part("a", 1)) {
+        let live = Live::empty().apply("a", ours);
         let forced = live.try_apply("b", true, theirs.clone()).expect("forced");
         let wanted = config(theirs);
-        prop_assert_eq!(forced.owned("b"), Live::nothing().apply("b", wanted.clone()).owned("b"));
-        prop_assert_eq!(settled(merge(&forced.object, &wanted, &layout())), forced.object);
+        prop_assert_eq!(forced.owned("b"), Live::empty().apply("b", wanted.clone()).owned("b"));
+        prop_assert_eq!(normalized(merge(&forced.object, &wanted, &layout())), forced.object);
     }
 
     #[test]
-    fn an_update_leaves_no_field_without_an_owner(ours in part("a", 1), theirs in part("a", 1)) {
-        let live = Live::nothing().update("a", ours);
+    fn update_leaves_no_unowned_field(ours in part("a", 1), theirs in part("a", 1)) {
+        let live = Live::empty().update("a", ours);
         let updated = live.update("b", theirs);
         let owned = ["a", "b"].map(|name| updated.owned(name)).into_iter().filter(Value::is_object);
         let owned = owned.map(|trie| Fields::from_json(&trie).expect("fields")).fold(Fields::default(), |all, one| all.union(&one));

@@ -3,13 +3,13 @@
 use serde_json::Value;
 
 use super::Column;
-use super::cells::{condition, few, items, plain, since, text};
+use super::cells::{condition, items, plain, short_list, since, text};
 use super::kinds::{AGE, NAME, column, wide};
 
 pub(super) static POOL: &[Column] = &[
     NAME,
     column("Addresses", "Addresses, ranges and CIDRs of the pool.", |object| {
-        few(items(object, "/spec/addresses").map(plain))
+        short_list(items(object, "/spec/addresses").map(plain))
     }),
     column("Announce", "How traffic reaches the nodes.", |object| {
         text(object, "/spec/announce")
@@ -27,7 +27,7 @@ pub(super) static FLOATING_ADDRESS: &[Column] = &[
         text(object, "/status/pool")
     }),
     column("User", "The objects that use it.", |object| {
-        few(
+        short_list(
             items(object, "/status/users").map(|user| match user["namespace"].as_str() {
                 Some(namespace) => format!("{}/{namespace}/{}", plain(&user["kind"]), plain(&user["name"])),
                 None => plain(&user["kind"]),
@@ -37,7 +37,7 @@ pub(super) static FLOATING_ADDRESS: &[Column] = &[
     column(
         "Owner",
         "The node that owns the address; with BGP, every node that announces it.",
-        |object| few(items(object, "/status/nodes").map(plain)),
+        |object| short_list(items(object, "/status/nodes").map(plain)),
     ),
     column(
         "Status",
@@ -59,7 +59,7 @@ pub(super) static FLOATING_ADDRESS: &[Column] = &[
     }),
     AGE,
     wide("Successors", "The nodes that can take over, in order.", |object| {
-        few(items(object, "/status/successors").map(plain))
+        short_list(items(object, "/status/successors").map(plain))
     }),
     wide("Announced", "Whether the address is reachable by clients.", |object| {
         condition(object, "/status/conditions", "Announced")

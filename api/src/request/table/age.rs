@@ -1,11 +1,11 @@
-//! How long ago something was, in at most two units, as kubectl writes it.
+//! Formats ages like kubectl, in at most two units.
 
 const MINUTE: u64 = 60;
 const HOUR: u64 = 60 * MINUTE;
 const DAY: u64 = 24 * HOUR;
 const YEAR: u64 = 365 * DAY;
 
-/// A length of time: the longer it is, the coarser.
+/// Formats a duration, with less precision for longer ones.
 pub(super) fn human(seconds: u64) -> String {
     let two = |large: u64, large_unit: &str, small: u64, small_unit: &str| match seconds % large / small {
         0 => format!("{}{large_unit}", seconds / large),
@@ -29,7 +29,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_longer_the_coarser() {
+    fn precision_decreases_with_age() {
         for (seconds, expected) in [
             (0, "0s"),
             (119, "119s"),

@@ -1,4 +1,4 @@
-//! What is in single cells.
+//! Formatters for table cells.
 
 use guideway_model::meta::Timestamp;
 use serde_json::Value;
@@ -6,9 +6,9 @@ use serde_json::Value;
 use super::age::human;
 use crate::http::clock::now;
 
-/// Parts of a cell that are written out; the others are counted.
-const PARTS: usize = 3;
-/// What kubectl users know for "there is none".
+/// Maximum list items shown in a cell. The rest are counted.
+const MAX_ITEMS: usize = 3;
+/// kubectl's placeholder for an empty value.
 const NONE: &str = "<none>";
 
 /// `metadata.name`
@@ -21,21 +21,22 @@ pub(super) fn age(object: &Value) -> Value {
     since(object, "/metadata/creationTimestamp", "<unknown>")
 }
 
-/// Time since the moment at a pointer; `absent` if there is none.
+/// Time since the timestamp at a JSON pointer; `absent` if there is none.
 pub(super) fn since(object: &Value, pointer: &str, absent: &str) -> Value {
-    let moment: Option<Timestamp> = serde_json::from_value(object.pointer(pointer).cloned().unwrap_or_default()).ok();
-    let seconds = moment.map(|moment| now().unix_seconds.saturating_sub(moment.unix_seconds));
+    let timestamp: Option<Timestamp> =
+        serde_json::from_value(object.pointer(pointer).cloned().unwrap_or_default()).ok();
+    let seconds = timestamp.map(|timestamp| now().unix_seconds.saturating_sub(timestamp.unix_seconds));
     Value::from(seconds.map_or(absent.to_owned(), |seconds| human(u64::try_from(seconds).unwrap_or(0))))
 }
 
-/// Time until the moment at a pointer, `behind` when it has passed; `absent` if there is none.
-pub(super) fn until(object: &Value, pointer: &str, behind: &str, absent: &str) -> Value {
-    let moment = object.pointer(pointer).cloned().unwrap_or_default();
-    let moment: Option<Timestamp> = serde_json::from_value(moment).ok();
-    let left = moment.map(|moment| u64::try_from(moment.unix_seconds.saturating_sub(now().unix_seconds)));
+/// Time until the timestamp at a JSON pointer; `expired` if it has passed, and `absent` if there is none.
+pub(super) fn until(object: &Value, pointer: &str, expired: &str, absent: &str) -> Value {
+    let timestamp = object.pointer(pointer).cloned().unwrap_or_default();
+    let timestamp: Option<Timestamp> = serde_json::from_value(timestamp).ok();
+    let left = timestamp.map(|timestamp| u64::try_from(timestamp.unix_seconds.saturating_sub(now().unix_seconds)));
     Value::from(match left {
         None => absent.to_owned(),
-        Some(Ok(0) | Err(_)) => behind.to_owned(),
+        Some(Ok(0) | Err(_)) => expired.to_owned(),
         Some(Ok(seconds)) => human(seconds),
     })
 }
@@ -71,8 +72,8 @@ fn status_of<'a>(object: &'a Value, pointer: &str, name: &str) -> Option<&'a str
     found["status"].as_str()
 }
 
-/// What a condition is over several entries (parents, ancestors): True if it is in all, False if it is in any.
-pub(super) fn agreed(object: &Value, pointer: &str, name: &str) -> Value {
+/// Aggregates a condition over parents or ancestors: True if all are True, False if any is False.
+pub(super) fn aggregate_condition(object: &Value, pointer: &str, name: &str) -> Value {
     let found: Vec<&str> = items(object, pointer)
         .map(|entry| status_of(entry, "/conditions", name).unwrap_or("Unknown"))
         .collect();
@@ -87,14 +88,14 @@ pub(super) fn agreed(object: &Value, pointer: &str, name: &str) -> Value {
     })
 }
 
-/// Parts joined by commas, those beyond a few counted; `<none>` if there is none.
-pub(super) fn few(parts: impl Iterator<Item = String>) -> Value {
+/// A comma-separated list, truncated with a count of the rest; `<none>` if empty.
+pub(super) fn short_list(parts: impl Iterator<Item = String>) -> Value {
     let parts: Vec<String> = parts.collect();
     if parts.is_empty() {
         return Value::from(NONE);
     }
-    let shown = parts[..parts.len().min(PARTS)].join(",");
-    Value::from(match parts.len().saturating_sub(PARTS) {
+    let shown = parts[..parts.len().min(MAX_ITEMS)].join(",");
+    Value::from(match parts.len().saturating_sub(MAX_ITEMS) {
         0 => shown,
         more => format!("{shown} + {more} more..."),
     })
@@ -129,9 +130,9 @@ pub(super) fn port(port: &Value) -> String {
 }
 
 /// `Kind/name` of a reference, or `name` alone if it is of the usual kind; with section or port.
-pub(super) fn reference(reference: &Value, usual: &str) -> String {
+pub(super) fn reference(reference: &Value, default_kind: &str) -> String {
     let mut shown = match reference["kind"].as_str() {
-        Some(kind) if kind != usual => format!("{kind}/"),
+        Some(kind) if kind != default_kind => format!("{kind}/"),
         _ => String::new(),
     };
     if let Some(namespace) = reference["namespace"].as_str() {

@@ -1,7 +1,7 @@
 //! The columns of `Certificate`.
 
 use super::Column;
-use super::cells::{few, items, plain, text};
+use super::cells::{items, plain, short_list, text};
 use super::kinds::{NAME, column};
 
 /// Columns of `Certificate`.
@@ -11,7 +11,7 @@ pub(super) static CERTIFICATE: &[Column] = &[
         text(object, "/status/notAfter")
     }),
     column("DNS-Names", "DNS names of the leaf certificate.", |object| {
-        few(items(object, "/status/dnsNames").map(plain))
+        short_list(items(object, "/status/dnsNames").map(plain))
     }),
     column("Error", "Why the certificate cannot be used.", |object| {
         text(object, "/status/error")

@@ -13,7 +13,8 @@ use super::cells::{items, plain};
 use super::kinds::column;
 use crate::catalog::{Resource, Source};
 
-/// Holds `[up, total]` in an object while its cells are read. It is not part of any status, which would change with every probe.
+/// Holds `[up, total]` in an object while its cells are read. It is not part of any status, which would change with
+/// every probe.
 const ENDPOINTS: &str = "endpointsUp";
 
 /// The node's latest state.

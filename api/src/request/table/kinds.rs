@@ -1,13 +1,15 @@
-//! The columns of each kind: those of Kubernetes and of the Gateway API, with what a person looks for first.
+//! The columns of each kind: those of Kubernetes and the Gateway API, plus Guideway's additions.
 
 use serde_json::Value;
 
-use super::cells::{age, agreed, all, condition, few, items, name, plain, port, reference, socket, text, until};
+use super::cells::{
+    age, aggregate_condition, all, condition, items, name, plain, port, reference, short_list, socket, text, until,
+};
 use super::health::{HEALTH, UP};
 use super::{CellType, Column, addresses, live};
 use crate::catalog::Resource;
 
-/// The columns of a resource; of kinds without a table here, name and age.
+/// A resource's columns. The default is name and age.
 pub(super) fn columns(resource: &Resource) -> &'static [Column] {
     match (resource.group, resource.name) {
         ("", "Namespace") => NAMESPACE,
@@ -87,42 +89,42 @@ const PROGRAMMED: Column = column(
     |object| condition(object, "/status/conditions", "Programmed"),
 );
 const PARENTS: Column = column("Parents", "Parents that the route references.", |object| {
-    few(items(object, "/spec/parentRefs").map(|parent| reference(parent, "Gateway")))
+    short_list(items(object, "/spec/parentRefs").map(|parent| reference(parent, "Gateway")))
 });
 const ROUTE_ACCEPTED: Column = column("Accepted", "Whether every parent accepts the route.", |object| {
-    agreed(object, "/status/parents", "Accepted")
+    aggregate_condition(object, "/status/parents", "Accepted")
 });
 const RESOLVED: Column = wide(
     "Resolved",
     "Whether every backendRef is resolved and permitted.",
-    |object| agreed(object, "/status/parents", "ResolvedRefs"),
+    |object| aggregate_condition(object, "/status/parents", "ResolvedRefs"),
 );
 const BACKENDS: Column = wide("Backends", "Backends of the route.", |object| {
     let rules = items(object, "/spec/rules");
-    few(rules.flat_map(|rule| items(rule, "/backendRefs").map(|backend| reference(backend, "Service"))))
+    short_list(rules.flat_map(|rule| items(rule, "/backendRefs").map(|backend| reference(backend, "Service"))))
 });
 const HOSTNAMES: Column = column("Hostnames", "SNI hostnames that the route matches.", |object| {
-    few(items(object, "/spec/hostnames").map(plain))
+    short_list(items(object, "/spec/hostnames").map(plain))
 });
 const LISTENERS: Column = wide("Listeners", "Names, ports and protocols.", |object| {
     let listeners = items(object, "/spec/listeners");
-    few(listeners.map(|listener| format!("{}:{}", plain(&listener["name"]), port(listener))))
+    short_list(listeners.map(|listener| format!("{}:{}", plain(&listener["name"]), port(listener))))
 });
 const ATTACHED: Column = wide("Routes", "Attached routes per listener.", |object| {
     let listeners = items(object, "/status/listeners");
-    few(listeners.map(|listener| format!("{}:{}", plain(&listener["name"]), plain(&listener["attachedRoutes"]))))
+    short_list(listeners.map(|listener| format!("{}:{}", plain(&listener["name"]), plain(&listener["attachedRoutes"]))))
 });
 const DATA: Column = number("Data", "Number of entries.", |object| {
     let entries = |field: &str| object[field].as_object().map_or(0, serde_json::Map::len);
     Value::from(entries("data") + entries("binaryData"))
 });
 const TARGETS: Column = column("Targets", "Targets of the policy.", |object| {
-    few(items(object, "/spec/targetRefs").map(|target| reference(target, "")))
+    short_list(items(object, "/spec/targetRefs").map(|target| reference(target, "")))
 });
 const POLICY_ACCEPTED: Column = column(
     "Accepted",
     "Whether the policy is accepted for every target.",
-    |object| agreed(object, "/status/ancestors", "Accepted"),
+    |object| aggregate_condition(object, "/status/ancestors", "Accepted"),
 );
 
 static PLAIN: &[Column] = &[NAME, AGE];
@@ -192,11 +194,11 @@ static ENDPOINT_SLICE: &[Column] = &[
         text(object, "/addressType")
     }),
     column("Ports", "Ports of each endpoint.", |object| {
-        few(items(object, "/ports").map(|port| plain(&port["port"])))
+        short_list(items(object, "/ports").map(|port| plain(&port["port"])))
     }),
     column("Endpoints", "Addresses of the endpoints.", |object| {
         let endpoints = items(object, "/endpoints");
-        few(endpoints.flat_map(|endpoint| items(endpoint, "/addresses").map(plain)))
+        short_list(endpoints.flat_map(|endpoint| items(endpoint, "/addresses").map(plain)))
     }),
     AGE,
 ];
@@ -204,7 +206,7 @@ static ENDPOINT_SLICE: &[Column] = &[
 static ENDPOINTS: &[Column] = &[
     NAME,
     column("Endpoints", "Ready addresses, with their ports.", |object| {
-        few(items(object, "/subsets").flat_map(|subset| {
+        short_list(items(object, "/subsets").flat_map(|subset| {
             let addresses = items(subset, "/addresses");
             addresses.flat_map(|address| items(subset, "/ports").map(|port| socket(&address["ip"], &port["port"])))
         }))
@@ -241,7 +243,7 @@ static EXPOSURE_POLICY: &[Column] = &[
 fn allowed(object: &Value, pointer: &str) -> Value {
     object
         .pointer(pointer)
-        .map_or(Value::from("<any>"), |_| few(items(object, pointer).map(plain)))
+        .map_or(Value::from("<any>"), |_| short_list(items(object, pointer).map(plain)))
 }
 
 static GATEWAY_CLASS: &[Column] = &[
@@ -309,10 +311,10 @@ static REFERENCE_GRANT: &[Column] = &[
     NAME,
     column("From", "Kinds and namespaces that may make references.", |object| {
         let from = items(object, "/spec/from");
-        few(from.map(|entry| format!("{}/{}", plain(&entry["namespace"]), plain(&entry["kind"]))))
+        short_list(from.map(|entry| format!("{}/{}", plain(&entry["namespace"]), plain(&entry["kind"]))))
     }),
     column("To", "Objects that may be referenced.", |object| {
-        few(items(object, "/spec/to").map(|entry| reference(entry, "")))
+        short_list(items(object, "/spec/to").map(|entry| reference(entry, "")))
     }),
     AGE,
 ];
@@ -349,7 +351,9 @@ static BACKEND: &[Column] = &[
     NAME,
     column("Endpoints", "Endpoints of the Backend.", |object| {
         let endpoints = items(object, "/spec/endpoints");
-        few(endpoints.map(|endpoint| socket(endpoint.get("ip").unwrap_or(&endpoint["hostname"]), &endpoint["port"])))
+        short_list(
+            endpoints.map(|endpoint| socket(endpoint.get("ip").unwrap_or(&endpoint["hostname"]), &endpoint["port"])),
+        )
     }),
     ACCEPTED,
     AGE,

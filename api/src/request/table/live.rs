@@ -1,10 +1,10 @@
-//! The columns of what is live: events, sessions, pins, drains and reviews.
+//! The columns of runtime resources: events, sessions, pins, drains and reviews.
 
 use serde_json::Value;
 
 use super::Column;
 use super::age::human;
-use super::cells::{age, few, items, plain, socket, text, until};
+use super::cells::{age, items, plain, short_list, socket, text, until};
 use super::kinds::{AGE, NAME, column, wide};
 
 /// Columns of `Event`, as Kubernetes has them.
@@ -25,7 +25,7 @@ pub(super) static EVENT: &[Column] = &[
     }),
 ];
 
-/// Columns of `AuditRecord`. Who reads them wants to know when it was, not how long ago.
+/// Columns of `AuditRecord`, with absolute times instead of ages.
 pub(super) static AUDIT_RECORD: &[Column] = &[
     column("Time", "When the entry was written.", |object| text(object, "/time")),
     column("User", "Who.", |object| text(object, "/user")),
@@ -143,7 +143,7 @@ pub(super) static POOL: &[Column] = &[
     }),
     column("Endpoints", "Endpoints with their row counts.", |object| {
         let endpoints = items(object, "/status/endpoints");
-        few(endpoints.map(|one| format!("{}:{}", plain(&one["endpoint"]), plain(&one["rows"]))))
+        short_list(endpoints.map(|one| format!("{}:{}", plain(&one["endpoint"]), plain(&one["rows"]))))
     }),
     wide("Generation", "Generation of the table.", |object| {
         text(object, "/status/generation")
@@ -257,7 +257,7 @@ pub(super) static DRAIN: &[Column] = &[
     }),
     wide("Nodes", "Remaining sessions per node.", |object| {
         let nodes = items(object, "/status/remaining");
-        few(nodes.map(|node| format!("{}:{}", plain(&node["node"]), plain(&node["sessions"]))))
+        short_list(nodes.map(|node| format!("{}:{}", plain(&node["node"]), plain(&node["sessions"]))))
     }),
 ];
 
@@ -280,7 +280,7 @@ fn size(bytes: u64) -> String {
     }
     let mut unit = 0;
     let mut whole = bytes;
-    // Of each step only the last remainder shows.
+    // Only the last division's remainder is shown.
     let mut rest = 0;
     while whole >= 1024 && unit < UNITS.len() {
         (whole, rest) = (whole / 1024, whole % 1024);
@@ -299,7 +299,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn sizes_are_short() {
+    fn sizes_use_binary_units() {
         for (bytes, expected) in [
             (0, "0"),
             (1023, "1023"),

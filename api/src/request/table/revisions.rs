@@ -1,7 +1,7 @@
 //! The columns of `Revision`.
 
 use super::Column;
-use super::cells::{few, items, plain, text};
+use super::cells::{items, plain, short_list, text};
 use super::kinds::{AGE, NAME, column};
 
 /// Columns of `Revision`.
@@ -12,7 +12,7 @@ pub(super) static REVISION: &[Column] = &[
     }),
     column("Objects", "The changed objects.", |object| {
         let changes = items(object, "/spec/changes");
-        few(changes.map(|change| format!("{}/{}", plain(&change["kind"]), plain(&change["name"]))))
+        short_list(changes.map(|change| format!("{}/{}", plain(&change["kind"]), plain(&change["name"]))))
     }),
     AGE,
 ];

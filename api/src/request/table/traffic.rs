@@ -3,7 +3,7 @@
 use serde_json::Value;
 
 use super::Column;
-use super::cells::{age, few, items, plain, text};
+use super::cells::{age, items, plain, short_list, text};
 use super::kinds::{NAME, column, wide};
 
 /// Columns of `TrafficStats`.
@@ -58,7 +58,7 @@ pub(super) static CLOSED_SESSION: &[Column] = &[
     }),
     wide("Tries", "Connection attempts.", |object| text(object, "/status/tries")),
     wide("Failed-Endpoints", "Endpoints that failed the session.", |object| {
-        few(items(object, "/status/failedEndpoints").map(plain))
+        short_list(items(object, "/status/failedEndpoints").map(plain))
     }),
 ];
 

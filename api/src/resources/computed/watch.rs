@@ -1,7 +1,8 @@
-//! Watches of what is computed: what differs between two looks is told.
+//! Watches of computed resources, which send the differences between polls.
 //!
-//! Nothing is spawned: a watch lives in its response body and is driven by the connection. There is no past to go on from, so
-//! each begins with the objects that are there. With bookmarks each look ends in one, which says what is missing in it.
+//! No task is spawned: the connection drives the watch through its response body. There is no history to resume from,
+//! so each watch starts with the current objects. If bookmarks are enabled, each poll ends with one that carries its
+//! warnings.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -13,11 +14,11 @@ use futures_util::stream;
 use tokio::time::{Instant, sleep_until};
 
 use super::UNVERSIONED;
-use crate::auth::authorization::Right;
+use crate::auth::authorization::WatchAuthorization;
 use crate::catalog::{Computed, Verb};
 use crate::context::Server;
 use crate::context::pollers::{Poll, Poller};
-use crate::context::pollers::{intervals, next_after, place};
+use crate::context::pollers::{intervals, next_after, object_key};
 use crate::http::limits::Permit;
 use crate::http::metrics::WatchCount;
 use crate::http::query::{Freshness, Parameters, WatchStart};
@@ -29,14 +30,14 @@ use crate::resources::computed::find;
 use crate::rest::watch::event::Encoder;
 
 impl Poller {
-    /// The last look, or a new one if it is due, with the time of the next.
-    async fn look(&self, server: &Server) -> Result<(Arc<Poll>, Instant), Status> {
+    /// The latest result, refreshed if a poll is due, and the time of the next poll.
+    async fn poll(&self, server: &Server) -> Result<(Arc<Poll>, Instant), Status> {
         let mut last = self.last.lock().await;
         let now = Instant::now();
-        if let Some((look, due)) = &*last
+        if let Some((poll, due)) = &*last
             && now < *due
         {
-            return Ok((Arc::clone(look), *due));
+            return Ok((Arc::clone(poll), *due));
         }
         let listing = find(server, &self.target, self.source, &self.parameters).await?;
         let mut warnings = listing.warnings;
@@ -46,17 +47,17 @@ impl Poller {
                 listing.items.len()
             ));
         }
-        let named = listing.items.into_iter().map(|object| (place(&object), object));
+        let named = listing.items.into_iter().map(|object| (object_key(&object), object));
         let wanted = |(_, name): &(String, String)| self.target.name.as_ref().is_none_or(|wanted| wanted == name);
-        let objects = named.filter(|(place, _)| wanted(place)).collect();
-        let look = Arc::new(Poll { objects, warnings });
-        let due = next_after(now, self.began, server.limits.look_interval * intervals(self.source));
-        *last = Some((Arc::clone(&look), due));
-        Ok((look, due))
+        let objects = named.filter(|(key, _)| wanted(key)).collect();
+        let poll = Arc::new(Poll { objects, warnings });
+        let due = next_after(now, self.epoch, server.limits.look_interval * intervals(self.source));
+        *last = Some((Arc::clone(&poll), due));
+        Ok((poll, due))
     }
 }
 
-/// Answers a watch of a resource that is computed.
+/// Handles a watch of a computed resource.
 pub(super) async fn watch(
     server: &Arc<Server>,
     target: &Target,
@@ -80,21 +81,21 @@ pub(super) async fn watch(
         WatchStart::ChangesAfter(Freshness::Linearizable | Freshness::Local) => (false, false),
     };
     let limits = &server.limits;
-    let followed = server.looks.follow(server, target, source, parameters)?;
-    // What cannot be looked at is said as an answer, not as an event.
-    let (look, _) = followed.look(server).await?;
+    let poller = server.pollers.subscribe(server, target, source, parameters)?;
+    // Poll now, so that an initial failure is an HTTP error instead of a watch event.
+    let (poll, _) = poller.poll(server).await?;
     let now = Instant::now();
-    let asked = parameters.watch_timeout()?;
+    let requested = parameters.watch_timeout()?;
     let watcher = Watcher {
-        followed,
+        poller,
         encoder: Encoder::new(target),
-        told: (!from_start).then_some(look),
+        last_sent: (!from_start).then_some(poll),
         next: now,
-        ends: now + asked.map_or(limits.watch_duration, |asked| asked.min(limits.watch_duration)),
+        deadline: now + requested.map_or(limits.watch_duration, |requested| requested.min(limits.watch_duration)),
         bookmarks,
         mark_end,
-        over: false,
-        right: Right::new(server, target, Verb::Watch, parameters),
+        finished: false,
+        authorization: WatchAuthorization::new(server, target, Verb::Watch, parameters),
         server: Arc::clone(server),
         shutdown,
         _permit: permit,
@@ -109,19 +110,19 @@ pub(super) async fn watch(
 
 struct Watcher {
     server: Arc<Server>,
-    followed: Arc<Poller>,
+    poller: Arc<Poller>,
     encoder: Encoder,
-    /// What the client knows; `None` is nothing.
-    told: Option<Arc<Poll>>,
-    /// When the next look is due.
+    /// The last result sent to the client.
+    last_sent: Option<Arc<Poll>>,
+    /// When the next poll is due.
     next: Instant,
-    ends: Instant,
+    deadline: Instant,
     bookmarks: bool,
-    /// Whether the next bookmark ends the objects of the start.
+    /// Whether the next bookmark marks the end of the initial events.
     mark_end: bool,
     /// The last event has been sent.
-    over: bool,
-    right: Right,
+    finished: bool,
+    authorization: WatchAuthorization,
     shutdown: Option<ShutdownSignal>,
     _permit: Permit,
     _count: WatchCount,
@@ -130,9 +131,9 @@ struct Watcher {
 impl Watcher {
     /// The next lines; `None` ends the stream.
     async fn next_chunk(&mut self) -> Option<Bytes> {
-        while !self.over && self.wait().await {
-            let lines = match self.look().await {
-                Ok(look) => self.tell(look),
+        while !self.finished && self.wait().await {
+            let lines = match self.poll().await {
+                Ok(poll) => self.encode_changes(poll),
                 Err(status) => self.end_with(&status),
             };
             if !lines.is_empty() {
@@ -142,54 +143,54 @@ impl Watcher {
         None
     }
 
-    /// Waits for the next look; false if the watch is to end.
+    /// Waits for the next poll. Returns false if the watch should end.
     async fn wait(&mut self) -> bool {
         let stopped = stopped(&mut self.shutdown);
         tokio::select! {
             biased;
             () = stopped => false,
-            () = sleep_until(self.ends) => false,
+            () = sleep_until(self.deadline) => false,
             () = sleep_until(self.next) => true,
         }
     }
 
-    /// The next look, if the caller may still have it.
-    async fn look(&mut self) -> Result<Arc<Poll>, Status> {
+    /// Re-authorizes the caller, then polls.
+    async fn poll(&mut self) -> Result<Arc<Poll>, Status> {
         let state = Arc::clone(&self.server.cluster.watch().borrow().state);
-        self.right.judge(&state).await?;
-        let (look, next) = self.followed.look(&self.server).await?;
+        self.authorization.reauthorize(&state).await?;
+        let (poll, next) = self.poller.poll(&self.server).await?;
         self.next = next;
-        Ok(look)
+        Ok(poll)
     }
 
-    /// What differs from what the client knows.
-    fn tell(&mut self, look: Arc<Poll>) -> Vec<u8> {
+    /// Encodes the changes since the last result sent.
+    fn encode_changes(&mut self, poll: Arc<Poll>) -> Vec<u8> {
         let mut lines = Vec::new();
-        let before = self.told.replace(Arc::clone(&look)).unwrap_or_default();
-        for (place, object) in &look.objects {
-            match before.objects.get(place) {
+        let before = self.last_sent.replace(Arc::clone(&poll)).unwrap_or_default();
+        for (key, object) in &poll.objects {
+            match before.objects.get(key) {
                 None => self.encoder.line("ADDED", object.clone(), &mut lines),
                 Some(known) if known != object => self.encoder.line("MODIFIED", object.clone(), &mut lines),
                 Some(_) => {}
             }
         }
-        let gone = before
+        let deleted = before
             .objects
             .iter()
-            .filter(|(place, _)| !look.objects.contains_key(*place));
-        for (_, object) in gone {
+            .filter(|(key, _)| !poll.objects.contains_key(*key));
+        for (_, object) in deleted {
             self.encoder.line("DELETED", object.clone(), &mut lines);
         }
         if self.bookmarks {
-            let ends_start = std::mem::take(&mut self.mark_end);
-            lines.extend(self.encoder.warning_bookmark(UNVERSIONED, ends_start, &look.warnings));
+            let initial_end = std::mem::take(&mut self.mark_end);
+            lines.extend(self.encoder.warning_bookmark(UNVERSIONED, initial_end, &poll.warnings));
         }
         lines
     }
 
-    /// The last event.
+    /// Ends the watch with an `ERROR` event.
     fn end_with(&mut self, status: &Status) -> Vec<u8> {
-        self.over = true;
+        self.finished = true;
         let mut lines = Vec::new();
         self.encoder.error(status, &mut lines);
         lines

@@ -1,4 +1,4 @@
-//! Events about the health of endpoints: one for each route whose sessions go there.
+//! Endpoint health Events, one for each route that uses the endpoint.
 
 use guideway_model::State;
 use guideway_model::health::Watched;
@@ -9,12 +9,12 @@ use super::encode;
 use crate::resources::types::event::EventType;
 use crate::rest::user_events::about;
 
-/// The nodes have agreed on something else about an endpoint. `reason` says why it is down; without one it is up again.
-/// Routes that do not ask for the check any more are not told of.
+/// The Events for a change of cluster health status. `reason` is set if the endpoint is down. Routes that no longer use
+/// the check get none.
 pub(super) fn changed(state: &State, time: UnixMillis, watched: &Watched, reason: Option<&str>) -> Vec<Value> {
     let endpoint = watched.endpoint;
     let check = watched.check.probe.word();
-    let (kind, word, message) = match reason {
+    let (kind, label, message) = match reason {
         Some(reason) => (
             EventType::Warning,
             "EndpointDown",
@@ -31,14 +31,14 @@ pub(super) fn changed(state: &State, time: UnixMillis, watched: &Watched, reason
             ),
         ),
     };
-    let place = endpoint.to_string().replace([':', '[', ']'], "-");
-    let id = format!("{}-{}-{}", word.to_lowercase(), place.trim_matches('-'), time.0);
+    let position = endpoint.to_string().replace([':', '[', ']'], "-");
+    let id = format!("{}-{}-{}", label.to_lowercase(), position.trim_matches('-'), time.0);
     let routes = state.routes_of_watched(watched);
     let events = routes.filter_map(|route| {
         let about = about(state.get(route)?);
         let id = format!("{}-{id}", about.kind.to_lowercase());
         let uid = format!("event-{id}-{}", about.uid.0);
-        Some(encode((&id, &uid), &about, (kind, word, &message), (1, [time; 2])))
+        Some(encode((&id, &uid), &about, (kind, label, &message), (1, [time; 2])))
     });
     events.collect()
 }

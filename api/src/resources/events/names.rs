@@ -1,4 +1,4 @@
-//! Events about what DNS names of endpoints stand for.
+//! Events about changes in DNS resolution.
 
 use std::net::IpAddr;
 
@@ -11,10 +11,10 @@ use super::encode;
 use crate::resources::types::event::EventType;
 use crate::rest::user_events::about;
 
-/// Addresses that one event names; of more it says how many there are.
-const NAMED: usize = 8;
+/// Maximum addresses listed in an Event. The rest are counted.
+const MAX_LISTED: usize = 8;
 
-/// One for each Backend that has the name, since who may see one need not be one who may see the others.
+/// One Event per Backend that uses the name, because a user may not be allowed to see the other Backends.
 pub(super) fn changed(state: &State, time: UnixMillis, renaming: &Renaming) -> Vec<Value> {
     let name = &renaming.name;
     let joined = match renaming.joined.as_slice() {
@@ -46,8 +46,8 @@ pub(super) fn changed(state: &State, time: UnixMillis, renaming: &Renaming) -> V
 }
 
 fn list(addresses: &[IpAddr]) -> String {
-    let named: Vec<String> = addresses.iter().take(NAMED).map(IpAddr::to_string).collect();
-    let more = match addresses.len().saturating_sub(NAMED) {
+    let named: Vec<String> = addresses.iter().take(MAX_LISTED).map(IpAddr::to_string).collect();
+    let more = match addresses.len().saturating_sub(MAX_LISTED) {
         0 => String::new(),
         more => format!(" and {more} more"),
     };

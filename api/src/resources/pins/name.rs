@@ -1,5 +1,5 @@
-//! Names of pins: `POOL-PROTOCOL-PORT-CLIENT-PORT`, such as `7-udp-53-192.0.2.7-50000`. The name is the key, so it stays
-//! the same for as long as the pin is there, and any node can read it.
+//! Pin names: `POOL-PROTOCOL-PORT-CLIENT-PORT`, such as `7-udp-53-192.0.2.7-50000`. The name encodes the key, so it is
+//! stable and any node can parse it.
 
 use std::fmt;
 use std::net::{IpAddr, Ipv6Addr, SocketAddr};
@@ -11,13 +11,11 @@ use guideway_model::pin::{PinKey, PoolNumber};
 /// Writes and reads the name of a pin.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct PinName {
-    /// What is pinned.
     pub(super) key: PinKey,
-    /// What the key says.
     pub(super) parts: FlowParts,
 }
 
-/// Stands for the port where all ports are meant; no port is called so.
+/// The client port in a client-IP key.
 const ANY: &str = "any";
 
 impl fmt::Display for PinName {
@@ -41,13 +39,13 @@ impl fmt::Display for PinName {
 }
 
 impl PinName {
-    /// The name of a key; `None` only for bytes that are no flow key.
+    /// The Pin name for a key; `None` only if the flow key is malformed.
     pub(super) fn of(key: PinKey) -> Option<PinName> {
         let parts = key.flow.parts()?;
         Some(PinName { key, parts })
     }
 
-    /// Reads what is written so, and nothing else.
+    /// Parses a name, accepting only the canonical form.
     pub(super) fn parse(name: &str) -> Option<PinName> {
         let mut parts = name.split('-');
         let pool = PoolNumber(parts.next()?.parse().ok()?);
@@ -62,7 +60,7 @@ impl PinName {
             dotted => IpAddr::V4(dotted.parse().ok()?),
         };
         let flow = match parts.next()? {
-            // The mask has been put on.
+            // The address is already masked.
             ANY => FlowKey::client_ip(protocol, port, client, u8::MAX),
             digits => FlowKey::five_tuple(protocol, port, SocketAddr::new(client, digits.parse().ok()?)),
         };
@@ -81,7 +79,7 @@ mod tests {
     }
 
     #[test]
-    fn names_are_read_back() {
+    fn names_round_trip() {
         let flow = |client: &str| FlowKey::five_tuple(Protocol::Udp, 53, client.parse().expect("address"));
         let of_ip =
             |client: &str, prefix| FlowKey::client_ip(Protocol::Tcp, 443, client.parse().expect("address"), prefix);
@@ -101,7 +99,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_else_is_a_name() {
+    fn non_canonical_names_are_rejected() {
         let long = "7".repeat(10_000);
         for name in [
             "",

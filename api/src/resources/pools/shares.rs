@@ -8,26 +8,26 @@ use guideway_model::review::balancing_notes;
 
 use crate::resources::types::pool::{EndpointState, PoolEndpoint, PoolStatus, RejectedBackend};
 
-/// What a pool gives to whom.
+/// The allocation of a pool's rows.
 pub(crate) struct Shares {
     /// Rows of its table.
     pub(crate) rows: u64,
     /// By address.
     pub(crate) endpoints: BTreeMap<SocketAddr, Share>,
-    /// Rows of invalid backendRefs, with which ref and why.
+    /// The shares of invalid backendRefs, each with a description of the error.
     rejected: Vec<(String, Share)>,
 }
 
-/// What one endpoint has.
+/// One endpoint's share.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Share {
     /// The object it comes from.
     pub(crate) origin: String,
-    /// Which sessions it takes; `None` for a reject.
+    /// `None` for a reject target.
     standing: Option<Standing>,
     /// Rows in the active table.
     pub(crate) rows: u64,
-    /// Rows in the table that is on its way in, or in the active one if none is.
+    /// Rows in the prepared table, or in the active one if none is prepared.
     pub(crate) next: u64,
 }
 
@@ -37,8 +37,8 @@ pub(crate) fn shares(pool: &Pool) -> Shares {
     let next = match &pool.prepared {
         Some(phase) => {
             let mut rows = vec![0; pool.entries.len()];
-            for (place, count) in phase.entries.iter().zip(counted(phase.table.shares())) {
-                if let Some(rows) = rows.get_mut(usize::from(*place)) {
+            for (index, count) in phase.entries.iter().zip(counted(phase.table.shares())) {
+                if let Some(rows) = rows.get_mut(usize::from(*index)) {
                     *rows = count;
                 }
             }
@@ -51,11 +51,11 @@ pub(crate) fn shares(pool: &Pool) -> Shares {
         endpoints: BTreeMap::new(),
         rejected: Vec::new(),
     };
-    for (place, entry) in pool.entries.iter().enumerate() {
-        let at = |rows: &[u64]| rows.get(place).copied().unwrap_or(0);
-        let share = |origin: &String, standing| Share {
+    for (index, entry) in pool.entries.iter().enumerate() {
+        let at = |rows: &[u64]| rows.get(index).copied().unwrap_or(0);
+        let share = |origin: &String, state| Share {
             origin: origin.clone(),
-            standing,
+            standing: state,
             rows: at(&active),
             next: at(&next),
         };
@@ -63,10 +63,10 @@ pub(crate) fn shares(pool: &Pool) -> Shares {
             Entry::Endpoint {
                 address,
                 origin,
-                standing,
+                standing: state,
                 ..
             } => {
-                shares.endpoints.insert(*address, share(origin, Some(*standing)));
+                shares.endpoints.insert(*address, share(origin, Some(*state)));
             }
             Entry::Reject { origin } => shares.rejected.push((origin.clone(), share(origin, None))),
         }

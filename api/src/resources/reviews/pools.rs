@@ -1,5 +1,5 @@
-//! `PoolReview` of `guideway.dev/v1alpha1`: what an object would do to the tables, endpoint by endpoint. Only ever created,
-//! and never kept.
+//! `PoolReview` of `guideway.dev/v1alpha1`: predicts an object's effect on each endpoint's share. Create-only and not
+//! stored.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -21,11 +21,11 @@ use crate::http::query::{Freshness, WriteParameters};
 use crate::http::response;
 use crate::http::status::Status;
 use crate::request::target::Target;
-use crate::resources::pools::{Found, Share, found, shares};
+use crate::resources::pools::{RoutePool, Share, route_pools, shares};
 use crate::resources::types::pool::{EndpointChange, PoolChange, PoolReviewSpec, PoolReviewStatus};
 use crate::resources::types::{RawObject, field_names, from_json, to_json};
 
-/// Answers `POST`: the review with its status.
+/// Handles `POST`: returns the review with its status.
 pub(crate) async fn create(
     server: &Server,
     target: &Target,
@@ -48,12 +48,12 @@ pub(crate) async fn create(
     };
     let namespace = target.namespace.clone().unwrap_or_default();
     let object = decode(&manifest, &namespace).map_err(invalid)?;
-    // What would come of an object tells of what is there.
-    authorization::check_brought(server, target, object.kind(), &object)?;
-    let _turn = server.rehearsal_turn(&target.caller).await;
+    // Simulating a write reveals existing state, so it needs the same permission.
+    authorization::check_embedded(server, target, object.kind(), &object)?;
+    let _guard = server.lock_dry_run(&target.caller).await;
     let state = server.state(Freshness::Linearizable).await?;
     let running = server.cluster.plan();
-    let status = blocking(move || answer_of(&state, running.as_deref(), object, &namespace)).await?;
+    let status = blocking(move || evaluate(&state, running.as_deref(), object, &namespace)).await?;
     let status = status.map_err(|cause| invalid(vec![cause]))?;
     complete(&mut body, to_json(status));
     let mut response = response::json(StatusCode::CREATED, &target.view.one(target, body));
@@ -62,29 +62,27 @@ pub(crate) async fn create(
 }
 
 /// `status`: the pools of a namespace that the object would change.
-fn answer_of(
-    state: &State,
-    running: Option<&Plan>,
-    object: Object,
-    namespace: &str,
-) -> Result<PoolReviewStatus, Cause> {
+fn evaluate(state: &State, running: Option<&Plan>, object: Object, namespace: &str) -> Result<PoolReviewStatus, Cause> {
     let before = plan::compile(state, running);
     let after_state = state.foresee_object(object).map_err(not_applied)?;
     let after = plan::compile(&after_state, Some(&before));
-    let own = |found: &Found| found.namespace == namespace;
-    let olds = by_name(found(state, &before).into_iter().filter(own));
-    let news = by_name(found(&after_state, &after).into_iter().filter(own));
+    let own = |entry: &RoutePool| entry.namespace == namespace;
+    let old_pools = by_name(route_pools(state, &before).into_iter().filter(own));
+    let new_pools = by_name(route_pools(&after_state, &after).into_iter().filter(own));
     let mut pools = Vec::new();
-    for name in olds.keys().chain(news.keys().filter(|name| !olds.contains_key(*name))) {
-        let (old, new) = (olds.get(name), news.get(name));
-        // One that is untouched is shared between the plans.
+    for name in old_pools
+        .keys()
+        .chain(new_pools.keys().filter(|name| !old_pools.contains_key(*name)))
+    {
+        let (old, new) = (old_pools.get(name), new_pools.get(name));
+        // An unchanged pool is shared between the plans.
         if old.zip(new).is_some_and(|(old, new)| Arc::ptr_eq(&old.pool, &new.pool)) {
             continue;
         }
         let Some(change) = Change::between(old, new) else {
             continue;
         };
-        let route = old.or(new).map(Found::route_name).unwrap_or_default();
+        let route = old.or(new).map(RoutePool::route_name).unwrap_or_default();
         let moved = old.zip(new).map(|(old, new)| moved_rows(&old.pool, &new.pool));
         pools.push(PoolChange {
             pool: name.clone(),
@@ -100,8 +98,8 @@ fn answer_of(
     })
 }
 
-fn by_name(all: impl Iterator<Item = Found>) -> BTreeMap<String, Found> {
-    all.map(|found| (found.name(), found)).collect()
+fn by_name(all: impl Iterator<Item = RoutePool>) -> BTreeMap<String, RoutePool> {
+    all.map(|entry| (entry.name(), entry)).collect()
 }
 
 /// Rows before and after, by endpoint.
@@ -112,8 +110,8 @@ struct Change {
 
 impl Change {
     /// `None` if every endpoint keeps as many rows as it has.
-    fn between(old: Option<&Found>, new: Option<&Found>) -> Option<Change> {
-        let [old, new] = [old, new].map(|found| found.map(|found| shares(&found.pool)));
+    fn between(old: Option<&RoutePool>, new: Option<&RoutePool>) -> Option<Change> {
+        let [old, new] = [old, new].map(|entry| entry.map(|entry| shares(&entry.pool)));
         let rows = new.as_ref().or(old.as_ref()).map(|shares| shares.rows)?;
         let mut endpoints: BTreeMap<SocketAddr, [Share; 2]> = BTreeMap::new();
         for (side, shares) in [old, new].into_iter().enumerate() {

@@ -1,4 +1,4 @@
-//! What a RouteReview asks, read from JSON; every fault is a cause with its path.
+//! Parses and validates a RouteReview's spec, reporting every error with its path.
 
 use std::net::SocketAddr;
 
@@ -9,52 +9,49 @@ use serde_json::{Map, Value};
 use crate::resources::types::from_json;
 use crate::resources::types::review::{ListenerProtocol, RouteReviewSpec};
 
-/// Endpoints that can be left out at once.
-const WITHOUT: usize = 64;
-/// Bytes of a name.
-const NAME: usize = 253;
+/// Maximum endpoints in `without`.
+const MAX_EXCLUDED: usize = 64;
+/// Maximum length of a name.
+const MAX_NAME_BYTES: usize = 253;
 
-/// What is asked.
+/// A validated spec.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct Spec {
     /// Gateway, or `ListenerSet:` and the name of a ListenerSet, in the namespace of the review.
     pub(super) gateway: String,
-    /// Which of its listeners.
-    pub(super) door: ListenerSelector,
-    /// Who would dial.
+    pub(super) selector: ListenerSelector,
     pub(super) client: SocketAddr,
-    /// Which name its ClientHello would have.
+    /// The server name in the ClientHello.
     pub(super) sni: Option<String>,
-    /// Endpoints that are to be thought away.
+    /// Endpoints to treat as removed.
     pub(super) without: Vec<SocketAddr>,
-    /// A manifest that is to be thought applied.
+    /// A manifest to treat as applied.
     pub(super) with_object: Option<Value>,
 }
 
-/// Which listener is meant.
+/// Selects a listener by name or by port.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) enum ListenerSelector {
-    /// By its name.
     Named(String),
-    /// By port and protocol of its sockets.
+    /// The transport protocol and port.
     At(Protocol, u16),
 }
 
-/// Collects the faults of one object.
+/// Collects validation errors.
 struct Reader {
     causes: Vec<Cause>,
 }
 
-/// Paths of the fields that a review does not have whose `spec` has these.
+/// Paths of a review's unknown fields, given the known fields of its `spec`.
 pub(super) fn unknown_fields(review: &Value, fields: &[String]) -> Vec<String> {
-    let beside = |object: &Value, known: &[&str], prefix: &str| -> Vec<String> {
+    let unknown_in = |object: &Value, known: &[&str], prefix: &str| -> Vec<String> {
         let names = object.as_object().into_iter().flat_map(Map::keys);
         let unknown = names.filter(|name| !known.contains(&name.as_str()));
         unknown.map(|name| format!("{prefix}{name}")).collect()
     };
     let fields: Vec<&str> = fields.iter().map(String::as_str).collect();
-    let mut unknown = beside(review, &["apiVersion", "kind", "metadata", "spec", "status"], "");
-    unknown.extend(beside(&review["spec"], &fields, "spec."));
+    let mut unknown = unknown_in(review, &["apiVersion", "kind", "metadata", "spec", "status"], "");
+    unknown.extend(unknown_in(&review["spec"], &fields, "spec."));
     unknown
 }
 
@@ -65,21 +62,21 @@ impl Spec {
         let mut reader = Reader { causes: Vec::new() };
         let gateway = reader.text("gateway", sent.gateway).unwrap_or_default();
         if gateway.is_empty() {
-            reader.fault(
+            reader.add_error(
                 "gateway",
                 CauseReason::FieldValueRequired,
                 "must name the Gateway that the client connects to",
             );
         }
-        let door = reader.door(sent.listener, sent.port, sent.protocol);
+        let selector = reader.selector(sent.listener, sent.port, sent.protocol);
         let client = reader.client(sent.client);
         let sni = reader.text("sni", sent.sni).filter(|name| !name.is_empty());
         let without = reader.without(sent.without);
         let with_object = reader.with_object(sent.with_object);
-        match (door, client) {
-            (Some(door), Some(client)) if reader.causes.is_empty() => Ok(Spec {
+        match (selector, client) {
+            (Some(selector), Some(client)) if reader.causes.is_empty() => Ok(Spec {
                 gateway,
-                door,
+                selector,
                 client,
                 sni,
                 without,
@@ -91,7 +88,7 @@ impl Spec {
 }
 
 impl Reader {
-    fn fault(&mut self, field: &str, reason: CauseReason, message: &str) {
+    fn add_error(&mut self, field: &str, reason: CauseReason, message: &str) {
         self.causes.push(Cause {
             field: format!("spec.{field}"),
             reason,
@@ -102,13 +99,13 @@ impl Reader {
     fn invalid(&mut self, field: &str, found: &Value, rule: &str) {
         let shown: String = found.to_string().chars().take(100).collect();
         let message = format!("Invalid value: {shown}: {rule}");
-        self.fault(field, CauseReason::FieldValueInvalid, &message);
+        self.add_error(field, CauseReason::FieldValueInvalid, &message);
     }
 
     fn text(&mut self, name: &str, found: Option<Value>) -> Option<String> {
         let found = found?;
         match found.as_str() {
-            Some(text) if text.len() <= NAME => Some(text.to_owned()),
+            Some(text) if text.len() <= MAX_NAME_BYTES => Some(text.to_owned()),
             _ => {
                 self.invalid(name, &found, "must be a string of at most 253 bytes");
                 None
@@ -116,17 +113,17 @@ impl Reader {
         }
     }
 
-    fn door(
+    fn selector(
         &mut self,
         listener: Option<Value>,
         port: Option<Value>,
         protocol: Option<Value>,
     ) -> Option<ListenerSelector> {
-        let faults = self.causes.len();
+        let errors = self.causes.len();
         let listener = self.text("listener", listener).filter(|name| !name.is_empty());
         let port = self.port(port);
         let protocol = self.protocol(protocol);
-        if self.causes.len() > faults {
+        if self.causes.len() > errors {
             return None;
         }
         match (listener, port, protocol) {
@@ -134,12 +131,12 @@ impl Reader {
             (None, Some(port), Some(protocol)) => Some(ListenerSelector::At(protocol, port)),
             (Some(_), ..) => {
                 let rule = "must not be set together with port or protocol";
-                self.fault("listener", CauseReason::FieldValueForbidden, rule);
+                self.add_error("listener", CauseReason::FieldValueForbidden, rule);
                 None
             }
             (None, ..) => {
                 let rule = "name the listener, or set port and protocol";
-                self.fault("listener", CauseReason::FieldValueRequired, rule);
+                self.add_error("listener", CauseReason::FieldValueRequired, rule);
                 None
             }
         }
@@ -172,7 +169,7 @@ impl Reader {
 
     fn client(&mut self, found: Option<Value>) -> Option<SocketAddr> {
         let Some(found) = found else {
-            self.fault(
+            self.add_error(
                 "client",
                 CauseReason::FieldValueRequired,
                 "must be the client's address and port, such as 192.0.2.7:50000",
@@ -194,18 +191,18 @@ impl Reader {
         let Some(found) = found else {
             return Vec::new();
         };
-        let entries = found.as_array().filter(|entries| entries.len() <= WITHOUT);
+        let entries = found.as_array().filter(|entries| entries.len() <= MAX_EXCLUDED);
         let Some(entries) = entries else {
             self.invalid("without", &found, "must be a list of at most 64 endpoints");
             return Vec::new();
         };
         let mut endpoints = Vec::new();
-        for (place, entry) in entries.iter().enumerate() {
+        for (index, entry) in entries.iter().enumerate() {
             match socket(entry) {
                 Some(endpoint) => endpoints.push(endpoint),
                 None => {
                     let rule = "must be the address and port of an endpoint, such as 10.0.0.1:5432";
-                    self.invalid(&format!("without[{place}]"), entry, rule);
+                    self.invalid(&format!("without[{index}]"), entry, rule);
                 }
             }
         }
@@ -235,14 +232,14 @@ mod tests {
     use crate::resources::types::field_names;
 
     #[test]
-    fn a_spec_is_read() {
+    fn valid_spec_is_parsed() {
         let review = json!({"spec": {
             "gateway": "edge", "port": 5432, "protocol": "TCP", "client": "[::ffff:192.0.2.7]:1", "sni": "a.example",
             "without": ["10.0.0.1:1"], "withObject": {"kind": "Service"},
         }});
         let spec = Spec::read(&review).expect("valid");
         assert_eq!(spec.gateway, "edge");
-        assert_eq!(spec.door, ListenerSelector::At(Protocol::Tcp, 5432));
+        assert_eq!(spec.selector, ListenerSelector::At(Protocol::Tcp, 5432));
         assert_eq!(spec.client.to_string(), "192.0.2.7:1");
         assert_eq!(spec.sni.as_deref(), Some("a.example"));
         assert_eq!(spec.without.len(), 1);
@@ -250,7 +247,7 @@ mod tests {
         assert_eq!(unknown_fields(&review, &field_names::<RouteReviewSpec>()), [""; 0]);
         let named = json!({"spec": {"gateway": "edge", "listener": "main", "client": "1.1.1.1:1", "x": 1}, "y": 2});
         assert_eq!(
-            Spec::read(&named).expect("valid").door,
+            Spec::read(&named).expect("valid").selector,
             ListenerSelector::Named("main".to_owned())
         );
         assert_eq!(
@@ -260,7 +257,7 @@ mod tests {
     }
 
     #[test]
-    fn every_fault_is_a_cause() {
+    fn every_invalid_field_is_reported() {
         let fields = |review: Value| -> Vec<String> {
             let causes = Spec::read(&review).expect_err("faulty");
             causes.into_iter().map(|cause| cause.field).collect()

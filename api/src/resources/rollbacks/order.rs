@@ -1,11 +1,11 @@
-//! Orders the writes of a rollback. Each is admitted against the state that the earlier ones leave, so a pool can be deleted only
-//! after its Gateways, and a quota may have to be raised first.
+//! Orders the writes of a rollback. Each is admitted against the state that the earlier ones leave, so a pool can be
+//! deleted only after its Gateways, and a quota may have to be raised first.
 
 use guideway_model::{Command, Kind, Outcome, Proposal, State};
 
 use super::plan::Step;
 
-/// Passes over the refused steps. What is still refused then goes last, and fails the rollback with its own message.
+/// Maximum passes over rejected steps. Any that remain go last, and fail the rollback with their own errors.
 const PASSES: usize = 4;
 
 /// The steps in an order that the state admits, found by applying them to a copy and deferring those that it refuses.
@@ -31,7 +31,8 @@ pub(super) fn admissible(state: &State, mut pending: Vec<Step>) -> Vec<Step> {
     ordered
 }
 
-/// Deletes come early, because they free ports, addresses and quota. Restrictions come late, because objects may predate them.
+/// Deletes come early, because they free ports, addresses and quota. Restrictions come late, because objects may
+/// predate them.
 fn rank(step: &Step) -> u8 {
     let deletes = matches!(step.command, Command::Delete { .. });
     match (step.key.kind, deletes) {

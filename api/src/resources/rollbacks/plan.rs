@@ -1,4 +1,4 @@
-//! Computes the writes that restore a revision, and what they leave alone.
+//! Computes the writes that restore a revision, and the changes to skip.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -19,7 +19,7 @@ use crate::resources::revisions::{decrypted_if_possible, difference};
 use crate::resources::types::revision::RollbackStatus;
 
 /// Objects in one rollback; a larger one is refused with 422. Every node applies them while other writes wait.
-const OBJECTS: usize = 5000;
+const MAX_OBJECTS: usize = 5000;
 
 /// The revision numbers in a Rollback's `spec`.
 #[derive(Clone, Copy)]
@@ -43,7 +43,8 @@ pub(super) struct Plan {
 /// Objects as they were at a revision; `None` for those that did not exist.
 type Originals<'a> = BTreeMap<&'a ObjectKey, Option<&'a Object>>;
 
-/// Plans the Rollback of this name. It undoes the revisions that the caller sees, so a tenant's rollback leaves other tenants alone.
+/// Plans the Rollback of this name. It undoes the revisions that the caller sees, so a tenant's rollback leaves other
+/// tenants alone.
 pub(super) fn plan(
     state: &State,
     (target, name): (&Target, &str),
@@ -61,8 +62,8 @@ pub(super) fn plan(
     let mut visibility = Visibility::new(state, &target.caller.user);
     let latest = visibility.latest().unwrap_or(0);
     if let Some(from) = request.from.filter(|from| *from != latest) {
-        let why = format!("the latest revision is {latest}, not {from}; review the new changes and try again");
-        return Err(Status::conflict(&target.resource, name, &why));
+        let reason = format!("the latest revision is {latest}, not {from}; review the new changes and try again");
+        return Err(Status::conflict(&target.resource, name, &reason));
     }
     let to = request.to.or(latest.checked_sub(1));
     let to = to.ok_or_else(|| invalid("the history has no change that you may read".to_owned()))?;
@@ -92,9 +93,9 @@ pub(super) fn plan(
         } else {
             plan.restore(key, current.as_ref(), original);
         }
-        if plan.status.changes.len() > OBJECTS {
+        if plan.status.changes.len() > MAX_OBJECTS {
             return Err(invalid(format!(
-                "the rollback would change more than {OBJECTS} objects; roll back to a later revision first"
+                "the rollback would change more than {MAX_OBJECTS} objects; roll back to a later revision first"
             )));
         }
     }
@@ -151,12 +152,13 @@ impl Plan {
         }
     }
 
-    fn skip(&mut self, key: &ObjectKey, why: &str) {
-        self.status.skipped.push(format!("{key}: {why}"));
+    fn skip(&mut self, key: &ObjectKey, reason: &str) {
+        self.status.skipped.push(format!("{key}: {reason}"));
     }
 }
 
-/// The commands that turn `current` into `original`. An object whose immutable fields differ is deleted and created again.
+/// The commands that turn `current` into `original`. An object whose immutable fields differ is deleted and created
+/// again.
 fn commands(current: Option<&Object>, original: Option<Object>) -> Vec<Command> {
     let expected = current.map(|current| current.meta().resource_version);
     let uid = current.map(|current| current.meta().uid.clone());
@@ -200,7 +202,8 @@ fn drop_removed_subjects(original: &mut Object, current: &Object) -> Option<usiz
     Some(count - subjects.len())
 }
 
-/// Whether deleting a namespace would take objects with it that the rollback does not delete. Generated ones go with their Service.
+/// Whether deleting a namespace would take objects with it that the rollback does not delete. Generated ones go with
+/// their Service.
 fn keeps_objects(state: &State, namespace: &str, wanted: &Originals<'_>) -> bool {
     let kinds = Kind::all().filter(|kind| kind.info().namespaced);
     let mut contents = kinds.flat_map(|kind| state.list(kind, Some(namespace), None));
@@ -212,7 +215,7 @@ fn decrypted(object: &Object, sealer: &dyn Sealer) -> Result<Object, String> {
         return Ok(object.clone());
     };
     match sealing::open(secret, sealer) {
-        Ok(opened) => Ok(Object::Secret(Arc::new(opened))),
+        Ok(plaintext) => Ok(Object::Secret(Arc::new(plaintext))),
         Err(error) => Err(format!("the earlier version of {error}; choose a later revision")),
     }
 }

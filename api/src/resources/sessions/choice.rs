@@ -1,4 +1,4 @@
-//! What is known of why a session is at its endpoint, besides the reason itself.
+//! Details of how a session's endpoint was selected.
 
 use std::net::SocketAddr;
 
@@ -10,28 +10,29 @@ use guideway_model::session::{SessionDetail, SessionRow, TablePlace};
 use crate::resources::pins::pin_name;
 use crate::resources::types::session::EndpointChoice;
 
-/// Adds to `status.choice` the row and generation of the table that was asked, and what overrode it. Pin, affinity entry and
-/// Drain are sought now; what has gone since is not named.
+/// Adds the table row and generation, and any override, to `status.choice`. The pin, affinity entry and Drain are
+/// looked up in the current state, so they may be missing.
 pub(super) fn add_details(
     choice: &mut EndpointChoice,
     state: &State,
     plan: Option<&Plan>,
     detail: &SessionDetail,
-    why: Why,
+    reason: Why,
 ) {
-    choice.generation = detail.place.map(|place| place.generation);
+    choice.generation = detail.place.map(|position| position.generation);
     let found = plan.and_then(|plan| pool_of(plan, &detail.row));
-    match why {
+    match reason {
         Why::Table | Why::Leaving | Why::Redispatch => {
-            choice.row = detail.place.map(|place| place.row);
+            choice.row = detail.place.map(|position| position.row);
             let drain = found
                 .zip(plan)
                 .zip(detail.place)
-                .and_then(|(((_, pool), plan), place)| {
-                    let drained = named_by(pool, place).filter(|_| u64::from(place.generation) == plan.generation)?;
+                .and_then(|(((_, pool), plan), position)| {
+                    let drained = draining_endpoint(pool, position)
+                        .filter(|_| u64::from(position.generation) == plan.generation)?;
                     Some(state.is_draining(drained)?.metadata.name.clone())
                 });
-            choice.drain = drain.filter(|_| why == Why::Leaving);
+            choice.drain = drain.filter(|_| reason == Why::Leaving);
         }
         Why::Pin | Why::Affinity => {
             let name = found.and_then(|(mut socket, pool)| {
@@ -42,7 +43,7 @@ pub(super) fn add_details(
                 let flow = pool.flow_key(socket, detail.row.client);
                 pin_name(pool.pin_key(flow))
             });
-            if why == Why::Pin {
+            if reason == Why::Pin {
                 choice.pin = name;
             } else {
                 choice.affinity_entry = name;
@@ -52,9 +53,9 @@ pub(super) fn add_details(
     }
 }
 
-/// The endpoint that a row names and that is being drained.
-fn named_by(pool: &Pool, place: TablePlace) -> Option<SocketAddr> {
-    let entry = pool.table.owner(usize::try_from(place.row).ok()?)?;
+/// The row's endpoint, if it is draining.
+fn draining_endpoint(pool: &Pool, position: TablePlace) -> Option<SocketAddr> {
+    let entry = pool.table.owner(usize::try_from(position.row).ok()?)?;
     match pool.entries.get(usize::from(entry))? {
         Entry::Endpoint {
             address,
@@ -65,7 +66,7 @@ fn named_by(pool: &Pool, place: TablePlace) -> Option<SocketAddr> {
     }
 }
 
-/// The pool that a session of this listener and route goes by.
+/// The pool for a session's listener and route.
 fn pool_of<'a>(plan: &'a Plan, row: &SessionRow) -> Option<(SocketKey, &'a Pool)> {
     let carries = |route: &Route| row.route.split_once('/') == Some((&route.namespace, &route.name));
     let routes = plan.listeners.iter().flat_map(|listener| {

@@ -23,7 +23,7 @@ pub(super) fn row(state: &State, target: &Target, id: SessionId, row: &SessionRo
     object(state, target, id, row, status(row))
 }
 
-/// A session as the last event of a watch shows it.
+/// A closed session, for a watch's `DELETED` event.
 pub(super) fn closed(state: &State, target: &Target, id: SessionId, row: &SessionRow, reason: String) -> Value {
     let status = SessionStatus {
         state: SessionPhase::Closed,
@@ -33,7 +33,7 @@ pub(super) fn closed(state: &State, target: &Target, id: SessionId, row: &Sessio
     object(state, target, id, row, status)
 }
 
-/// A session with what is only looked up for one at a time.
+/// A session with the details that only a get includes.
 pub(super) fn detail(
     (state, plan): (&State, Option<&Plan>),
     target: &Target,
@@ -41,8 +41,8 @@ pub(super) fn detail(
     detail: &SessionDetail,
 ) -> Value {
     let mut status = status(&detail.row);
-    if let Some((choice, why)) = status.choice.as_mut().zip(detail.row.why) {
-        choice::add_details(choice, state, plan, detail, why);
+    if let Some((choice, reason)) = status.choice.as_mut().zip(detail.row.why) {
+        choice::add_details(choice, state, plan, detail, reason);
     }
     let packets = has_packets(&detail.row);
     status.rates = detail.rates.map(|rates| SessionRates {
@@ -65,12 +65,12 @@ pub(super) fn detail(
     object(state, target, id, &detail.row, status)
 }
 
-/// `metadata.uid` of a session: it is never given twice, as its name is not.
+/// A session's `metadata.uid`. Like its name, it is never reused.
 pub(super) fn uid(id: SessionId) -> String {
     format!("session-{id}")
 }
 
-/// Reads the name of a session; a session has one name only.
+/// Parses a session name, accepting only the canonical form.
 pub(super) fn parse_name(name: &str) -> Option<SessionId> {
     let id: SessionId = name.parse().ok()?;
     (id.to_string() == name).then_some(id)
@@ -111,9 +111,9 @@ fn status(row: &SessionRow) -> SessionStatus {
         idle_seconds: row.idle.as_secs(),
         packets_from_client: packets.then_some(row.packets[0]),
         packets_from_endpoint: (packets && sees_replies).then_some(row.packets[1]),
-        choice: row.why.map(|why| EndpointChoice {
-            reason: why.into(),
-            message: in_words(why),
+        choice: row.why.map(|reason| EndpointChoice {
+            reason: reason.into(),
+            message: describe_choice(reason),
             generation: None,
             row: None,
             drain: None,
@@ -129,14 +129,14 @@ fn status(row: &SessionRow) -> SessionStatus {
     }
 }
 
-/// Segments of TCP are only counted for who looks at one session.
+/// TCP segment counts are fetched only for a get.
 fn has_packets(row: &SessionRow) -> bool {
     row.id.protocol == Protocol::Udp || row.packets != [0; 2]
 }
 
-/// Why a session is at its endpoint, for people.
-pub(crate) fn in_words(why: Why) -> &'static str {
-    match why {
+/// A human-readable selection reason.
+pub(crate) fn describe_choice(reason: Why) -> &'static str {
+    match reason {
         Why::Table => "the pool's Maglev table maps this client to the endpoint",
         Why::Leaving => "the endpoint in the table accepts no new sessions, so the next one was selected",
         Why::Pin => "a pin keeps this client on the endpoint, overriding the Maglev table",

@@ -1,4 +1,4 @@
-//! `SessionGroup` of `guideway.dev/v1alpha1`: live sessions of the cluster, added up by what they have in common.
+//! `SessionGroup` of `guideway.dev/v1alpha1`: the cluster's active sessions, aggregated by common fields.
 
 use std::collections::BTreeMap;
 
@@ -6,9 +6,9 @@ use guideway_model::node::Protocol;
 use guideway_model::{NodeId, State};
 use serde_json::Value;
 
-use super::query::Wanted;
+use super::query::SessionSelection;
 use crate::context::Server;
-use crate::context::session_cache::{self, Counted, SessionSnapshot};
+use crate::context::session_cache::{self, SessionSample, SessionSnapshot};
 use crate::http::blocking::blocking;
 use crate::http::names::{node_name, protocol_name};
 use crate::http::query::{Freshness, Parameters};
@@ -18,14 +18,14 @@ use crate::resources::computed::Listing;
 use crate::resources::types::session_group::{GroupBody, GroupRates, GroupSpec, GroupStatus};
 use crate::resources::types::{self, Metadata, TransportProtocol};
 
-/// What sessions are grouped by unless something else is asked for.
+/// The default `groupBy`.
 const DEFAULT: &str = "route,endpoint";
-/// Groups in one answer unless fewer are asked for; those through which least passes are left out.
-const MOST: usize = 1000;
+/// Maximum groups in a response. Those with the lowest throughput are omitted.
+const MAX_GROUPS: usize = 1000;
 
-/// What sessions can have in common.
+/// A field that sessions can be grouped by.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Common {
+enum GroupField {
     Client,
     Endpoint,
     Listener,
@@ -34,13 +34,13 @@ enum Common {
     Route,
 }
 
-const ALL: [(&str, Common); 6] = [
-    ("client", Common::Client),
-    ("endpoint", Common::Endpoint),
-    ("listener", Common::Listener),
-    ("node", Common::Node),
-    ("protocol", Common::Protocol),
-    ("route", Common::Route),
+const ALL: [(&str, GroupField); 6] = [
+    ("client", GroupField::Client),
+    ("endpoint", GroupField::Endpoint),
+    ("listener", GroupField::Listener),
+    ("node", GroupField::Node),
+    ("protocol", GroupField::Protocol),
+    ("route", GroupField::Route),
 ];
 
 /// Sums of one group.
@@ -54,17 +54,17 @@ struct Sums {
 /// The groups of the sessions that are selected.
 pub(crate) async fn find(server: &Server, target: &Target, parameters: &Parameters) -> Result<Listing, Status> {
     let by = read(parameters.get("groupBy").unwrap_or(DEFAULT))?;
-    let limit = parameters.limit()?.unwrap_or(MOST).min(MOST);
-    let wanted = Wanted::read(parameters, target, MOST)?;
+    let limit = parameters.limit()?.unwrap_or(MAX_GROUPS).min(MAX_GROUPS);
+    let selection = SessionSelection::read(parameters, target, MAX_GROUPS)?;
     let state = server.state(Freshness::Local).await?;
-    let look = server.census.look(&server.cluster).await;
-    let mut warnings = session_cache::missing(&state, &look);
+    let snapshot = server.session_cache.snapshot(&server.cluster).await;
+    let mut warnings = session_cache::missing(&state, &snapshot);
     let target = target.clone();
     let found = blocking(move || {
-        let groups = grouped(&state, &look, &wanted, &by);
+        let groups = grouped(&state, &snapshot, &selection, &by);
         let left = groups.len().saturating_sub(limit);
         let shown = groups.into_iter().take(limit);
-        let items: Vec<Value> = shown.map(|group| encode(&target, &look, group)).collect();
+        let items: Vec<Value> = shown.map(|group| encode(&target, &snapshot, group)).collect();
         (items, left)
     });
     let (items, left) = found.await?;
@@ -80,23 +80,23 @@ pub(crate) async fn find(server: &Server, target: &Target, parameters: &Paramete
     })
 }
 
-fn read(text: &str) -> Result<Vec<Common>, Status> {
-    let refused = |word: &str| {
+fn read(text: &str) -> Result<Vec<GroupField>, Status> {
+    let refused = |label: &str| {
         let known: Vec<&str> = ALL.iter().map(|(name, _)| *name).collect();
-        let word: String = word.chars().take(100).collect();
+        let label: String = label.chars().take(100).collect();
         Status::bad_request(format!(
-            "groupBy: {word:?}: must be one or more of {}, without duplicates",
+            "groupBy: {label:?}: must be one or more of {}, without duplicates",
             known.join(", ")
         ))
     };
     let mut by = Vec::new();
-    for word in text.split(',') {
-        let found = ALL.iter().find(|(name, _)| *name == word);
-        let (_, common) = found.ok_or_else(|| refused(word))?;
-        if by.contains(common) {
-            return Err(refused(word));
+    for label in text.split(',') {
+        let found = ALL.iter().find(|(name, _)| *name == label);
+        let (_, field) = found.ok_or_else(|| refused(label))?;
+        if by.contains(field) {
+            return Err(refused(label));
         }
-        by.push(*common);
+        by.push(*field);
     }
     Ok(by)
 }
@@ -104,29 +104,29 @@ fn read(text: &str) -> Result<Vec<Common>, Status> {
 /// A namespace, and the values that the sessions of a group have in common.
 type Key = (String, Vec<String>);
 
-/// The groups, with the names of their values; those through which most passes come first.
+/// A group's field values and totals.
 struct Group {
     namespace: String,
-    values: Vec<(Common, String)>,
+    values: Vec<(GroupField, String)>,
     sums: Sums,
 }
 
-fn grouped(state: &State, look: &SessionSnapshot, wanted: &Wanted, by: &[Common]) -> Vec<Group> {
+fn grouped(state: &State, snapshot: &SessionSnapshot, selection: &SessionSelection, by: &[GroupField]) -> Vec<Group> {
     let mut groups: BTreeMap<Key, Sums> = BTreeMap::new();
     let mut nodes: BTreeMap<NodeId, String> = BTreeMap::new();
-    let filter = wanted.filter();
-    for counted in &look.sessions {
-        let id = counted.id.node;
+    let filter = selection.filter();
+    for sample in &snapshot.sessions {
+        let id = sample.id.node;
         let node = nodes.entry(id).or_insert_with(|| node_name(state, id));
-        if !filter.wants_node(id, node) || !filter.matches(&counted.row) || !wanted.is_meant(counted.id) {
+        if !filter.wants_node(id, node) || !filter.matches(&sample.row) || !selection.selects(sample.id) {
             continue;
         }
-        let values = by.iter().map(|common| value(*common, counted, node)).collect();
-        let sums = groups.entry((counted.row.namespace().to_owned(), values)).or_default();
+        let values = by.iter().map(|field| value(*field, sample, node)).collect();
+        let sums = groups.entry((sample.row.namespace().to_owned(), values)).or_default();
         sums.sessions += 1;
         for side in [0, 1] {
-            sums.bytes[side] = sums.bytes[side].saturating_add(counted.row.bytes[side]);
-            sums.rates[side] = sums.rates[side].saturating_add(counted.rates[side]);
+            sums.bytes[side] = sums.bytes[side].saturating_add(sample.row.bytes[side]);
+            sums.rates[side] = sums.rates[side].saturating_add(sample.rates[side]);
         }
     }
     let mut groups: Vec<Group> = groups
@@ -138,46 +138,46 @@ fn grouped(state: &State, look: &SessionSnapshot, wanted: &Wanted, by: &[Common]
         })
         .collect();
     groups.sort_by_key(|group| {
-        let passing = group.sums.rates[0].saturating_add(group.sums.rates[1]);
-        std::cmp::Reverse((passing, group.sums.sessions))
+        let throughput = group.sums.rates[0].saturating_add(group.sums.rates[1]);
+        std::cmp::Reverse((throughput, group.sums.sessions))
     });
     groups
 }
 
-fn value(common: Common, counted: &Counted, node: &str) -> String {
-    let row = &counted.row;
-    match common {
-        Common::Client => row.client.ip().to_string(),
-        Common::Endpoint => row.endpoint.map(|endpoint| endpoint.to_string()).unwrap_or_default(),
-        Common::Listener => format!(
+fn value(field: GroupField, sample: &SessionSample, node: &str) -> String {
+    let row = &sample.row;
+    match field {
+        GroupField::Client => row.client.ip().to_string(),
+        GroupField::Endpoint => row.endpoint.map(|endpoint| endpoint.to_string()).unwrap_or_default(),
+        GroupField::Listener => format!(
             "{}/{}/{}",
             row.listener.namespace, row.listener.gateway, row.listener.listener
         ),
-        Common::Node => node.to_owned(),
-        Common::Protocol => protocol_name(row.id.protocol).to_owned(),
-        Common::Route => row.route.to_string(),
+        GroupField::Node => node.to_owned(),
+        GroupField::Protocol => protocol_name(row.id.protocol).to_owned(),
+        GroupField::Route => row.route.to_string(),
     }
 }
 
-fn encode(target: &Target, look: &SessionSnapshot, group: Group) -> Value {
+fn encode(target: &Target, snapshot: &SessionSnapshot, group: Group) -> Value {
     let mut spec = GroupSpec::default();
     let mut name = Vec::new();
-    for (common, value) in group.values {
+    for (field, value) in group.values {
         name.push(value.clone());
         if value.is_empty() {
             continue;
         }
-        match common {
-            Common::Client => spec.client = Some(value),
-            Common::Endpoint => spec.endpoint = Some(value),
-            Common::Listener => spec.listener = Some(value),
-            Common::Node => spec.node = Some(value),
-            Common::Protocol => {
+        match field {
+            GroupField::Client => spec.client = Some(value),
+            GroupField::Endpoint => spec.endpoint = Some(value),
+            GroupField::Listener => spec.listener = Some(value),
+            GroupField::Node => spec.node = Some(value),
+            GroupField::Protocol => {
                 let mut protocols = [Protocol::Tcp, Protocol::Udp].into_iter();
                 let protocol = protocols.find(|protocol| protocol_name(*protocol) == value);
                 spec.protocol = protocol.map(TransportProtocol::from);
             }
-            Common::Route => spec.route = Some(value),
+            GroupField::Route => spec.route = Some(value),
         }
     }
     let name = name.join(" ");
@@ -188,8 +188,8 @@ fn encode(target: &Target, look: &SessionSnapshot, group: Group) -> Value {
         rates: GroupRates {
             bytes_from_client: group.sums.rates[0],
             bytes_from_endpoint: group.sums.rates[1],
-            measured_milliseconds: look
-                .over
+            measured_milliseconds: snapshot
+                .rate_window
                 .map(|over| u64::try_from(over.as_millis()).unwrap_or(u64::MAX)),
         },
     };
@@ -203,8 +203,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_groups_can_be_made_by_is_said() {
-        assert_eq!(read("route,endpoint").expect("two"), [Common::Route, Common::Endpoint]);
+    fn invalid_group_by_lists_supported_fields() {
+        assert_eq!(
+            read("route,endpoint").expect("two"),
+            [GroupField::Route, GroupField::Endpoint]
+        );
         for text in ["", "route,", "route,route", "name"] {
             let refused = read(text).expect_err(text);
             assert!(

@@ -1,4 +1,4 @@
-//! What a request wants of the sessions: selectors, query parameters and the page.
+//! Parses a session request's selectors, query parameters and pagination.
 
 use guideway_model::session::{
     Look, Marks, NamedSession, SessionDetail, SessionFilter, SessionId, SessionPage, SessionQuery, SessionQueryError,
@@ -14,14 +14,14 @@ use crate::http::status::Status;
 use crate::ports::{Cluster, FoundSessions, NodeSilent};
 use crate::request::target::Target;
 
-/// Fields of the API that the model calls otherwise.
+/// API field names and their names in the model's filter syntax.
 const RENAMED: &[(&str, &str)] = &[
     ("spec.listener.name", "listener"),
     ("spec.listener.gateway", "gateway"),
     ("status.choice.reason", "why"),
 ];
 
-/// Parameters that say what field selectors of Kubernetes cannot, as tests of the model.
+/// Query parameters for comparisons that Kubernetes field selectors lack, with their filter syntax.
 const PARAMETERS: &[(&str, &str)] = &[
     ("clientCIDR", "client="),
     ("minAge", "age>"),
@@ -33,33 +33,35 @@ const PARAMETERS: &[(&str, &str)] = &[
 
 const NAME: &str = "metadata.name";
 
-/// One page of what is wanted, and how to come to the next.
+/// A session query and its pagination state.
 #[derive(Clone)]
-pub(super) struct Wanted {
+pub(super) struct SessionSelection {
     query: SessionQuery,
-    /// As the request has it.
+    /// The raw `sortBy` parameter.
     sort: String,
-    /// Where nodes were at the first page.
-    marks: Marks,
-    /// Terms about names.
+    /// The nodes' event cursors at the first page.
+    cursors: Marks,
+    /// Selector terms on `metadata.name`.
     names: Vec<FieldTerm>,
     /// Whether a selector excludes everything.
-    nothing: bool,
+    matches_nothing: bool,
 }
 
-impl Wanted {
+impl SessionSelection {
     /// Reads the parameters of a list or of a delete of a collection.
-    pub(super) fn read(parameters: &Parameters, target: &Target, most: usize) -> Result<Wanted, Status> {
+    pub(super) fn read(parameters: &Parameters, target: &Target, max: usize) -> Result<SessionSelection, Status> {
         let selector = parameters.get("fieldSelector").unwrap_or_default();
         let (names, fields): (Vec<&str>, Vec<&str>) =
             split_unescaped(selector).partition(|term| field_of(term).trim() == NAME);
-        let names = terms(&names.join(","), &[NAME]).map_err(|error| refused("fieldSelector", &error.to_string()))?;
+        let names =
+            terms(&names.join(","), &[NAME]).map_err(|error| bad_parameter("fieldSelector", &error.to_string()))?;
         let fields: Vec<String> = fields.into_iter().map(renamed).collect();
-        let mut filter = SessionFilter::parse(&fields.join(",")).map_err(|fault| in_words("fieldSelector", &fault))?;
+        let mut filter =
+            SessionFilter::parse(&fields.join(",")).map_err(|cause| invalid_query("fieldSelector", &cause))?;
         for (name, test) in PARAMETERS {
             if let Some(value) = parameters.get(name) {
                 let parsed = SessionFilter::parse(&format!("{test}{}", escaped(value)));
-                filter = filter.and(parsed.map_err(|fault| in_words(name, &fault))?);
+                filter = filter.and(parsed.map_err(|cause| invalid_query(name, &cause))?);
             }
         }
         if let Some(namespace) = &target.namespace {
@@ -68,39 +70,39 @@ impl Wanted {
         let sort = parameters.get("sortBy").unwrap_or_default();
         let order = match sort {
             "" => Ok(SessionSort::default()),
-            text => SessionSort::parse(text).map_err(|fault| in_words("sortBy", &fault)),
+            text => SessionSort::parse(text).map_err(|cause| invalid_query("sortBy", &cause)),
         };
         let mut query = SessionQuery {
             filter,
             sort: order?,
-            limit: parameters.limit()?.unwrap_or(most).min(most),
+            limit: parameters.limit()?.unwrap_or(max).min(max),
             after: None,
             marked: false,
         };
-        let mut marks = Marks::default();
+        let mut cursors = Marks::default();
         if let Some(text) = parameters.get("continue") {
             let token = token::decode(text, sort)?;
-            marks = token.marks().clone();
+            cursors = token.cursors().clone();
             query = token.apply(query);
         }
-        Ok(Wanted {
+        Ok(SessionSelection {
             query,
-            marks,
+            cursors,
             sort: sort.to_owned(),
             names,
-            nothing: !parameters.selects_unlabelled()?,
+            matches_nothing: !parameters.selects_unlabelled()?,
         })
     }
 
-    /// Has nodes keep what opens and closes from the first page on.
-    pub(super) fn marked(mut self) -> Wanted {
+    /// Asks nodes to buffer open and close events from the first page on.
+    pub(super) fn marked(mut self) -> SessionSelection {
         self.query.marked = true;
         self
     }
 
-    /// The same, if a watch may go on from this list. A list in an order of its own is nobody's start of a watch: what shows
-    /// the busiest sessions again and again must not keep nodes at it.
-    pub(super) fn for_watch(self) -> Wanted {
+    /// Enables event buffering if a watch might continue from this list. Sorted lists are excluded, so that polling the
+    /// busiest sessions does not keep nodes buffering.
+    pub(super) fn for_watch(self) -> SessionSelection {
         let is_first = self.sort.is_empty() && self.query.after.is_none();
         match is_first && !self.names.iter().any(|term| term.equal) {
             true => self.marked(),
@@ -109,38 +111,38 @@ impl Wanted {
     }
 
     /// The sessions of one node only.
-    pub(super) fn on_node(mut self, node: NodeId) -> Wanted {
+    pub(super) fn on_node(mut self, node: NodeId) -> SessionSelection {
         self.query.filter = self.query.filter.on_node(node);
         self.query.after = None;
         self.marked()
     }
 
-    /// The `resourceVersion` of a page. That of a list that no watch goes on from is `0`: it begins anew.
+    /// A page's `resourceVersion`. Without cursors it is `0`, from which a watch relists.
     pub(super) fn version(&self, page: &SessionPage) -> String {
-        let mut marks = self.marks.clone();
-        marks.add(page.marks.clone());
-        match marks.iter().next() {
-            Some(_) => marks.to_string(),
+        let mut cursors = self.cursors.clone();
+        cursors.add(page.marks.clone());
+        match cursors.iter().next() {
+            Some(_) => cursors.to_string(),
             None => "0".to_owned(),
         }
     }
 
-    /// The tests that name no session.
+    /// The filter, excluding the terms on names.
     pub(super) fn filter(&self) -> &SessionFilter {
         &self.query.filter
     }
 
-    /// Whether a session is meant that passes the filter.
-    pub(super) fn is_meant(&self, id: SessionId) -> bool {
+    /// Whether a session that passes the filter also matches the name and label selectors.
+    pub(super) fn selects(&self, id: SessionId) -> bool {
         if self.names.is_empty() {
-            return !self.nothing;
+            return !self.matches_nothing;
         }
         let name = id.to_string();
-        !self.nothing && self.names.iter().all(|term| (term.value == name) == term.equal)
+        !self.matches_nothing && self.names.iter().all(|term| (term.value == name) == term.equal)
     }
 
-    /// Only the session of this name, if there is one.
-    pub(super) fn named(mut self, name: Option<&str>) -> Wanted {
+    /// Restricts the query to the named session, if a name is given.
+    pub(super) fn named(mut self, name: Option<&str>) -> SessionSelection {
         self.names.extend(name.map(|name| FieldTerm {
             field: NAME.to_owned(),
             value: name.to_owned(),
@@ -149,22 +151,22 @@ impl Wanted {
         self
     }
 
-    /// Asks for the page.
+    /// Fetches the current page.
     pub(super) async fn page(&self, cluster: &dyn Cluster, state: &State) -> FoundSessions {
         let only = self
             .names
             .iter()
             .find(|term| term.equal)
             .map(|term| encode::parse_name(&term.value));
-        let mut found = match (self.nothing, only) {
-            // Every node is to say where it is.
+        let mut found = match (self.matches_nothing, only) {
+            // A watch needs every node's cursor.
             _ if self.query.marked => cluster.sessions(self.query.clone()).await,
             (true, _) | (_, Some(None)) => FoundSessions::default(),
-            // It need not be sought on all nodes.
+            // The name identifies the node, so query only that one.
             (_, Some(Some(id))) => self.one(state, id, cluster.session(id, Look::Glance).await),
             (false, None) => cluster.sessions(self.query.clone()).await,
         };
-        found.page.sessions.retain(|session| self.is_meant(session.id));
+        found.page.sessions.retain(|session| self.selects(session.id));
         found
     }
 
@@ -179,8 +181,8 @@ impl Wanted {
                 };
             }
         };
-        let wanted = filter.wants_node(id.node, &node_name(state, id.node));
-        let sessions = sessions.filter(|row| wanted && filter.matches(row));
+        let selection = filter.wants_node(id.node, &node_name(state, id.node));
+        let sessions = sessions.filter(|row| selection && filter.matches(row));
         FoundSessions {
             page: SessionPage {
                 sessions: sessions.map(|row| NamedSession { id, row }).into_iter().collect(),
@@ -190,14 +192,14 @@ impl Wanted {
         }
     }
 
-    /// The token that goes on behind a page; `None` behind the last.
+    /// The `continue` token for the next page; `None` on the last.
     pub(super) fn token_after(&self, page: &SessionPage) -> Option<String> {
-        let mut marks = self.marks.clone();
-        marks.add(page.marks.clone());
-        page.next.map(|next| token::encode(next, &self.sort, &marks))
+        let mut cursors = self.cursors.clone();
+        cursors.add(page.marks.clone());
+        page.next.map(|next| token::encode(next, &self.sort, &cursors))
     }
 
-    /// Goes on behind a page; false behind the last.
+    /// Advances to the next page. Returns false on the last.
     pub(super) fn advance(&mut self, page: &SessionPage) -> bool {
         self.query.after = page.next;
         page.next.is_some()
@@ -216,7 +218,7 @@ fn renamed(term: &str) -> String {
     found.map_or(term.to_owned(), |(_, own)| format!("{own}{}", &term[field.len()..]))
 }
 
-/// A value as a field selector has it.
+/// Escapes a value for a field selector.
 fn escaped(value: &str) -> String {
     let mut text = String::with_capacity(value.len());
     for letter in value.chars() {
@@ -228,18 +230,18 @@ fn escaped(value: &str) -> String {
     text
 }
 
-fn in_words(parameter: &str, fault: &SessionQueryError) -> Status {
-    let SessionQueryError { field, value, rule } = fault;
+fn invalid_query(parameter: &str, cause: &SessionQueryError) -> Status {
+    let SessionQueryError { field, value, rule } = cause;
     let value: String = value.chars().take(100).collect();
     match parameter {
         "fieldSelector" => {
             let field: String = field.chars().take(100).collect();
-            refused(parameter, &format!("{field}: {value:?}: {rule}"))
+            bad_parameter(parameter, &format!("{field}: {value:?}: {rule}"))
         }
-        _ => refused(parameter, &format!("{value:?}: {rule}")),
+        _ => bad_parameter(parameter, &format!("{value:?}: {rule}")),
     }
 }
 
-fn refused(parameter: &str, why: &str) -> Status {
-    Status::bad_request(format!("{parameter}: {why}"))
+fn bad_parameter(parameter: &str, reason: &str) -> Status {
+    Status::bad_request(format!("{parameter}: {reason}"))
 }

@@ -1,5 +1,5 @@
-//! The `continue` token of sessions: the order, when the page was made, the last place in it, and where a watch would go on. It holds all there is to
-//! know, so any node takes it.
+//! The `continue` token for sessions: the sort order, issue time, last position and watch cursors. It is
+//! self-contained, so it is valid on any node.
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -7,35 +7,38 @@ use guideway_model::session::{Marks, Position, SessionQuery};
 
 use crate::http::status::Status;
 
-/// Begins a token.
-const FORMAT: &str = "session";
-/// Longest token that is looked at.
-const LONGEST: usize = 2048;
+/// Prefix of a `continue` token.
+const TOKEN_PREFIX: &str = "session";
+/// Maximum token length.
+const MAX_TOKEN_BYTES: usize = 2048;
 
-/// What a token says.
+/// A decoded token.
 #[derive(Debug, PartialEq)]
 pub(super) struct Token {
     last: Position,
-    made: Duration,
-    marks: Marks,
+    issued_at: Duration,
+    cursors: Marks,
 }
 
-/// Writes a token for what comes after `last` in the order `sort`.
-pub(super) fn encode(last: Position, sort: &str, marks: &Marks) -> String {
+/// Encodes a token for the page after `last`, in the order `sort`.
+pub(super) fn encode(last: Position, sort: &str, cursors: &Marks) -> String {
     let json = serde_json::to_vec(&last).unwrap_or_default();
-    let place = hex::encode(json);
-    format!("{FORMAT}.{sort}.{}.{place}.{marks}", now().as_millis())
+    let position = hex::encode(json);
+    format!("{TOKEN_PREFIX}.{sort}.{}.{position}.{cursors}", now().as_millis())
 }
 
 /// Reads what [`encode`] wrote for the same order.
 pub(super) fn decode(text: &str, sort: &str) -> Result<Token, Status> {
-    let invalid =
-        |why: &str| Status::bad_request(format!("continue key is not valid: {why}; restart the list without it"));
+    let invalid = |reason: &str| {
+        Status::bad_request(format!(
+            "continue key is not valid: {reason}; restart the list without it"
+        ))
+    };
     let parts: Vec<&str> = match text.len() {
-        0..=LONGEST => text.split('.').collect(),
+        0..=MAX_TOKEN_BYTES => text.split('.').collect(),
         _ => Vec::new(),
     };
-    let [FORMAT, order, made, place, marks] = parts.as_slice() else {
+    let [TOKEN_PREFIX, order, issued_at, position, cursors] = parts.as_slice() else {
         return Err(invalid("it was not issued by a list of sessions"));
     };
     if *order != sort {
@@ -43,9 +46,9 @@ pub(super) fn decode(text: &str, sort: &str) -> Result<Token, Status> {
     }
     let read = || {
         Some(Token {
-            made: Duration::from_millis(made.parse().ok()?),
-            last: serde_json::from_slice(&hex::decode(place).ok()?).ok()?,
-            marks: match *marks {
+            issued_at: Duration::from_millis(issued_at.parse().ok()?),
+            last: serde_json::from_slice(&hex::decode(position).ok()?).ok()?,
+            cursors: match *cursors {
                 "" => Marks::default(),
                 text => text.parse().ok()?,
             },
@@ -55,18 +58,18 @@ pub(super) fn decode(text: &str, sort: &str) -> Result<Token, Status> {
 }
 
 impl Token {
-    /// Where nodes were at the first page.
-    pub(super) fn marks(&self) -> &Marks {
-        &self.marks
+    /// The nodes' event cursors at the first page.
+    pub(super) fn cursors(&self) -> &Marks {
+        &self.cursors
     }
 
-    /// The query for what comes after. Sessions have grown older since the page was made.
+    /// The query for the next page, adjusted for how much sessions have aged since the token was issued.
     pub(super) fn apply(self, query: SessionQuery) -> SessionQuery {
         let query = SessionQuery {
             after: Some(self.last),
             ..query
         };
-        query.later(now().saturating_sub(self.made))
+        query.later(now().saturating_sub(self.issued_at))
     }
 }
 

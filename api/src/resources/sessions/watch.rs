@@ -1,9 +1,9 @@
-//! Sessions as they open and close, on all nodes.
+//! Watches of sessions opening and closing on all nodes.
 //!
-//! Nothing is spawned: a watch lives in its response body and is driven by the connection. Every
-//! [`session_watch_interval`](crate::Limits::session_watch_interval) it asks each node what has happened since the mark
-//! that it has of that node, and the marks together are the `resourceVersion`. A watch that cannot go on without a gap
-//! ends with 410: a node told too much for its ring, or gave no answer for too long, or is no longer live.
+//! No task is spawned: the connection drives the watch through its response body. Every
+//! [`session_watch_interval`](crate::Limits::session_watch_interval) it polls each node for events after that node's
+//! cursor. Together the cursors form the `resourceVersion`. The watch ends with 410 if it would miss events, because a
+//! node overflowed its ring buffer, was unresponsive for too long, or is no longer live.
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -20,8 +20,8 @@ use serde_json::Value;
 use tokio::time::{Instant, sleep_until};
 
 use super::encode;
-use super::query::Wanted;
-use crate::auth::authorization::Right;
+use super::query::SessionSelection;
+use crate::auth::authorization::WatchAuthorization;
 use crate::catalog::Verb;
 use crate::context::Server;
 use crate::http::limits::Permit;
@@ -35,10 +35,10 @@ use crate::ports::{Cluster, FoundSessions};
 use crate::request::target::Target;
 use crate::rest::watch::event::Encoder;
 
-/// Sessions in one chunk of the start.
+/// Sessions per chunk of initial events.
 const CHUNK: usize = 1000;
 
-/// Answers a watch of sessions.
+/// Handles a watch of sessions.
 pub(crate) async fn watch(
     server: &Server,
     target: &Target,
@@ -49,35 +49,35 @@ pub(crate) async fn watch(
         server.admit_watch(&target.caller)?,
         server.admit_session_watch(&target.caller)?,
     ];
-    let wanted = Wanted::read(parameters, target, CHUNK)?.named(target.name.as_deref());
-    if let Some(field) = wanted.filter().changing_field() {
+    let selection = SessionSelection::read(parameters, target, CHUNK)?.named(target.name.as_deref());
+    if let Some(field) = selection.filter().changing_field() {
         return Err(Status::bad_request(format!(
             "a watch cannot select by {field}, because changes to it produce no events: remove the selector, or list \
              again"
         )));
     }
     let bookmarks = parameters.bookmarks()?;
-    let (marks, phase) = start(parameters, bookmarks, &wanted)?;
+    let (cursors, phase) = start(parameters, bookmarks, &selection)?;
     let now = Instant::now();
     let limits = &server.limits;
-    let asked = parameters.watch_timeout()?;
+    let requested = parameters.watch_timeout()?;
     let watcher = Watcher {
         cluster: Arc::clone(&server.cluster),
         encoder: Encoder::new(target),
         target: target.clone(),
-        wanted,
-        marks,
+        selection,
+        cursors,
         phase,
-        quiet_since: BTreeMap::new(),
-        next_round: now,
+        unresponsive_since: BTreeMap::new(),
+        next_poll: now,
         next_bookmark: bookmarks.then(|| now + limits.bookmark_interval),
-        ends: now + asked.map_or(limits.watch_duration, |asked| asked.min(limits.watch_duration)),
-        pace: Pace {
-            round: limits.session_watch_interval,
+        deadline: now + requested.map_or(limits.watch_duration, |requested| requested.min(limits.watch_duration)),
+        timing: Timing {
+            poll: limits.session_watch_interval,
             bookmark: limits.bookmark_interval,
-            silence: limits.session_watch_silence,
+            node_timeout: limits.session_watch_silence,
         },
-        right: Right::new(server, target, Verb::Watch, parameters),
+        authorization: WatchAuthorization::new(server, target, Verb::Watch, parameters),
         shutdown,
         _permits: permits,
         _count: WatchCount::start(target.resource.plural),
@@ -89,25 +89,25 @@ pub(crate) async fn watch(
     Ok(response::stream(Body::from_stream(body)))
 }
 
-/// The marks and the phase that a watch begins with.
-fn start(parameters: &Parameters, bookmarks: bool, wanted: &Wanted) -> Result<(Marks, Phase), Status> {
+/// A watch's initial cursors and phase.
+fn start(parameters: &Parameters, bookmarks: bool, selection: &SessionSelection) -> Result<(Marks, Phase), Status> {
     let version = parameters.get("resourceVersion");
-    let (marks, freshness) = match version {
+    let (cursors, freshness) = match version {
         None => (Marks::default(), Freshness::Linearizable),
         Some("0") => (Marks::default(), Freshness::Local),
         Some(text) => {
-            let marks = text.parse().map_err(|fault| {
-                Status::expired(format!("resourceVersion={text}: {fault}; list sessions again"), None)
+            let cursors = text.parse().map_err(|error| {
+                Status::expired(format!("resourceVersion={text}: {error}; list sessions again"), None)
             })?;
-            (marks, Freshness::NotOlderThan(0))
+            (cursors, Freshness::NotOlderThan(0))
         }
     };
     Ok(match parameters.watch_start(freshness, bookmarks)? {
         WatchStart::Objects { mark_end, .. } => {
-            let wanted = Box::new(wanted.clone().marked());
-            (Marks::default(), Phase::Sessions { wanted, mark_end })
+            let selection = Box::new(selection.clone().marked());
+            (Marks::default(), Phase::Sessions { selection, mark_end })
         }
-        WatchStart::ChangesAfter(_) => (marks, Phase::Events),
+        WatchStart::ChangesAfter(_) => (cursors, Phase::Events),
     })
 }
 
@@ -115,40 +115,43 @@ struct Watcher {
     cluster: Arc<dyn Cluster>,
     encoder: Encoder,
     target: Target,
-    wanted: Wanted,
-    /// How far each node has been seen.
-    marks: Marks,
+    selection: SessionSelection,
+    /// Each node's event cursor.
+    cursors: Marks,
     phase: Phase,
-    /// Nodes that give no answer, with when that began.
-    quiet_since: BTreeMap<NodeId, Instant>,
-    next_round: Instant,
-    /// `None` if none are wanted.
+    /// Unresponsive nodes, with the time of their first missed poll.
+    unresponsive_since: BTreeMap<NodeId, Instant>,
+    next_poll: Instant,
+    /// `None` if bookmarks are disabled.
     next_bookmark: Option<Instant>,
-    ends: Instant,
-    pace: Pace,
-    right: Right,
+    deadline: Instant,
+    timing: Timing,
+    authorization: WatchAuthorization,
     shutdown: Option<ShutdownSignal>,
     _permits: [Permit; 2],
     _count: WatchCount,
 }
 
-/// Times of a watch.
-struct Pace {
-    /// Between two rounds of questions.
-    round: Duration,
-    /// Between two bookmarks.
+/// A watch's intervals and timeout.
+struct Timing {
+    /// Poll interval.
+    poll: Duration,
+    /// Bookmark interval.
     bookmark: Duration,
-    /// For which a node may give no answer.
-    silence: Duration,
+    /// How long a node may be unresponsive.
+    node_timeout: Duration,
 }
 
 enum Phase {
-    /// The sessions that are there are being sent: those of all nodes, or of one that was not known before.
-    Sessions { wanted: Box<Wanted>, mark_end: bool },
-    /// What opens and closes is followed.
+    /// Sending the existing sessions of all nodes, or of a newly discovered one.
+    Sessions {
+        selection: Box<SessionSelection>,
+        mark_end: bool,
+    },
+    /// Streaming open and close events.
     Events,
     /// The last event has been sent.
-    Over,
+    Finished,
 }
 
 impl Watcher {
@@ -156,8 +159,8 @@ impl Watcher {
     async fn next_chunk(&mut self) -> Option<Bytes> {
         loop {
             let lines = match &self.phase {
-                Phase::Over => return None,
-                Phase::Sessions { .. } => match self.judge().await {
+                Phase::Finished => return None,
+                Phase::Sessions { .. } => match self.reauthorize().await {
                     Ok(()) => self.sessions().await,
                     Err(last) => last,
                 },
@@ -165,8 +168,8 @@ impl Watcher {
                     if !self.wait().await {
                         return None;
                     }
-                    match self.judge().await {
-                        Ok(()) => self.round().await,
+                    match self.reauthorize().await {
+                        Ok(()) => self.poll().await,
                         Err(last) => last,
                     }
                 }
@@ -177,40 +180,43 @@ impl Watcher {
         }
     }
 
-    /// The last event, if the caller has lost the right.
-    async fn judge(&mut self) -> Result<(), Vec<u8>> {
+    /// Re-authorizes the caller. On denial, returns the final `ERROR` event.
+    async fn reauthorize(&mut self) -> Result<(), Vec<u8>> {
         let state = Arc::clone(&self.cluster.watch().borrow().state);
-        let Err(status) = self.right.judge(&state).await else {
+        let Err(status) = self.authorization.reauthorize(&state).await else {
             return Ok(());
         };
-        self.phase = Phase::Over;
+        self.phase = Phase::Finished;
         let mut last = Vec::new();
         self.encoder.error(&status, &mut last);
         Err(last)
     }
 
-    /// Waits for the next round; false if the watch is to end.
+    /// Waits for the next poll. Returns false if the watch should end.
     async fn wait(&mut self) -> bool {
         let stopped = stopped(&mut self.shutdown);
         tokio::select! {
             biased;
             () = stopped => false,
-            () = sleep_until(self.ends) => false,
-            () = sleep_until(self.next_round) => true,
+            () = sleep_until(self.deadline) => false,
+            () = sleep_until(self.next_poll) => true,
         }
     }
 
-    /// `ADDED` for the next sessions of the start.
+    /// The next chunk of initial `ADDED` events.
     async fn sessions(&mut self) -> Vec<u8> {
-        let Phase::Sessions { wanted, mark_end } = &mut self.phase else {
+        let Phase::Sessions { selection, mark_end } = &mut self.phase else {
             return Vec::new();
         };
         let state = Arc::clone(&self.cluster.watch().borrow().state);
-        let FoundSessions { page, silent } = wanted.page(&*self.cluster, &state).await;
-        let (more, mark_end) = (wanted.advance(&page), *mark_end);
+        let FoundSessions {
+            page,
+            silent: unresponsive,
+        } = selection.page(&*self.cluster, &state).await;
+        let (more, mark_end) = (selection.advance(&page), *mark_end);
         let mut lines = Vec::new();
-        self.marks.add(page.marks.clone());
-        self.hear(page.marks.iter().map(|(node, _)| node), &silent);
+        self.cursors.add(page.marks.clone());
+        self.track_responses(page.marks.iter().map(|(node, _)| node), &unresponsive);
         for found in page.sessions {
             let object = encode::row(&state, &self.target, found.id, &found.row);
             self.line("ADDED", object, &mut lines);
@@ -218,58 +224,58 @@ impl Watcher {
         if !more {
             self.phase = Phase::Events;
             if mark_end {
-                lines.extend(self.encoder.bookmark(&self.marks, true));
+                lines.extend(self.encoder.bookmark(&self.cursors, true));
             }
         }
         lines
     }
 
-    /// Asks every node once.
-    async fn round(&mut self) -> Vec<u8> {
+    /// Polls every node once.
+    async fn poll(&mut self) -> Vec<u8> {
         let state = Arc::clone(&self.cluster.watch().borrow().state);
-        self.next_round = Instant::now() + self.pace.round;
-        let filter = self.wanted.filter().clone();
-        let found = self.cluster.session_events(filter, self.marks.clone()).await;
+        self.next_poll = Instant::now() + self.timing.poll;
+        let filter = self.selection.filter().clone();
+        let found = self.cluster.session_events(filter, self.cursors.clone()).await;
         let mut lines = Vec::new();
-        self.hear(found.told.iter().map(|(node, _)| *node), &found.silent);
+        self.track_responses(found.told.iter().map(|(node, _)| *node), &found.silent);
         for (node, events) in found.told {
             match events {
                 SessionEvents::Told { events, next, more } => {
-                    self.told(&state, node, events, &mut lines);
-                    self.seen(node, next);
+                    self.encode_events(&state, node, events, &mut lines);
+                    self.advance_cursor(node, next);
                     if more {
-                        self.next_round = Instant::now();
+                        self.next_poll = Instant::now();
                     }
                 }
                 SessionEvents::Lost => {
-                    let why = "overflowed its session event buffer or was restarted";
-                    return self.expire(lines, &state, node, why);
+                    let reason = "overflowed its session event buffer or was restarted";
+                    return self.expire(lines, &state, node, reason);
                 }
             }
         }
         if let Some(node) = found.gone.first() {
             return self.expire(lines, &state, *node, "is no longer live");
         }
-        if let Some(node) = self.quiet_too_long() {
+        if let Some(node) = self.timed_out_node() {
             return self.expire(lines, &state, node, "is not responding");
         }
         let now = Instant::now();
         if self.next_bookmark.is_some_and(|due| due <= now) {
-            self.next_bookmark = Some(now + self.pace.bookmark);
-            lines.extend(self.encoder.bookmark(&self.marks, false));
+            self.next_bookmark = Some(now + self.timing.bookmark);
+            lines.extend(self.encoder.bookmark(&self.cursors, false));
         }
         if let Some(node) = found.unknown.first() {
-            let wanted = Box::new(self.wanted.clone().on_node(*node));
+            let selection = Box::new(self.selection.clone().on_node(*node));
             self.phase = Phase::Sessions {
-                wanted,
+                selection,
                 mark_end: false,
             };
         }
         lines
     }
 
-    fn told(&mut self, state: &State, node: NodeId, events: Vec<SessionEvent>, lines: &mut Vec<u8>) {
-        let Some(Mark { incarnation, .. }) = self.marks.get(node) else {
+    fn encode_events(&mut self, state: &State, node: NodeId, events: Vec<SessionEvent>, lines: &mut Vec<u8>) {
+        let Some(Mark { incarnation, .. }) = self.cursors.get(node) else {
             return;
         };
         for SessionEvent { number, row, closed } in events {
@@ -279,10 +285,10 @@ impl Watcher {
                 incarnation,
                 local,
             };
-            if !self.wanted.is_meant(id) {
+            if !self.selection.selects(id) {
                 continue;
             }
-            self.seen(node, number + 1);
+            self.advance_cursor(node, number + 1);
             let (event, object) = match closed {
                 Some(reason) => ("DELETED", encode::closed(state, &self.target, id, &row, reason)),
                 None => ("ADDED", encode::row(state, &self.target, id, &row)),
@@ -292,37 +298,37 @@ impl Watcher {
     }
 
     fn line(&mut self, event: &str, mut object: Value, lines: &mut Vec<u8>) {
-        object["metadata"]["resourceVersion"] = Value::from(self.marks.to_string());
+        object["metadata"]["resourceVersion"] = Value::from(self.cursors.to_string());
         self.encoder.line(event, object, lines);
     }
 
-    fn seen(&mut self, node: NodeId, next: u64) {
-        if let Some(mark) = self.marks.get(node) {
-            self.marks.set(node, Mark { next, ..mark });
+    fn advance_cursor(&mut self, node: NodeId, next: u64) {
+        if let Some(cursor) = self.cursors.get(node) {
+            self.cursors.set(node, Mark { next, ..cursor });
         }
     }
 
-    /// Notes who answered and who did not.
-    fn hear(&mut self, heard: impl Iterator<Item = NodeId>, silent: &[NodeId]) {
-        for node in heard {
-            self.quiet_since.remove(&node);
+    /// Tracks which nodes responded.
+    fn track_responses(&mut self, responded: impl Iterator<Item = NodeId>, unresponsive: &[NodeId]) {
+        for node in responded {
+            self.unresponsive_since.remove(&node);
         }
-        for node in silent {
-            self.quiet_since.entry(*node).or_insert_with(Instant::now);
+        for node in unresponsive {
+            self.unresponsive_since.entry(*node).or_insert_with(Instant::now);
         }
     }
 
-    fn quiet_too_long(&self) -> Option<NodeId> {
-        let quiet = self.quiet_since.iter();
-        let mut long = quiet.filter(|(_, since)| since.elapsed() > self.pace.silence);
+    fn timed_out_node(&self) -> Option<NodeId> {
+        let quiet = self.unresponsive_since.iter();
+        let mut long = quiet.filter(|(_, since)| since.elapsed() > self.timing.node_timeout);
         long.next().map(|(node, _)| *node)
     }
 
-    /// Ends the watch: the client lists again, and then knows what is there.
-    fn expire(&mut self, mut lines: Vec<u8>, state: &State, node: NodeId, why: &str) -> Vec<u8> {
-        self.phase = Phase::Over;
+    /// Ends the watch with 410, which makes the client relist.
+    fn expire(&mut self, mut lines: Vec<u8>, state: &State, node: NodeId, reason: &str) -> Vec<u8> {
+        self.phase = Phase::Finished;
         let message = format!(
-            "node {} {why}, so the watch would miss its session events; list sessions again",
+            "node {} {reason}, so the watch would miss its session events; list sessions again",
             node_name(state, node)
         );
         self.encoder.error(&Status::expired(message, None), &mut lines);

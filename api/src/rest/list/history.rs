@@ -1,5 +1,5 @@
-//! The objects of an earlier version: the present ones, with the changes since then taken back. It reaches as far as
-//! the ring of changes does, and needs no old state kept.
+//! Reconstructs objects at an earlier version by undoing later changes. This reaches as far back as the change ring
+//! buffer, and needs no old states.
 
 use std::collections::BTreeMap;
 
@@ -15,7 +15,7 @@ pub(crate) fn objects_at<'a>(
     namespace: Option<&'a str>,
     after: Option<&ObjectKey>,
 ) -> Result<impl Iterator<Item = Object>, ChangesExpired> {
-    let mut earlier = taken_back(state, version, kind, namespace, after)?
+    let mut earlier = earlier_versions(state, version, kind, namespace, after)?
         .into_iter()
         .peekable();
     let mut present = state.list(kind, namespace, after).peekable();
@@ -42,8 +42,8 @@ pub(crate) fn objects_at<'a>(
     }))
 }
 
-/// What every object that changed after `version` was at `version`; `None` if it was not there.
-fn taken_back(
+/// The value at `version` of each object that changed since; `None` if it did not exist.
+fn earlier_versions(
     state: &State,
     version: u64,
     kind: Kind,

@@ -1,4 +1,4 @@
-//! The `continue` token: version and last key of the page before. It holds all there is to know, so any node takes it.
+//! The `continue` token: the previous page's version and last key. It is self-contained, so it is valid on any node.
 
 use guideway_model::Kind;
 use guideway_model::object::ObjectKey;
@@ -8,9 +8,9 @@ use crate::http::status::Status;
 /// Where the next page starts.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct PageToken {
-    /// Version that the list was begun at; `None` goes on with the present one.
+    /// The list's initial version. `None` continues at the current one.
     pub(crate) version: Option<u64>,
-    /// Namespace of the last object that was given.
+    /// Namespace of the last returned object.
     pub(crate) namespace: String,
     /// Its name.
     pub(crate) name: String,
@@ -20,7 +20,7 @@ const FORMAT: &str = "1";
 const PRESENT: &str = "now";
 
 impl PageToken {
-    /// As clients carry it. Namespaces have no dots, so the name may.
+    /// Encodes the token. The name comes last because, unlike a namespace, it may contain dots.
     pub(crate) fn encode(&self) -> String {
         let version = self.version.map_or(PRESENT.to_owned(), |version| version.to_string());
         format!("{FORMAT}.{version}.{}.{}", self.namespace, self.name)
@@ -65,7 +65,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn tokens_survive_the_trip() {
+    fn tokens_round_trip() {
         for token in [
             PageToken {
                 version: Some(42),
@@ -83,7 +83,7 @@ mod tests {
     }
 
     #[test]
-    fn other_text_is_refused() {
+    fn malformed_tokens_are_rejected() {
         for text in ["", "x", "1", "1.2", "1.2.ns", "1.2.ns.", "2.2.ns.name", "1.x.ns.name"] {
             let status = PageToken::decode(text).expect_err(text);
             assert_eq!(status.code(), 400, "{text}");

@@ -23,16 +23,10 @@ pub(super) struct JsonPatch(Vec<PatchOperation>);
 pub(super) enum ReadJsonPatchError {
     /// Not an array of operations.
     #[error("the body is not a JSON patch: {problem}")]
-    Malformed {
-        /// What is wrong.
-        problem: String,
-    },
-    /// Too long.
+    Malformed { problem: String },
+    /// Too many operations.
     #[error("the JSON patch has {found} operations; the limit is {MAX_OPERATIONS}")]
-    TooMany {
-        /// How many there are.
-        found: usize,
-    },
+    TooMany { found: usize },
 }
 
 /// A JSON patch that does not fit the object.
@@ -41,25 +35,23 @@ pub(super) enum ApplyJsonPatchError {
     /// An operation failed; none took effect.
     #[error("operation {index} at {path:?}: {problem}")]
     Operation {
-        /// From 0.
+        /// Zero-based index of the operation.
         index: usize,
-        /// Its path.
         path: String,
-        /// What is wrong.
         problem: String,
     },
-    /// Copies and moves take too much.
+    /// Copy and move operations exceed their budget.
     #[error(
         "operation {index}: the copy and move operations take more than {MAX_TAKEN_VALUES} values or {MAX_TAKEN_BYTES} bytes"
     )]
     TakesTooMuch {
-        /// From 0.
+        /// Zero-based index of the operation.
         index: usize,
     },
     /// The result would be too deep.
     #[error("operation {index}: the object would be nested more than {MAX_DEPTH} levels deep")]
     TooDeep {
-        /// From 0.
+        /// Zero-based index of the operation.
         index: usize,
     },
 }
@@ -80,7 +72,7 @@ impl JsonPatch {
             })
     }
 
-    /// Applies every operation. After an error the document is of no use.
+    /// Applies every operation. On error, the document is left partly modified.
     pub(super) fn apply(&self, document: &mut Value) -> Result<(), ApplyJsonPatchError> {
         let mut budget = Budget {
             values: MAX_TAKEN_VALUES,
@@ -108,7 +100,7 @@ impl JsonPatch {
     }
 }
 
-/// What an operation puts where; `None` if nothing, or if it will fail.
+/// The value that an operation inserts, and its path; `None` if there is none or the source is missing.
 fn inserted<'a>(document: &'a Value, operation: &'a PatchOperation) -> Option<(&'a Value, &'a PointerBuf)> {
     match operation {
         PatchOperation::Add(add) => Some((&add.value, &add.path)),
@@ -133,7 +125,7 @@ struct Budget {
 }
 
 impl Budget {
-    /// Takes the cost of a value; false if the budget does not hold it.
+    /// Charges a value to the budget. Returns false if it does not fit.
     fn take(&mut self, value: &Value) -> bool {
         let bytes = match value {
             Value::String(text) => text.len(),
@@ -166,7 +158,7 @@ mod tests {
     }
 
     #[test]
-    fn operations() {
+    fn applies_each_operation() {
         let table = [
             (
                 json!([{"op": "add", "path": "/b", "value": 2}]),
@@ -209,7 +201,7 @@ mod tests {
     }
 
     #[test]
-    fn refusals_name_the_operation() {
+    fn errors_identify_the_operation() {
         let table = [
             (json!([{"op": "remove", "path": "/b"}]), "operation 0 at \"/b\""),
             (
@@ -229,7 +221,7 @@ mod tests {
     }
 
     #[test]
-    fn copies_cannot_double_the_document_for_ever() {
+    fn exponential_copies_are_bounded() {
         let double = json!({"op": "copy", "from": "/a", "path": "/a/-"});
         let error = apply(json!({"a": ["x"]}), Value::Array(vec![double; 60])).expect_err("too much");
         assert!(error.contains("take more than 100000 values"), "{error}");
@@ -246,7 +238,7 @@ mod tests {
     }
 
     #[test]
-    fn moves_of_large_values_are_bounded_together() {
+    fn moves_share_one_budget() {
         let moves = (0..1000).map(|round| match round % 2 {
             0 => json!({"op": "move", "from": "/a", "path": "/b"}),
             _ => json!({"op": "move", "from": "/b", "path": "/a"}),

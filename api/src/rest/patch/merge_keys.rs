@@ -1,11 +1,11 @@
-//! How strategic merge treats the fields of core, discovery and rbac kinds: Kubernetes' `patchStrategy` and `patchMergeKey`.
-//! kubectl makes its patches from the same table, compiled in.
+//! How strategic merge treats the fields of core, discovery and rbac kinds: Kubernetes' `patchStrategy` and
+//! `patchMergeKey`. kubectl makes its patches from the same table, compiled in.
 
 use guideway_model::Kind;
 
 use crate::catalog::{Resource, Source};
 
-/// A field whose treatment is not plain, or that holds such fields.
+/// A field that has a merge strategy or contains one that does.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Field {
     /// Name in JSON.
@@ -64,7 +64,7 @@ const SERVICE_SPEC: Field = Field {
     }],
 };
 
-/// The top-level fields of a resource that need care.
+/// A resource's top-level fields that contain merge strategies.
 pub(crate) fn fields_of(resource: &Resource) -> &'static [Field] {
     match resource.source {
         Source::Stored(Kind::Service) => &[METADATA, SERVICE_SPEC, STATUS_WITH_CONDITIONS],

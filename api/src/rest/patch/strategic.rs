@@ -2,11 +2,11 @@
 //!
 //! | directive | where | effect |
 //! |---|---|---|
-//! | `$patch: replace` | object | the patch takes the object's place |
-//! | `$patch: delete` | object, or array item with its key | it goes |
-//! | `$patch: replace` | array item | the other items take the array's place |
-//! | `$retainKeys` | object | other fields go |
-//! | `$deleteFromPrimitiveList/x` | beside set `x` | these go |
+//! | `$patch: replace` | object | the patch replaces the object |
+//! | `$patch: delete` | object, or array item with its key | deletes it |
+//! | `$patch: replace` | array item | the other items replace the array |
+//! | `$retainKeys` | object | deletes all other fields |
+//! | `$deleteFromPrimitiveList/x` | beside set `x` | deletes these values |
 //! | `$setElementOrder/x` | beside array `x` | the order of the items it names |
 
 mod lists;
@@ -24,22 +24,19 @@ const DELETE_FROM_SET: &str = "$deleteFromPrimitiveList/";
 /// A patch that contradicts itself or the kind.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub(super) enum StrategicMergeError {
-    /// A `$` field that means nothing here.
+    /// An unknown `$` directive.
     #[error("{path}: unknown directive {directive:?}")]
     UnknownDirective {
-        /// Where.
         path: String,
-        /// The field, with its value if that is what is unknown.
+        /// The directive, including its value if that is the unknown part.
         directive: String,
     },
     /// A directive with a value of the wrong type.
     #[error("{path}: {directive} must be {expected}")]
     BadDirective {
-        /// Where.
         path: String,
         /// The field.
         directive: String,
-        /// What it must be.
         expected: &'static str,
     },
     /// An item that cannot be matched.
@@ -68,7 +65,7 @@ pub(super) enum StrategicMergeError {
     },
 }
 
-/// Merges `patch` into `document`. After an error the document is of no use.
+/// Merges `patch` into `document`. On error, the document is left partly modified.
 pub(super) fn merge(document: &mut Value, patch: &Value, fields: &[Field]) -> Result<(), StrategicMergeError> {
     match (document, patch) {
         (Value::Object(document), Value::Object(patch)) => merge_object(document, patch, fields, ""),
@@ -102,7 +99,7 @@ fn merge_object(
             .strip_prefix(SET_ORDER)
             .or_else(|| name.strip_prefix(DELETE_FROM_SET))
         {
-            // Directives beside the array itself are read together with it.
+            // If the patch also has the array, its directives are handled with it.
             if !patch.contains_key(list) {
                 merge_list(original, patch, list, fields, path)?;
             }
@@ -239,7 +236,7 @@ fn marker(patch: &Map<String, Value>, path: &str) -> Result<Marker, StrategicMer
     }
 }
 
-/// A new value from a patch: directives, nulls and what is marked as deleted are left out.
+/// Copies a patch value without directives, nulls and deleted items.
 fn stripped(value: &Value) -> Value {
     match value {
         Value::Object(fields) => Value::Object(stripped_object(fields)),

@@ -14,18 +14,18 @@ use crate::ports::Cluster;
 use crate::request::target::Target;
 use crate::rest::secrets;
 
-/// Ends the objects of the start when `sendInitialEvents` was asked for.
+/// Bookmark annotation that ends the initial events of `sendInitialEvents`.
 const INITIAL_EVENTS_END: &str = "k8s.io/initial-events-end";
 
-/// On a bookmark: what is missing in what was told.
+/// Bookmark annotation with warnings about incomplete results.
 const WARNINGS: &str = "guideway.dev/warnings";
 
 /// Writes events of one resource in one served version and form.
 pub(crate) struct Encoder {
     target: Target,
     /// Whether the columns of a table have been sent.
-    begun: bool,
-    /// Opens Secrets, where objects can be some.
+    columns_sent: bool,
+    /// Decrypts Secrets. `None` for computed kinds.
     cluster: Option<Arc<dyn Cluster>>,
 }
 
@@ -33,12 +33,12 @@ impl Encoder {
     pub(crate) fn new(target: &Target) -> Encoder {
         Encoder {
             target: target.clone(),
-            begun: false,
+            columns_sent: false,
             cluster: None,
         }
     }
 
-    /// For a stored kind.
+    /// An encoder for a stored kind.
     pub(super) fn of_stored(target: &Target, cluster: Arc<dyn Cluster>) -> Encoder {
         Encoder {
             cluster: Some(cluster),
@@ -46,7 +46,7 @@ impl Encoder {
         }
     }
 
-    /// An object that was there at the start.
+    /// Encodes an initial `ADDED` event.
     pub(super) fn added(&mut self, object: &Object, lines: &mut Vec<u8>) {
         self.object("ADDED", object, lines);
     }
@@ -62,7 +62,7 @@ impl Encoder {
             (true, true) => self.object("MODIFIED", &change.object, lines),
             (true, false) => {
                 let mut last = match (&change.before, change.kind) {
-                    // As it was when it was last selected, with the version of the change.
+                    // Send the last matching state, with the change's version.
                     (Some(before), ChangeKind::Added | ChangeKind::Modified) => before.clone(),
                     (_, _) => change.object.clone(),
                 };
@@ -73,12 +73,12 @@ impl Encoder {
         }
     }
 
-    /// Tells the client how far it has seen everything.
+    /// Encodes a `BOOKMARK` event.
     pub(crate) fn bookmark(&mut self, position: impl ToString, initial_end: bool) -> Vec<u8> {
         self.warning_bookmark(position, initial_end, &[])
     }
 
-    /// The same, with what is missing in what it has seen: a line each.
+    /// Encodes a `BOOKMARK` event with warnings, one per line of its annotation.
     pub(crate) fn warning_bookmark(
         &mut self,
         position: impl ToString,
@@ -101,21 +101,21 @@ impl Encoder {
     }
 
     fn object(&mut self, event: &str, object: &Object, lines: &mut Vec<u8>) {
-        let opened = match &self.cluster {
-            Some(cluster) => secrets::opened(cluster.sealer(), object),
+        let plaintext = match &self.cluster {
+            Some(cluster) => secrets::decrypted(cluster.sealer(), object),
             None => Ok(Cow::Borrowed(object)),
         };
-        match opened.map(|object| object.encode(self.target.version)) {
+        match plaintext.map(|object| object.encode(self.target.version)) {
             Ok(object) => self.line(event, object, lines),
-            // The client must not take the object for one that has not changed.
+            // Skipping the event would make the object look unchanged.
             Err(status) => self.error(&status, lines),
         }
     }
 
-    /// An object in its JSON form.
+    /// Encodes an event for a JSON object.
     pub(crate) fn line(&mut self, event: &str, object: Value, lines: &mut Vec<u8>) {
-        let object = self.target.view.event(&self.target, object, !self.begun);
-        self.begun = true;
+        let object = self.target.view.event(&self.target, object, !self.columns_sent);
+        self.columns_sent = true;
         line(event, &object, lines);
     }
 
@@ -125,7 +125,7 @@ impl Encoder {
     }
 }
 
-/// The client must list again.
+/// The 410 that makes the client relist.
 pub(super) fn expired(expired: ChangesExpired) -> Status {
     Status::expired(
         format!("too old resource version: {} ({})", expired.asked, expired.oldest),

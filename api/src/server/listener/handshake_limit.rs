@@ -4,43 +4,43 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use crate::http::client_address::counted_address;
+use crate::http::client_address::limit_key;
 
-/// Who stands there. It has no more entries than there are connections.
+/// Counts pending handshakes by address. The connection limit bounds its size.
 #[derive(Debug)]
 pub(super) struct HandshakeLimiter {
-    most: usize,
+    max: usize,
     waiting: Mutex<BTreeMap<IpAddr, usize>>,
 }
 
-/// One of them, until it is dropped.
+/// Counts one pending handshake until dropped.
 #[derive(Debug)]
-pub(super) struct Waiting {
-    doorstep: Arc<HandshakeLimiter>,
+pub(super) struct PendingHandshake {
+    handshake_limiter: Arc<HandshakeLimiter>,
     address: IpAddr,
 }
 
 impl HandshakeLimiter {
-    /// For at most so many of one address.
-    pub(super) fn new(most: usize) -> HandshakeLimiter {
+    /// Allows `max` pending handshakes per address.
+    pub(super) fn new(max: usize) -> HandshakeLimiter {
         HandshakeLimiter {
-            most,
+            max,
             waiting: Mutex::default(),
         }
     }
 
-    /// A place for one more of this address, if there is one.
-    pub(super) fn enter(self: &Arc<Self>, address: IpAddr) -> Option<Waiting> {
-        let address = counted_address(address);
+    /// Returns `None` if the address is at its limit.
+    pub(super) fn try_acquire(self: &Arc<Self>, address: IpAddr) -> Option<PendingHandshake> {
+        let address = limit_key(address);
         let mut waiting = self.lock();
         let count = waiting.entry(address).or_default();
-        if *count >= self.most {
+        if *count >= self.max {
             return None;
         }
         *count += 1;
         drop(waiting);
-        Some(Waiting {
-            doorstep: Arc::clone(self),
+        Some(PendingHandshake {
+            handshake_limiter: Arc::clone(self),
             address,
         })
     }
@@ -51,9 +51,9 @@ impl HandshakeLimiter {
     }
 }
 
-impl Drop for Waiting {
+impl Drop for PendingHandshake {
     fn drop(&mut self) {
-        let mut waiting = self.doorstep.lock();
+        let mut waiting = self.handshake_limiter.lock();
         if let Some(count) = waiting.get_mut(&self.address) {
             *count -= 1;
             if *count == 0 {
@@ -68,14 +68,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_address_has_so_many_places_and_gets_them_back() {
-        let doorstep = Arc::new(HandshakeLimiter::new(2));
+    fn limit_is_per_address_and_released_on_drop() {
+        let handshake_limiter = Arc::new(HandshakeLimiter::new(2));
         let address = |last| IpAddr::from([192, 0, 2, last]);
-        let held = [1, 1, 2].map(|last| doorstep.enter(address(last)));
+        let held = [1, 1, 2].map(|last| handshake_limiter.try_acquire(address(last)));
         assert!(held.iter().all(Option::is_some));
-        assert!(doorstep.enter(address(1)).is_none());
+        assert!(handshake_limiter.try_acquire(address(1)).is_none());
         drop(held);
-        assert!(doorstep.enter(address(1)).is_some());
-        assert!(doorstep.lock().is_empty(), "nothing is kept of who has gone");
+        assert!(handshake_limiter.try_acquire(address(1)).is_some());
+        assert!(handshake_limiter.lock().is_empty(), "idle addresses are removed");
     }
 }

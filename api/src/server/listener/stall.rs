@@ -1,4 +1,4 @@
-//! A stream that fails when its client does not send its first bytes in time, or takes none of those sent to it.
+//! A stream wrapper that times out clients that are slow to start or that stop reading.
 
 use std::future::Future;
 use std::io;
@@ -9,10 +9,10 @@ use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::{Instant, Sleep, sleep};
 
-/// Bytes after which HTTP's own timeouts take over; until then the protocol is not known. The HTTP/2 preface has as many.
+/// Bytes needed to detect the protocol: the length of the HTTP/2 preface. After that, HTTP's own timeouts apply.
 const FIRST_BYTES: usize = 24;
 
-/// Guards a stream.
+/// Adds first-read and write-stall timeouts to a stream.
 pub(super) struct StallGuard<S> {
     stream: S,
     /// Bytes that must still come before the deadline.
@@ -20,7 +20,7 @@ pub(super) struct StallGuard<S> {
     first_deadline: Pin<Box<Sleep>>,
     write_timeout: Duration,
     write_deadline: Pin<Box<Sleep>>,
-    write_waits: bool,
+    write_pending: bool,
 }
 
 impl<S> StallGuard<S> {
@@ -31,18 +31,18 @@ impl<S> StallGuard<S> {
             first_deadline: Box::pin(sleep(first_timeout)),
             write_timeout,
             write_deadline: Box::pin(sleep(write_timeout)),
-            write_waits: false,
+            write_pending: false,
         }
     }
 
-    /// Passes on what a write gave; a write that waits too long fails.
+    /// Passes a write's result through, or fails if it has been pending for too long.
     fn watch_write<T>(&mut self, context: &mut Context<'_>, result: Poll<io::Result<T>>) -> Poll<io::Result<T>> {
         if result.is_ready() {
-            self.write_waits = false;
+            self.write_pending = false;
             return result;
         }
-        if !self.write_waits {
-            self.write_waits = true;
+        if !self.write_pending {
+            self.write_pending = true;
             self.write_deadline.as_mut().reset(Instant::now() + self.write_timeout);
         }
         ready!(self.write_deadline.as_mut().poll(context));
@@ -113,7 +113,7 @@ mod tests {
     const NEVER: Duration = Duration::from_secs(3600);
 
     #[tokio::test(start_paused = true)]
-    async fn a_client_that_sends_too_little_is_dropped() {
+    async fn incomplete_preface_times_out() {
         let (mut client, server) = duplex(1024);
         let mut guarded = StallGuard::new(server, SOON, NEVER);
         client.write_all(b"GET /").await.expect("written");
@@ -122,7 +122,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_client_that_has_sent_enough_may_pause() {
+    async fn client_may_idle_after_preface() {
         let (mut client, server) = duplex(1024);
         let mut guarded = StallGuard::new(server, SOON, NEVER);
         client.write_all(&[b'x'; FIRST_BYTES]).await.expect("written");
@@ -133,7 +133,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_client_that_takes_nothing_is_dropped() {
+    async fn stalled_write_times_out() {
         let (_client, server) = duplex(16);
         let mut guarded = StallGuard::new(server, NEVER, SOON);
         let error = guarded.write_all(&[0; 64]).await.expect_err("stalled");
@@ -141,7 +141,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_slow_client_that_takes_some_is_kept() {
+    async fn slow_reader_does_not_time_out() {
         let (mut client, server) = duplex(16);
         let mut guarded = StallGuard::new(server, NEVER, SOON);
         let reader = tokio::spawn(async move {

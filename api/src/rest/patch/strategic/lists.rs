@@ -4,7 +4,7 @@ use serde_json::Value;
 
 use super::{Field, Marker, StrategicMergeError, marker, merge_object, stripped};
 
-/// What a patch says about one array.
+/// A patch's items and directives for one array.
 pub(super) struct ListPatch<'a> {
     /// The array, for messages.
     pub(super) path: &'a str,
@@ -16,7 +16,7 @@ pub(super) struct ListPatch<'a> {
     pub(super) order: Option<&'a [Value]>,
 }
 
-/// How an item is told from others.
+/// How items are identified.
 #[derive(Clone, Copy)]
 enum Identity {
     Itself,
@@ -37,7 +37,7 @@ impl Identity {
 }
 
 impl ListPatch<'_> {
-    /// An array without a merge strategy is one value.
+    /// An array without a merge strategy is replaced atomically.
     pub(super) fn replace(&self, present: Vec<Value>) -> Vec<Value> {
         match self.items {
             Some(items) => items.iter().map(stripped).collect(),
@@ -45,7 +45,7 @@ impl ListPatch<'_> {
         }
     }
 
-    /// Scalars: present ones less the deleted, then new ones.
+    /// Merges scalars: removes the deleted ones, then appends new ones.
     pub(super) fn merge_set(&self, present: Vec<Value>) -> Result<Vec<Value>, StrategicMergeError> {
         let mut merged: Vec<Value> = present
             .iter()
@@ -104,7 +104,7 @@ impl ListPatch<'_> {
             .map_or(Ok(Marker::None), |item| marker(item, self.path))
     }
 
-    /// Puts the items that `$setElementOrder` names in its order; the others keep their place among the present ones.
+    /// Applies `$setElementOrder`. Items that it does not list keep their relative positions.
     fn ordered(
         &self,
         merged: Vec<Value>,

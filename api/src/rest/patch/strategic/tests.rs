@@ -17,7 +17,7 @@ fn ports(ports: Value) -> Value {
 }
 
 #[test]
-fn objects() {
+fn objects_merge_with_directives() {
     let original = json!({"metadata": {"labels": {"a": "1", "b": "2"}}, "spec": {"selector": {"x": "y"}, "type": "T"}});
     let table = [
         (
@@ -61,7 +61,7 @@ fn objects() {
 }
 
 #[test]
-fn lists_by_key() {
+fn lists_merge_by_key() {
     let original = ports(json!([{"name": "a", "port": 1}, {"name": "b", "port": 2}, {"name": "c", "port": 3}]));
     let table = [
         (
@@ -91,11 +91,11 @@ fn lists_by_key() {
     }
 }
 
-/// What `kubectl apply` sent when a manifest's Service changed `port: 5432` to 5433 and kept port 6432.
+/// The patch from `kubectl apply` when a manifest's Service changed `port: 5432` to 5433 and kept port 6432.
 const CAPTURED: &str = r#"{"metadata":{"annotations":{"kubectl.kubernetes.io/last-applied-configuration":"{}\n"}},"spec":{"$setElementOrder/ports":[{"port":5433},{"port":6432}],"ports":[{"name":"main","port":5433,"targetPort":5432},{"$patch":"delete","port":5432}]}}"#;
 
 #[test]
-fn a_port_changed_by_kubectl_apply() {
+fn kubectl_apply_changes_port() {
     let original = json!({
         "metadata": { "annotations": { "kubectl.kubernetes.io/last-applied-configuration": "old" } },
         "spec": { "ports": [
@@ -115,7 +115,7 @@ fn a_port_changed_by_kubectl_apply() {
 }
 
 #[test]
-fn element_order() {
+fn set_element_order_is_applied() {
     let original = ports(json!([{"port": 1}, {"port": 2}, {"port": 3}]));
     let table = [
         (
@@ -156,7 +156,7 @@ fn element_order() {
 }
 
 #[test]
-fn sets() {
+fn scalar_lists_merge_as_sets() {
     let original = json!({"metadata": {"finalizers": ["a", "b", "c"]}});
     let table = [
         (json!({"finalizers": ["c", "d"]}), json!(["a", "b", "c", "d"])),
@@ -198,7 +198,7 @@ fn owners_and_conditions_have_keys() {
 }
 
 #[test]
-fn contradictions_are_named() {
+fn invalid_directives_report_path() {
     let table = [
         (
             json!({"spec": {"$patch": "erase"}}),
