@@ -1,6 +1,6 @@
-//! client-go's informers, unchanged, stay in step with the real router: typed (which sends protobuf), dynamic and metadata
-//! only. Needs Go 1.26 or newer, in `PATH` or /usr/local/go or named by `GO`, and a way to its modules; without them this
-//! fails, because nothing else shows it.
+//! client-go's informers, unchanged, stay in step with the real router: typed (which sends protobuf), dynamic and
+//! metadata only. Needs Go 1.26 or newer, in `PATH` or /usr/local/go or named by `GO`, and a way to its modules;
+//! without them this fails, because nothing else shows it.
 
 #[path = "clients/switch.rs"]
 mod switch;
@@ -24,14 +24,14 @@ use tokio::time::timeout;
 
 /// Changes that the informers follow; `GUIDEWAY_SOAK` asks for ten times as many.
 const CHANGES: u64 = 10_000;
-/// Services there are at once, at most.
+/// Maximum number of Services at a time.
 const SERVICES: u64 = 300;
-/// Changes between two checks; each check follows a switch of nodes, an overflow of the ring of changes, or both.
+/// Changes between checks. Some checks follow a node switch, an overflow of the change ring buffer, or both.
 const STEP: u64 = 1_000;
-/// Far more than any step takes, building the program with its libraries for the first time included.
+/// Generous enough for a first build of the program and its dependencies.
 const DEADLINE: Duration = Duration::from_secs(550);
 
-/// The program with its informers.
+/// The Go program that runs the informers.
 struct Clients {
     _process: Child,
     input: ChildStdin,
@@ -71,7 +71,7 @@ impl Clients {
         );
     }
 
-    /// Waits until every informer has exactly what there is.
+    /// Waits until every informer's cache matches the state.
     async fn check(&mut self, state: &State) {
         let services: BTreeMap<String, String> = state
             .list(Kind::Service, None, None)
@@ -88,7 +88,7 @@ impl Clients {
     }
 }
 
-/// Builds the program with Go, into the target folder.
+/// Builds the Go program into the target directory.
 async fn build() -> PathBuf {
     let source = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/clients/go");
     let program = Path::new(env!("CARGO_TARGET_TMPDIR")).join("clients");
@@ -98,7 +98,7 @@ async fn build() -> PathBuf {
         .into_iter()
         .chain(go)
         .filter(|go| !go.is_absolute() || go.exists());
-    let output = Command::new(go.next().expect("the last is a name"))
+    let output = Command::new(go.next().expect("a go command"))
         .current_dir(source)
         .args(["build", "-trimpath", "-o"])
         .arg(&program)
@@ -157,8 +157,7 @@ fn change(number: u64, state: &State) -> Change {
     }
 }
 
-/// More changes than are kept, faster than any watch follows: every watch that is open, and every one that resumes,
-/// meets 410.
+/// Overflows the change ring buffer, so that every open or resumed watch gets 410.
 fn overflow(cluster: &MemoryCluster, round: u64) {
     for change in 0..=State::CHANGES_KEPT as u64 {
         cluster.apply(Change::Replace {
@@ -171,7 +170,7 @@ fn overflow(cluster: &MemoryCluster, round: u64) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn informers_stay_in_step_through_410_and_switches_of_nodes() {
+async fn informers_survive_410_and_node_switches() {
     let first = Server::start().await;
     let cluster = std::sync::Arc::clone(&first.cluster);
     let second = Server::serving(std::sync::Arc::clone(&cluster), Limits::default()).await;
@@ -190,7 +189,7 @@ async fn informers_stay_in_step_through_410_and_switches_of_nodes() {
     for number in 1..=CHANGES * rounds {
         cluster.apply(change(number, &cluster.state()));
         if number.is_multiple_of(50) {
-            // Lets the watches follow for a part of the way.
+            // Let the watches make partial progress.
             tokio::task::yield_now().await;
         }
         if number.is_multiple_of(STEP) {

@@ -1,5 +1,6 @@
 //! Python's `kubernetes` works unchanged against the real router: typed and dynamic clients, watch, server-side apply.
-//! Needs Python 3 with venv, and a way to PyPI once: the package goes into a virtual environment below the target folder.
+//! Needs Python 3 with venv, and a way to PyPI once: the package goes into a virtual environment below the target
+//! folder.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -32,12 +33,12 @@ async fn run(program: &Path, arguments: &[&str]) {
 
 /// A Python that has the package; made once and kept.
 async fn python() -> PathBuf {
-    let folder = Path::new(env!("CARGO_TARGET_TMPDIR")).join("python-kubernetes");
-    let python = folder.join("bin/python");
-    let done = folder.join(PACKAGE);
+    let directory = Path::new(env!("CARGO_TARGET_TMPDIR")).join("python-kubernetes");
+    let python = directory.join("bin/python");
+    let done = directory.join(PACKAGE);
     if !done.exists() {
-        let folder = folder.to_str().expect("UTF-8");
-        run(Path::new("python3"), &["-m", "venv", "--clear", folder]).await;
+        let directory = directory.to_str().expect("UTF-8");
+        run(Path::new("python3"), &["-m", "venv", "--clear", directory]).await;
         run(&python, &["-m", "pip", "install", "--quiet", "--no-compile", PACKAGE]).await;
         std::fs::write(&done, "").expect("written");
     }

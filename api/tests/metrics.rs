@@ -1,4 +1,4 @@
-//! Each metric of the API moves when what it counts happens. A target of its own: a recorder belongs to a process.
+//! Tests that the API's metrics are updated. This is a separate target because the recorder is process-wide.
 
 #[path = "rest/client.rs"]
 #[expect(dead_code, reason = "this target needs only a part of the client")]
@@ -20,14 +20,15 @@ use manifests::{GATEWAYS, NAMESPACES, SERVICES, gateway, namespace, service};
 use metrics_exporter_prometheus::{PrometheusBuilder, PrometheusHandle};
 use serde_json::json;
 
-fn figure(metrics: &PrometheusHandle, name_and_labels: &str) -> Option<String> {
+fn metric_value(metrics: &PrometheusHandle, name_and_labels: &str) -> Option<String> {
     let text = metrics.render();
     let mut lines = text.lines();
     lines.find_map(|line| line.strip_prefix(name_and_labels)?.strip_prefix(' ').map(str::to_owned))
 }
 
 #[tokio::test]
-async fn what_happens_is_counted() {
+#[expect(clippy::too_many_lines, reason = "one test scenario")]
+async fn requests_update_metrics() {
     let recorder = PrometheusBuilder::new().build_recorder();
     let metrics = recorder.handle();
     metrics::set_global_recorder(recorder).expect("the only recorder");
@@ -65,8 +66,8 @@ async fn what_happens_is_counted() {
     for number in 0..=64 {
         let apply = [("content-type", "application/apply-patch+yaml")];
         let path = format!("{NAMESPACES}/shop?fieldManager=m{number}&force=true");
-        let answer = client.send(Method::PATCH, &path, &apply, labelled.to_string()).await;
-        answer.expect(if number < 64 { 200 } else { 413 });
+        let response = client.send(Method::PATCH, &path, &apply, labelled.to_string()).await;
+        response.expect(if number < 64 { 200 } else { 413 });
     }
     server.cluster.hangs.send_replace(true);
     client.post(SERVICES, &service("late", "pg")).await.expect(504);
@@ -87,27 +88,27 @@ async fn what_happens_is_counted() {
         (r#"verb="watch",resource="services",code="200""#, "1"),
         (r#"verb="watch",resource="services",code="429""#, "1"),
     ] {
-        let found = figure(&metrics, &format!("{requests}{{{labels}}}"));
+        let found = metric_value(&metrics, &format!("{requests}{{{labels}}}"));
         assert_eq!(found.as_deref(), Some(count), "{labels} in\n{}", metrics.render());
     }
     for limit in ["watches", "body", "time", "managers"] {
-        let found = figure(
+        let found = metric_value(
             &metrics,
             &format!("guideway_api_requests_refused_total{{limit=\"{limit}\"}}"),
         );
         assert_eq!(found.as_deref(), Some("1"), "{limit}");
     }
     let durations = r#"guideway_api_request_duration_seconds_count{verb="create",resource="services"}"#;
-    assert_eq!(figure(&metrics, durations).as_deref(), Some("4"));
+    assert_eq!(metric_value(&metrics, durations).as_deref(), Some("4"));
     let watches = r#"guideway_api_watches_active{resource="services"}"#;
-    assert_eq!(figure(&metrics, watches).as_deref(), Some("1"));
-    assert!(figure(&metrics, "guideway_api_connections_active").is_some());
+    assert_eq!(metric_value(&metrics, watches).as_deref(), Some("1"));
+    assert!(metric_value(&metrics, "guideway_api_connections_active").is_some());
 
     server.stop().await;
     assert_eq!(watch.event().await, None);
-    assert_eq!(figure(&metrics, watches).as_deref(), Some("0"));
+    assert_eq!(metric_value(&metrics, watches).as_deref(), Some("0"));
     assert_eq!(
-        figure(&metrics, "guideway_api_connections_active").as_deref(),
+        metric_value(&metrics, "guideway_api_connections_active").as_deref(),
         Some("0")
     );
 }

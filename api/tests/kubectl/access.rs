@@ -1,4 +1,4 @@
-//! Who one is and what one may do, as kubectl asks.
+//! Authentication and RBAC through kubectl.
 
 use super::harness::{Kubectl, manifest, path};
 
@@ -64,8 +64,8 @@ async fn roles_are_applied_and_applied_again() {
         ("get, list", "unchanged"),
     ] {
         let file = role(verbs);
-        let said = kubectl.ok(&["apply", "-f", path(&file)]).await;
-        assert_eq!(said, format!("role.rbac.authorization.k8s.io/r {done}\n"));
+        let output = kubectl.ok(&["apply", "-f", path(&file)]).await;
+        assert_eq!(output, format!("role.rbac.authorization.k8s.io/r {done}\n"));
     }
     let stored = kubectl.json(&["get", "role", "r"]).await;
     assert_eq!(stored["rules"][0]["verbs"], serde_json::json!(["get", "list"]));

@@ -1,4 +1,4 @@
-//! Everyday work: apply, change, wait, follow, patch, edit, delete, and faults that are named.
+//! Common kubectl commands: apply, wait, watch, patch, edit and delete, and their error messages.
 
 use std::process::Stdio;
 
@@ -70,7 +70,7 @@ async fn wait_for_a_condition() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn follow_changes() {
+async fn get_watch_prints_changes() {
     let kubectl = Kubectl::start().await;
     let mut watching = kubectl
         .command(&["get", "services", "--watch", "-o", "name"])
@@ -99,21 +99,21 @@ async fn follow_changes() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn faults_are_named() {
+async fn errors_name_the_field() {
     let kubectl = Kubectl::start().await;
     let unknown = manifest(&MANIFESTS.replace("targetPort: 5432", "targetPort: 5432\n    frobnicate: 1"));
     for command in ["create", "apply"] {
-        let fault = kubectl.fails(&[command, "-f", path(&unknown)]).await;
-        assert!(fault.contains("unknown field \"spec.ports[0].frobnicate\""), "{fault}");
+        let error = kubectl.fails(&[command, "-f", path(&unknown)]).await;
+        assert!(error.contains("unknown field \"spec.ports[0].frobnicate\""), "{error}");
     }
     let invalid = manifest(&MANIFESTS.replace(
         "protocol: TCP\n---",
         "protocol: TCP\n  - {name: b, port: 0, protocol: TCP}\n---",
     ));
-    let fault = kubectl.fails(&["create", "-f", path(&invalid)]).await;
-    assert!(fault.contains("spec.listeners[1].port"), "{fault}");
-    let fault = kubectl.fails(&["apply", "--server-side", "-f", path(&invalid)]).await;
-    assert!(fault.contains("spec.listeners[1].port"), "{fault}");
+    let error = kubectl.fails(&["create", "-f", path(&invalid)]).await;
+    assert!(error.contains("spec.listeners[1].port"), "{error}");
+    let error = kubectl.fails(&["apply", "--server-side", "-f", path(&invalid)]).await;
+    assert!(error.contains("spec.listeners[1].port"), "{error}");
     kubectl.ok(&["create", "namespace", "other"]).await;
     let warned = kubectl
         .run(&["create", "--validate=warn", "-n", "other", "-f", path(&unknown)])
@@ -138,11 +138,11 @@ async fn other_everyday_commands() {
 
     let manifests = manifest(MANIFESTS);
     // The route gets a warning, because a dry run does not create its Gateway.
-    let rehearsed = kubectl
+    let dry_run = kubectl
         .run(&["apply", "--dry-run=server", "-f", path(&manifests)])
         .await;
-    let rehearsed = String::from_utf8_lossy(&rehearsed.stdout);
-    assert_eq!(rehearsed.matches("created (server dry run)").count(), 4, "{rehearsed}");
+    let dry_run = String::from_utf8_lossy(&dry_run.stdout);
+    assert_eq!(dry_run.matches("created (server dry run)").count(), 4, "{dry_run}");
     kubectl.ok(&["apply", "-f", path(&manifests)]).await;
     kubectl.ok(&["annotate", "gateway", "edge", "note=x"]).await;
     kubectl
@@ -215,7 +215,7 @@ async fn edit_and_describe() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn secrets_and_bundles() {
+async fn creates_secrets_and_config_maps() {
     let kubectl = Kubectl::start().await;
     let file = |name: &str| format!("{}/../model/testdata/certificates/{name}", env!("CARGO_MANIFEST_DIR"));
     let (certificate, key) = (

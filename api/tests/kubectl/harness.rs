@@ -1,4 +1,4 @@
-//! kubectl with a configuration of its own, and the server that it talks to.
+//! Runs kubectl with an isolated configuration against a test server.
 
 use std::io::Write;
 use std::path::PathBuf;
@@ -22,9 +22,9 @@ use tokio::time::timeout;
 
 use crate::cluster::{MemoryCluster, Server};
 
-/// Oldest minor version of kubectl that is promised to work.
+/// The oldest supported kubectl minor version.
 const OLDEST_MINOR: u64 = 29;
-/// Far more than any command takes.
+/// Reached only if the test fails.
 pub(crate) const DEADLINE: Duration = Duration::from_secs(60);
 
 /// A Gateway, a route, a Service and its slice.
@@ -90,12 +90,12 @@ pub(crate) struct Kubectl {
 impl Kubectl {
     pub(crate) async fn start() -> Kubectl {
         let program = PathBuf::from(std::env::var_os("KUBECTL").unwrap_or_else(|| "kubectl".into()));
-        let authority = Authority::create("cluster", UnixTime::now()).expect("an authority");
+        let authority = Authority::create("cluster", UnixTime::now()).expect("a CA");
         let cluster = Arc::new(MemoryCluster::new());
         let transport = Transport::Tls(tls(&authority));
         let server = Server::with(cluster, Limits::default(), transport, AuditLog::off()).await;
-        let home = TempDir::new().expect("folder");
-        // kubectl shows neither certificate nor token without TLS.
+        let home = TempDir::new().expect("a directory");
+        // kubectl sends credentials only over TLS.
         let root = UserSubject {
             user: "root".to_owned(),
             groups: vec![MASTERS.to_owned()],
@@ -145,21 +145,21 @@ impl Kubectl {
         output.expect("finished in time").expect("run")
     }
 
-    /// What a command prints that must succeed, with no warning but those about fields that need pods.
+    /// Runs a command that must succeed, and returns its stdout. Only warnings about pod-related fields are allowed.
     pub(crate) async fn ok(&self, arguments: &[&str]) -> String {
         let output = self.run(arguments).await;
-        let complaint = String::from_utf8_lossy(&output.stderr);
+        let stderr = String::from_utf8_lossy(&output.stderr);
         let is_expected = |line: &str| {
             line.starts_with("Warning: spec.ports[].targetPort") || line.starts_with("Warning: spec.selector")
         };
         assert!(
-            output.status.success() && complaint.lines().all(is_expected),
-            "{arguments:?}: {complaint}"
+            output.status.success() && stderr.lines().all(is_expected),
+            "{arguments:?}: {stderr}"
         );
         String::from_utf8(output.stdout).expect("UTF-8")
     }
 
-    /// What a command says that must fail.
+    /// Runs a command that must fail, and returns its stderr.
     pub(crate) async fn fails(&self, arguments: &[&str]) -> String {
         let output = self.run(arguments).await;
         assert!(!output.status.success(), "{arguments:?} succeeded");
@@ -211,7 +211,7 @@ fn tls(authority: &Authority) -> ServerTls {
     let certified = CertifiedKey::from_der(chain, key.der(), &aws_lc_rs::default_provider());
     ServerTls::new(
         authority.certificate_pem(),
-        Arc::new(certified.expect("they go together")),
+        Arc::new(certified.expect("the key matches the certificate")),
     )
     .expect("usable")
 }

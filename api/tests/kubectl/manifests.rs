@@ -35,7 +35,7 @@ async fn succeeds(kubectl: &Kubectl, arguments: &[&str]) -> String {
 }
 
 #[tokio::test]
-async fn an_export_applies_again_and_several_objects_are_edited_at_once() {
+async fn export_reapplies_and_multi_object_edit_works() {
     let kubectl = Kubectl::start().await;
     for text in [MANIFESTS, OLD_ROUTE, LOAD_BALANCER] {
         kubectl.ok(&["apply", "-f", path(&manifest(text))]).await;
@@ -60,12 +60,12 @@ async fn an_export_applies_again_and_several_objects_are_edited_at_once() {
     .await;
     kubectl.ok(&["label", "tlsroute/old", "kept=yes"]).await;
     let emptied = r#"{"spec": {"hostnames": ["10.0.0.1"]}}"#;
-    let refusal = kubectl
+    let error = kubectl
         .fails(&["patch", "tlsroute/old", "--type=merge", "-p", emptied])
         .await;
     assert!(
-        refusal.contains("cannot contain an IP"),
-        "a new fault is still refused: {refusal}"
+        error.contains("cannot contain an IP"),
+        "a new validation error is still rejected: {error}"
     );
 
     let mut edit = kubectl.command(&["edit", "gateway/edge", "tcproute/postgres", "service/postgres"]);
@@ -94,8 +94,8 @@ async fn a_list_is_applied_and_validated() {
              spec: {{endpoints: [{{{field}: DB_1.Example.COM., port: 1}}, {{ip: '[2001:db8::1]', port: 1}}, {{hostname: 10.0.0.1, port: 1}}]}}"
         ))
     };
-    let refusal = kubectl.fails(&["apply", "-f", path(&list("host"))]).await;
-    assert!(refusal.contains("unknown field \"host\""), "{refusal}");
+    let error = kubectl.fails(&["apply", "-f", path(&list("host"))]).await;
+    assert!(error.contains("unknown field \"host\""), "{error}");
     kubectl.ok(&["apply", "-f", path(&list("hostname"))]).await;
     let endpoints = &kubectl.json(&["get", "backend/db"]).await["spec"]["endpoints"];
     assert_eq!(endpoints[0]["hostname"], "db_1.example.com");
@@ -103,7 +103,7 @@ async fn a_list_is_applied_and_validated() {
 }
 
 #[tokio::test]
-async fn foreign_kinds_are_named_and_the_rest_is_applied() {
+async fn unsupported_kinds_do_not_block_others() {
     let kubectl = Kubectl::start().await;
     let foreign = [
         ("apps/v1", "Deployment"),
@@ -114,11 +114,11 @@ async fn foreign_kinds_are_named_and_the_rest_is_applied() {
     let documents = foreign.map(|(version, kind)| {
         format!("apiVersion: {version}\nkind: {kind}\nmetadata: {{name: x}}\nspec: {{}}\n---\n")
     });
-    let refusal = kubectl
+    let error = kubectl
         .fails(&["apply", "-f", path(&manifest(&(documents.concat() + MANIFESTS)))])
         .await;
     for (_, kind) in foreign {
-        assert!(refusal.contains(kind), "{kind}: {refusal}");
+        assert!(error.contains(kind), "{kind}: {error}");
     }
     kubectl.ok(&["get", "-f", path(&manifest(MANIFESTS))]).await;
     let definitions = kubectl.ok(&["get", "crds"]).await;
@@ -130,7 +130,7 @@ async fn foreign_kinds_are_named_and_the_rest_is_applied() {
 }
 
 #[tokio::test]
-async fn plain_prune_deletes_what_left_the_manifest() {
+async fn prune_deletes_objects_missing_from_manifest() {
     let kubectl = Kubectl::start().await;
     let map =
         |name: &str| format!("apiVersion: v1\nkind: ConfigMap\nmetadata: {{name: {name}, labels: {{app: db}}}}\n---\n");

@@ -1,4 +1,4 @@
-//! Server-side apply as kubectl does it: conflicts, force, diff, and the way from client-side apply and back.
+//! Server-side apply through kubectl: conflicts, force, diff, and migration to and from client-side apply.
 
 use serde_json::Value;
 
@@ -13,7 +13,7 @@ async fn server_side_apply_and_its_conflicts() {
     let before = kubectl.json(&["get", "service", "postgres"]).await;
     kubectl.ok(&["apply", "--server-side", "-f", path(&first)]).await;
     assert_eq!(kubectl.json(&["get", "service", "postgres"]).await, before);
-    // The entries are not in the way of people.
+    // kubectl hides managed fields by default.
     let yaml = kubectl.ok(&["get", "service", "postgres", "-o", "yaml"]).await;
     assert!(!yaml.contains("managedFields"), "{yaml}");
     let shown = ["get", "service", "postgres", "-o", "yaml", "--show-managed-fields"];
@@ -32,7 +32,7 @@ async fn server_side_apply_and_its_conflicts() {
     kubectl.ok(&[&other[..], &["--force-conflicts"]].concat()).await;
     let service = kubectl.json(&["get", "service", "postgres"]).await;
     assert_eq!(service["spec"]["ports"][0]["targetPort"], 15432);
-    let rehearsed = kubectl
+    let dry_run = kubectl
         .ok(&[
             "apply",
             "--server-side",
@@ -42,7 +42,7 @@ async fn server_side_apply_and_its_conflicts() {
             path(&first),
         ])
         .await;
-    assert!(rehearsed.contains("serverside-applied (server dry run)"), "{rehearsed}");
+    assert!(dry_run.contains("serverside-applied (server dry run)"), "{dry_run}");
     let difference = kubectl
         .run(&["diff", "--server-side", "--force-conflicts", "-f", path(&first)])
         .await;
@@ -86,7 +86,7 @@ async fn server_side_apply_takes_over_from_client_side_apply() {
             .all(|entry| entry["manager"] != "kubectl-client-side-apply"),
         "{entries:?}"
     );
-    // And back.
+    // Migrate back to client-side apply.
     kubectl.ok(&["apply", "-f", path(&first)]).await;
     let service = kubectl.json(&shown).await;
     assert_eq!(service["spec"]["ports"].as_array().map(Vec::len), Some(2), "{service}");

@@ -50,8 +50,8 @@ async fn sessions_are_listed_shown_and_closed() {
         "{described}"
     );
 
-    let tried = kubectl.ok(&["delete", "session", &first, "--dry-run=server"]).await;
-    assert!(tried.contains("(server dry run)"), "{tried}");
+    let dry_run = kubectl.ok(&["delete", "session", &first, "--dry-run=server"]).await;
+    assert!(dry_run.contains("(server dry run)"), "{dry_run}");
     assert_eq!(live.names().len(), 2);
     let deleted = kubectl.ok(&["delete", "session", &first]).await;
     assert_eq!(deleted.trim(), format!("session.guideway.dev \"{first}\" deleted"));
@@ -65,7 +65,7 @@ async fn sessions_are_listed_shown_and_closed() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn kubectl_prints_which_nodes_did_not_answer() {
+async fn kubectl_warns_about_unresponsive_nodes() {
     let kubectl = Kubectl::start().await;
     kubectl.server.cluster.join("two");
     let live = &kubectl.server.cluster.live;
@@ -73,15 +73,15 @@ async fn kubectl_prints_which_nodes_did_not_answer() {
     live.silent.lock().expect("lock").push(NodeId(2));
     let listed = kubectl.run(&["get", "sessions"]).await;
     assert!(listed.status.success());
-    let complaint = String::from_utf8_lossy(&listed.stderr);
+    let stderr = String::from_utf8_lossy(&listed.stderr);
     assert!(
-        complaint.contains("Warning: no response from two: their sessions are missing"),
-        "{complaint}"
+        stderr.contains("Warning: no response from two: their sessions are missing"),
+        "{stderr}"
     );
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_review_is_created_and_answered() {
+async fn route_review_returns_endpoint() {
     let kubectl = Kubectl::start().await;
     let manifests = manifest(MANIFESTS);
     kubectl.ok(&["apply", "-f", path(&manifests)]).await;
@@ -89,30 +89,30 @@ async fn a_review_is_created_and_answered() {
         "apiVersion: guideway.dev/v1alpha1\nkind: RouteReview\nmetadata: {name: why}\n\
          spec: {gateway: edge, listener: postgres, client: '192.0.2.7:50000'}\n",
     );
-    let answer = kubectl.ok(&["create", "-f", path(&review), "-o", "yaml"]).await;
+    let response = kubectl.ok(&["create", "-f", path(&review), "-o", "yaml"]).await;
     assert!(
-        answer.contains("endpoint: 10.0.0.1:5432") && answer.contains("reason: table"),
-        "{answer}"
+        response.contains("endpoint: 10.0.0.1:5432") && response.contains("reason: table"),
+        "{response}"
     );
     let faulty = manifest(
         "apiVersion: guideway.dev/v1alpha1\nkind: RouteReview\nmetadata: {name: why}\nspec: {gateway: edge}\n",
     );
-    let complaint = kubectl.fails(&["create", "-f", path(&faulty)]).await;
+    let stderr = kubectl.fails(&["create", "-f", path(&faulty)]).await;
     assert!(
-        complaint.contains("spec.client") && complaint.contains("spec.listener"),
-        "{complaint}"
+        stderr.contains("spec.client") && stderr.contains("spec.listener"),
+        "{stderr}"
     );
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_apply_that_is_only_tried_says_what_it_would_do() {
+async fn dry_run_prints_traffic_impact() {
     let kubectl = Kubectl::start().await;
     let manifests = manifest(MANIFESTS);
     kubectl.ok(&["apply", "-f", path(&manifests)]).await;
     let changed = manifest(&MANIFESTS.replace("[10.0.0.1]", "[10.0.0.2]"));
-    let tried = kubectl.run(&["apply", "--dry-run=server", "-f", path(&changed)]).await;
-    assert!(tried.status.success());
-    let warnings = String::from_utf8_lossy(&tried.stderr);
+    let dry_run = kubectl.run(&["apply", "--dry-run=server", "-f", path(&changed)]).await;
+    assert!(dry_run.status.success());
+    let warnings = String::from_utf8_lossy(&dry_run.stderr);
     assert!(
         warnings.contains("Warning: default/postgres: 100.0 % of new connections"),
         "{warnings}"
@@ -158,7 +158,7 @@ async fn drains_are_shown_and_waited_for() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn sessions_are_followed() {
+async fn sessions_can_be_watched() {
     let kubectl = Kubectl::start().await;
     let live = &kubectl.server.cluster.live;
     let first = live.add(1, "10.1.0.1:1001", "10.0.0.1:80");
@@ -170,7 +170,7 @@ async fn sessions_are_followed() {
     let mut lines = BufReader::new(watching.stdout.take().expect("piped")).lines();
     let mut next = async || {
         let line = timeout(DEADLINE, lines.next_line()).await.expect("in time");
-        words(&line.expect("read").expect("the watch goes on"))
+        words(&line.expect("read").expect("the watch is still open"))
     };
     assert!(next().await.starts_with("EVENT NAME NODE PROTO"));
     assert!(

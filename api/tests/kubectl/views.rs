@@ -1,11 +1,11 @@
-//! What kubectl shows: names, tables, wide tables, explanations.
+//! kubectl output: names, tables, wide tables and `explain`.
 
 use guideway_model::Kind;
 
 use super::harness::{Kubectl, MANIFESTS, manifest, path};
 
 #[tokio::test(flavor = "multi_thread")]
-async fn get_in_each_form() {
+async fn get_supports_each_output_format() {
     let kubectl = Kubectl::start().await;
     let manifests = manifest(MANIFESTS);
     kubectl.ok(&["apply", "-f", path(&manifests)]).await;
@@ -69,7 +69,7 @@ async fn explain_names_fields() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn tables_have_the_columns_that_people_know() {
+async fn tables_have_standard_columns() {
     let kubectl = Kubectl::start().await;
     let manifests = manifest(MANIFESTS);
     kubectl.ok(&["apply", "-f", path(&manifests)]).await;
@@ -121,7 +121,7 @@ async fn tables_have_the_columns_that_people_know() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn every_kind_is_listed_explained_and_has_a_table() {
+async fn every_kind_supports_get_and_explain() {
     let kubectl = Kubectl::start().await;
     for kind in Kind::all() {
         let info = kind.info();

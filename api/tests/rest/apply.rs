@@ -1,15 +1,15 @@
-//! Server-side apply over HTTP: who owns what, conflicts, creation, the status, and what other writes do to it.
+//! Server-side apply over HTTP: field ownership, conflicts, creation, status, and interaction with other writes.
 
 use hyper::Method;
 use serde_json::{Value, json};
 
-use super::client::{Answer, Client};
+use super::client::{Client, Response};
 use super::manifests::{GATEWAYS, SERVICES, gateway, service};
 use crate::cluster::Server;
 
 const APPLY: [(&str, &str); 1] = [("content-type", "application/apply-patch+yaml")];
 
-async fn apply(client: &Client, path: &str, query: &str, body: impl ToString) -> Answer {
+async fn apply(client: &Client, path: &str, query: &str, body: impl ToString) -> Response {
     let path = format!("{path}?{query}");
     client.send(Method::PATCH, &path, &APPLY, body.to_string()).await
 }
@@ -29,7 +29,7 @@ fn port(target: u16) -> Value {
 }
 
 #[tokio::test]
-async fn an_apply_creates_changes_and_gives_up() {
+async fn apply_creates_updates_and_prunes() {
     let server = Server::start().await;
     let client = Client::new(server.address);
     let path = format!("{SERVICES}/db");
@@ -57,7 +57,7 @@ async fn an_apply_creates_changes_and_gives_up() {
 }
 
 #[tokio::test]
-async fn conflicts_are_causes_and_force_takes() {
+async fn conflicts_are_reported_unless_forced() {
     let server = Server::start().await;
     let client = Client::new(server.address);
     let path = format!("{SERVICES}/db");
@@ -76,10 +76,10 @@ async fn conflicts_are_causes_and_force_takes() {
         (&cause["reason"], &cause["field"]),
         (&json!("FieldManagerConflict"), &json!(field))
     );
-    let rehearsed = apply(&client, &path, "fieldManager=ci&force=true&dryRun=All", port(1))
+    let dry_run = apply(&client, &path, "fieldManager=ci&force=true&dryRun=All", port(1))
         .await
         .expect(200);
-    assert_eq!(rehearsed["spec"]["ports"][0]["targetPort"], 1);
+    assert_eq!(dry_run["spec"]["ports"][0]["targetPort"], 1);
     assert_eq!(
         client.get(&path).await.expect(200)["spec"]["ports"][0]["targetPort"],
         5432
@@ -93,7 +93,7 @@ async fn conflicts_are_causes_and_force_takes() {
         None
     );
     assert!(owned(&forced, "other")["f:metadata"]["f:labels"].is_object());
-    // Whoever changes it next takes it back.
+    // A later update takes ownership of the field.
     let mut edited = forced.clone();
     edited["spec"]["ports"][0]["targetPort"] = json!(2);
     let edited = client
@@ -117,7 +117,7 @@ async fn conflicts_are_causes_and_force_takes() {
 }
 
 #[tokio::test]
-async fn the_status_has_managers_of_its_own() {
+async fn status_has_separate_managers() {
     let server = Server::start().await;
     let client = Client::new(server.address);
     let path = format!("{GATEWAYS}/edge");
@@ -155,20 +155,20 @@ async fn the_status_has_managers_of_its_own() {
             .collect()
     };
     assert!(types(&applied).contains(&"test.dev/Seen".to_owned()) && types(&applied).contains(&"Accepted".to_owned()));
-    // What the cluster derives needs no manager, and a write of the object leaves the entries of the status alone.
+    // Derived status has no manager, and a write to the main part keeps the status managers.
     let relabelled = json!({ "metadata": { "labels": { "x": "y" } } });
     let patched = client.patch("merge", &path, &relabelled).await.expect(200);
     assert!(owned(&patched, "watcher").is_object());
     let body = json!({ "apiVersion": "gateway.networking.k8s.io/v1", "kind": "Gateway", "status": {} });
-    let given_up = apply(&client, &format!("{path}/status"), "fieldManager=watcher", &body)
+    let pruned = apply(&client, &format!("{path}/status"), "fieldManager=watcher", &body)
         .await
         .expect(200);
-    assert!(!types(&given_up).contains(&"test.dev/Seen".to_owned()), "{given_up}");
-    assert!(types(&given_up).contains(&"Accepted".to_owned()));
+    assert!(!types(&pruned).contains(&"test.dev/Seen".to_owned()), "{pruned}");
+    assert!(types(&pruned).contains(&"Accepted".to_owned()));
 }
 
 #[tokio::test]
-async fn what_an_apply_must_say() {
+async fn invalid_apply_requests_are_rejected() {
     let server = Server::start().await;
     let client = Client::new(server.address);
     let path = format!("{SERVICES}/db");
@@ -239,16 +239,16 @@ async fn unknown_and_duplicate_fields() {
             .contains("unknown field \"spec.frob\""),
         "{strict}"
     );
-    let answer = apply(&client, &path, "fieldManager=ci", body).await;
-    answer.expect(201);
-    assert_eq!(answer.warnings().len(), 2, "{:?}", answer.warnings());
+    let response = apply(&client, &path, "fieldManager=ci", body).await;
+    response.expect(201);
+    assert_eq!(response.warnings().len(), 2, "{:?}", response.warnings());
     let ignored = apply(&client, &path, "fieldManager=ci&fieldValidation=Ignore", body).await;
     assert_eq!(ignored.expect(200)["spec"]["ports"][0]["port"], 2);
     assert_eq!(ignored.warnings(), [""; 0]);
 }
 
 #[tokio::test]
-async fn entries_can_be_cleared_and_migrated() {
+async fn managed_fields_can_be_cleared_and_migrated() {
     let server = Server::start().await;
     let client = Client::new(server.address);
     let path = format!("{SERVICES}/db");

@@ -1,4 +1,4 @@
-//! The audit log: each write, close and refusal is a line, and what is only read is none.
+//! The audit log records writes, session closes and denials, but not successful reads.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -23,7 +23,7 @@ fn map(value: &str) -> Value {
     json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "m"}, "data": {"a": value}})
 }
 
-/// What is in the log once the server has gone.
+/// Stops the server and returns its audit log entries.
 pub(crate) async fn lines(server: Server, path: &Path) -> Vec<Value> {
     server.stop().await;
     let text = std::fs::read_to_string(path).expect("the log is there");
@@ -53,9 +53,9 @@ async fn audited_within(path: &Path, limits: Limits) -> (Server, Arc<MemoryClust
 }
 
 #[tokio::test]
-async fn writes_say_who_from_where_what_and_between_which_versions() {
-    let folder = tempfile::tempdir().expect("a folder");
-    let path = folder.path().join("audit.log");
+async fn write_entries_have_user_source_and_versions() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let path = directory.path().join("audit.log");
     let (server, _) = audited(&path).await;
     let root = Client::new(server.address);
     let created = root.post(MAPS, &map("1")).await.expect(201);
@@ -119,9 +119,9 @@ async fn writes_say_who_from_where_what_and_between_which_versions() {
 }
 
 #[tokio::test]
-async fn refusals_and_failed_sign_ins_are_lines_and_show_no_secret() {
-    let folder = tempfile::tempdir().expect("a folder");
-    let path = folder.path().join("audit.log");
+async fn auth_failures_are_logged_without_secrets() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let path = directory.path().join("audit.log");
     let (server, cluster) = audited(&path).await;
     let token = ApiToken::create().expect("random bytes");
     cluster.token(&token, "jane", &["team"], "2999-01-01T00:00:00Z");
@@ -156,9 +156,9 @@ async fn refusals_and_failed_sign_ins_are_lines_and_show_no_secret() {
 }
 
 #[tokio::test]
-async fn closing_sessions_is_a_line() {
-    let folder = tempfile::tempdir().expect("a folder");
-    let path = folder.path().join("audit.log");
+async fn session_closes_are_logged() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let path = directory.path().join("audit.log");
     let (server, _) = audited(&path).await;
     let root = Client::new(server.address);
     root.send(Method::DELETE, SESSIONS, &[], "").await.expect(200);
@@ -180,9 +180,9 @@ async fn closing_sessions_is_a_line() {
 }
 
 #[tokio::test]
-async fn what_may_be_done_when_its_client_has_gone_is_a_line() {
-    let folder = tempfile::tempdir().expect("a folder");
-    let path = folder.path().join("audit.log");
+async fn client_disconnect_logs_unknown_outcome() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let path = directory.path().join("audit.log");
     let (server, cluster) = audited(&path).await;
     cluster.hangs.send_replace(true);
     let set = json!({"apiVersion": "guideway.dev/v1alpha1", "kind": "ChangeSet", "metadata": {},
@@ -204,8 +204,10 @@ async fn what_may_be_done_when_its_client_has_gone_is_a_line() {
             tokio::task::yield_now().await;
         }
         drop(stream);
-        // Nobody waits for the cluster any more.
-        timeout(DEADLINE, cluster.hangs.closed()).await.expect("let go");
+        // Wait until the server has cancelled the request.
+        timeout(DEADLINE, cluster.hangs.closed())
+            .await
+            .expect("the request is cancelled");
     }
     let lines = lines(server, &path).await;
     let short: Vec<Value> = lines
@@ -223,9 +225,9 @@ async fn what_may_be_done_when_its_client_has_gone_is_a_line() {
 }
 
 #[tokio::test]
-async fn a_write_that_is_out_of_time_is_one_line() {
-    let folder = tempfile::tempdir().expect("a folder");
-    let path = folder.path().join("audit.log");
+async fn timed_out_write_is_logged_once() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let path = directory.path().join("audit.log");
     let limits = Limits {
         request_timeout: Duration::from_millis(500),
         ..Limits::default()
@@ -239,16 +241,16 @@ async fn a_write_that_is_out_of_time_is_one_line() {
 }
 
 #[tokio::test]
-async fn writes_whose_bodies_do_not_come_have_not_begun_and_take_no_room() {
-    let folder = tempfile::tempdir().expect("a folder");
-    let path = folder.path().join("audit.log");
+async fn body_timeouts_are_rate_limited_failures() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let path = directory.path().join("audit.log");
     let limits = Limits {
         request_timeout: Duration::from_millis(20),
         ..Limits::default()
     };
     let (server, cluster) = audited_within(&path, limits).await;
     let token = ApiToken::create().expect("random bytes");
-    // Without any right.
+    // Jane has no roles.
     cluster.token(&token, "jane", &[], "2999-01-01T00:00:00Z");
     let head = format!(
         "POST {CHANGE_SETS} HTTP/1.1\r\nhost: one\r\nauthorization: Bearer {}\r\n\
@@ -258,10 +260,10 @@ async fn writes_whose_bodies_do_not_come_have_not_begun_and_take_no_room() {
     for _ in 0..60 {
         let mut stream = TcpStream::connect(server.address).await.expect("connected");
         stream.write_all(head.as_bytes()).await.expect("sent");
-        let mut answer = [0; 12];
-        let read = timeout(DEADLINE, stream.read_exact(&mut answer)).await;
-        read.expect("in time").expect("an answer");
-        assert_eq!(&answer, b"HTTP/1.1 504");
+        let mut response = [0; 12];
+        let read = timeout(DEADLINE, stream.read_exact(&mut response)).await;
+        read.expect("in time").expect("a response");
+        assert_eq!(&response, b"HTTP/1.1 504");
     }
     let lines = lines(server, &path).await;
     let (last, written) = lines.split_last().expect("lines");
@@ -270,9 +272,9 @@ async fn writes_whose_bodies_do_not_come_have_not_begun_and_take_no_room() {
 }
 
 #[tokio::test]
-async fn whoever_is_refused_again_and_again_takes_no_room_from_what_was_done() {
-    let folder = tempfile::tempdir().expect("a folder");
-    let path = folder.path().join("audit.log");
+async fn denial_flood_does_not_displace_writes() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let path = directory.path().join("audit.log");
     let (server, cluster) = audited(&path).await;
     let token = ApiToken::create().expect("random bytes");
     cluster.token(&token, "jane", &[], "2999-01-01T00:00:00Z");
@@ -285,7 +287,7 @@ async fn whoever_is_refused_again_and_again_takes_no_room_from_what_was_done() {
     }
     let lines = lines(server, &path).await;
     let done = lines.iter().filter(|line| line["outcome"] == "done");
-    assert_eq!(done.count(), 60, "writes are never left out");
+    assert_eq!(done.count(), 60, "writes are never dropped");
     let refused: Vec<&Value> = lines.iter().filter(|line| line["event"] == "refused").collect();
     assert!(refused.len() < 60, "{}", refused.len());
     let name = refused[0]["name"].as_str().expect("text");

@@ -1,4 +1,4 @@
-//! `AuditRecord`: the lines of all nodes' audit logs, in pages, selected, and what is missing. Who may see them is in `roles.rs`.
+//! `AuditRecord`: pagination, selectors and warnings across nodes. `roles.rs` tests authorization.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -14,11 +14,11 @@ use crate::cluster::{MemoryCluster, Server};
 const RECORDS: &str = "/apis/guideway.dev/v1alpha1/auditrecords";
 const MAPS: &str = "/api/v1/namespaces/default/configmaps";
 
-/// A server of a node with an audit log of its own, which the cluster finds.
-async fn node(cluster: &Arc<MemoryCluster>, number: u64, name: &str, folder: &Path) -> Server {
+/// Starts a node's server, and registers its audit log with the cluster.
+async fn node(cluster: &Arc<MemoryCluster>, number: u64, name: &str, directory: &Path) -> Server {
     cluster.start_node(NodeId(number), Incarnation(number));
     let audit = AuditLog::open(AuditConfig {
-        path: folder.join(name),
+        path: directory.join(name),
         max_bytes: 1000,
         kept_files: 20,
         queue: 16,
@@ -39,7 +39,7 @@ async fn create(client: &Client, name: &str) {
     client.post(MAPS, &map).await.expect(201);
 }
 
-/// What a field of each record is, over all pages, once there are as many as that: lines are written behind the answer.
+/// Returns `field` of every record. Waits for `count` records, because they are written after the response.
 async fn all(client: &Client, query: &str, count: usize, field: &str) -> Vec<String> {
     let whole = async {
         loop {
@@ -68,12 +68,12 @@ async fn pages(client: &Client, query: &str) -> Vec<Value> {
 }
 
 #[tokio::test]
-async fn lines_of_all_nodes_come_in_pages_the_newest_first_and_can_be_selected() {
-    let folder = tempfile::tempdir().expect("a folder");
+async fn records_are_merged_paged_and_filtered() {
+    let directory = tempfile::tempdir().expect("a directory");
     let cluster = Arc::new(MemoryCluster::new());
     cluster.join("two");
-    let one = node(&cluster, 1, "one", folder.path()).await;
-    let two = node(&cluster, 2, "two", folder.path()).await;
+    let one = node(&cluster, 1, "one", directory.path()).await;
+    let two = node(&cluster, 2, "two", directory.path()).await;
     let clients = [Client::new(one.address), Client::new(two.address)];
     for number in 0..24 {
         create(&clients[number % 2], &format!("m{number}")).await;
@@ -82,10 +82,10 @@ async fn lines_of_all_nodes_come_in_pages_the_newest_first_and_can_be_selected()
     let root = &clients[0];
     for limit in [1, 7, 500] {
         let times = all(root, &format!("limit={limit}"), 25, "time").await;
-        assert_eq!(times.len(), 25, "each of them once");
+        assert_eq!(times.len(), 25, "each record appears once");
         assert!(times.is_sorted_by(|newer, older| newer >= older), "{times:?}");
     }
-    assert!(folder.path().join("one.2").exists(), "they are in several files");
+    assert!(directory.path().join("one.2").exists(), "the log was rotated");
     let of_one = all(root, "limit=5&fieldSelector=node=one", 12, "name").await;
     let even: Vec<String> = (0..12).rev().map(|half| format!("m{}", half * 2)).collect();
     assert_eq!(of_one, even, "in the order of its log");
@@ -117,13 +117,13 @@ async fn lines_of_all_nodes_come_in_pages_the_newest_first_and_can_be_selected()
 }
 
 #[tokio::test]
-async fn nodes_that_say_nothing_and_those_without_a_log_are_named() {
-    let folder = tempfile::tempdir().expect("a folder");
+async fn unresponsive_and_disabled_nodes_cause_warnings() {
+    let directory = tempfile::tempdir().expect("a directory");
     let cluster = Arc::new(MemoryCluster::new());
     for name in ["two", "three", "four"] {
         cluster.join(name);
     }
-    let one = node(&cluster, 1, "one", folder.path()).await;
+    let one = node(&cluster, 1, "one", directory.path()).await;
     cluster.start_node(NodeId(2), Incarnation(2));
     cluster.start_node(NodeId(3), Incarnation(3));
     cluster.audits.lock().expect("lock").push((NodeId(3), AuditLog::off()));
@@ -139,5 +139,5 @@ async fn nodes_that_say_nothing_and_those_without_a_log_are_named() {
     }
     assert_eq!(warnings.len(), 3, "{warnings:?}");
     let asked = root.get(&format!("{RECORDS}?fieldSelector=since=1h")).await.warnings();
-    assert_eq!(asked.len(), 2, "who says since when is not told: {asked:?}");
+    assert_eq!(asked.len(), 2, "an explicit since gets no hint: {asked:?}");
 }

@@ -1,4 +1,4 @@
-//! Who may take a backup, and what they get.
+//! Backup authorization and contents.
 
 use std::sync::Arc;
 
@@ -12,7 +12,7 @@ use super::client::Client;
 use crate::cluster::{MemoryCluster, Server};
 
 #[tokio::test]
-async fn only_who_may_do_everything_takes_a_backup() {
+async fn backup_requires_cluster_admin() {
     let cluster = Arc::new(MemoryCluster::new());
     let server = Server::serving(Arc::clone(&cluster), Limits::default()).await;
     let root = Client::new(server.address);
@@ -33,16 +33,16 @@ async fn only_who_may_do_everything_takes_a_backup() {
 }
 
 #[tokio::test]
-async fn a_backup_is_the_whole_state_as_one_file() {
+async fn backup_contains_full_state() {
     let server = Server::start().await;
     let client = Client::new(server.address);
     let namespace = json!({"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": "kept"}});
     client.post("/api/v1/namespaces", &namespace).await.expect(201);
-    let answer = client.get("/backup").await;
-    assert_eq!(answer.headers["content-type"], "application/octet-stream");
+    let response = client.get("/backup").await;
+    assert_eq!(response.headers["content-type"], "application/octet-stream");
     let records: Vec<u8> = State::snapshot_records(&server.cluster.state()).flatten().collect();
-    assert_eq!(answer.text.as_bytes(), records);
-    assert!(answer.text.contains("\"kept\""));
+    assert_eq!(response.text.as_bytes(), records);
+    assert!(response.text.contains("\"kept\""));
     *server.cluster.read_failure.lock().expect("lock") = Some(guideway_api::ports::ReadFailure::Timeout);
     client.get("/backup").await.expect(504);
 }

@@ -1,4 +1,4 @@
-//! What a body may be: content types, syntax, unknown and duplicate fields, size and depth.
+//! Request bodies: content types, syntax, unknown and duplicate fields, size and depth.
 
 use hyper::Method;
 use serde_json::json;
@@ -10,7 +10,7 @@ use crate::cluster::Server;
 const JSON: (&str, &str) = ("content-type", "application/json");
 
 #[tokio::test]
-async fn yaml_is_taken() {
+async fn yaml_body_is_accepted() {
     let server = Server::start().await;
     let client = Client::new(server.address);
     let yaml = "apiVersion: v1\nkind: Service\nmetadata:\n  name: db\nspec:\n  ports:\n  - port: 5432\n";
@@ -50,7 +50,7 @@ async fn malformed_bodies_name_line_and_column() {
 }
 
 #[tokio::test]
-async fn other_content_types_are_refused_with_those_accepted() {
+async fn unsupported_content_type_lists_alternatives() {
     let server = Server::start().await;
     let client = Client::new(server.address);
     let headers = [("content-type", "application/cbor")];
@@ -72,7 +72,7 @@ async fn other_content_types_are_refused_with_those_accepted() {
 }
 
 #[tokio::test]
-async fn answers_are_json_or_not_acceptable() {
+async fn responses_are_json_or_406() {
     let server = Server::start().await;
     let client = Client::new(server.address);
     let accept = [("accept", "application/vnd.kubernetes.protobuf")];
@@ -111,13 +111,13 @@ async fn unknown_and_duplicate_fields() {
     assert_eq!(status["details"]["causes"][0]["field"], "spec.ports[0].frob");
 
     let ignore = format!("{SERVICES}?fieldValidation=Ignore&dryRun=All");
-    let answer = client.send(Method::POST, &ignore, &[JSON], body).await;
-    answer.expect(201);
-    assert!(answer.warnings().is_empty());
+    let response = client.send(Method::POST, &ignore, &[JSON], body).await;
+    response.expect(201);
+    assert!(response.warnings().is_empty());
 
-    let answer = client.send(Method::POST, SERVICES, &[JSON], body).await;
-    assert_eq!(answer.expect(201)["spec"]["ports"][0]["port"], 2);
-    let warnings = answer.warnings();
+    let response = client.send(Method::POST, SERVICES, &[JSON], body).await;
+    assert_eq!(response.expect(201)["spec"]["ports"][0]["port"], 2);
+    let warnings = response.warnings();
     assert!(
         warnings
             .iter()
@@ -146,7 +146,7 @@ async fn large_and_deep_bodies() {
     let status = client.send(Method::POST, SERVICES, &[JSON], deep).await.expect(400);
     let message = status["message"].as_str().expect("text");
     assert!(message.contains("nested more than 100 levels deep"), "{message}");
-    // The server is as it was.
+    // The server still works.
     let annotated = json!({ "metadata": { "name": "db" }, "spec": { "ports": [{ "port": 1 }] } });
     client.post(SERVICES, &annotated).await.expect(201);
 }

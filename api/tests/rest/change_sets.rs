@@ -1,4 +1,4 @@
-//! `ChangeSet`: several objects applied at one moment, or none of them.
+//! `ChangeSet`: atomic apply of several objects.
 
 use guideway_identity::ApiToken;
 use guideway_model::Kind;
@@ -7,14 +7,14 @@ use hyper::Method;
 use serde_json::{Value, json};
 
 use super::audit::{audited, lines};
-use super::client::{Answer, Client};
+use super::client::{Client, Response};
 use super::manifests::{GATEWAYS, NAMESPACES, backend, gateway, namespace, route, service};
 use crate::cluster::Server;
 
 const SETS: &str = "/apis/guideway.dev/v1alpha1/namespaces/default/changesets";
 const BACKENDS: &str = "/apis/guideway.dev/v1alpha1/namespaces/default/backends";
 
-async fn apply(client: &Client, query: &str, objects: &[Value]) -> Answer {
+async fn apply(client: &Client, query: &str, objects: &[Value]) -> Response {
     let set = json!({
         "apiVersion": "guideway.dev/v1alpha1",
         "kind": "ChangeSet",
@@ -24,8 +24,8 @@ async fn apply(client: &Client, query: &str, objects: &[Value]) -> Answer {
     client.post(&format!("{SETS}?fieldManager=ci{query}"), &set).await
 }
 
-fn results(answer: &Value) -> Vec<&str> {
-    let objects = answer["status"]["objects"].as_array().expect("a list").iter();
+fn results(response: &Value) -> Vec<&str> {
+    let objects = response["status"]["objects"].as_array().expect("a list").iter();
     objects.map(|one| one["result"].as_str().expect("text")).collect()
 }
 
@@ -39,16 +39,16 @@ fn served(endpoint: &str) -> [Value; 3] {
 }
 
 #[tokio::test]
-async fn objects_are_created_configured_or_left_and_come_back_as_they_are() {
+async fn each_object_reports_its_result() {
     let server = Server::start().await;
     let client = Client::new(server.address);
     let first = apply(&client, "", &served("10.0.0.1:1")).await.expect(201);
     assert_eq!(results(&first), ["Created", "Created", "Created"]);
-    assert!(first.get("spec").is_none(), "what was sent is not repeated");
+    assert!(first.get("spec").is_none(), "the response omits the spec");
     let edge = client.get(&format!("{GATEWAYS}/edge")).await.expect(200);
     assert_eq!(
         first["status"]["objects"][0]["object"], edge,
-        "with what the route did to its status"
+        "the status includes the attached route"
     );
 
     let revision = server.cluster.state().revision();
@@ -61,7 +61,7 @@ async fn objects_are_created_configured_or_left_and_come_back_as_they_are() {
 }
 
 #[tokio::test]
-async fn a_namespace_serves_those_after_it_and_secrets_are_sealed() {
+async fn creates_namespace_with_contents_and_encrypts_secrets() {
     let server = Server::start().await;
     let client = Client::new(server.address);
     let secret = json!({
@@ -72,9 +72,9 @@ async fn a_namespace_serves_those_after_it_and_secrets_are_sealed() {
     inside["metadata"]["namespace"] = json!("shop");
     for expected in ["Created", "Unchanged"] {
         let objects = [namespace("shop"), inside.clone(), secret.clone()];
-        let answer = apply(&client, "", &objects).await.expect(201);
-        assert_eq!(results(&answer), [expected; 3]);
-        let shown = &answer["status"]["objects"][2]["object"];
+        let response = apply(&client, "", &objects).await.expect(201);
+        assert_eq!(results(&response), [expected; 3]);
+        let shown = &response["status"]["objects"][2]["object"];
         assert_eq!(shown["data"]["password"], "Y29ycmVjdC1ob3JzZQ==");
     }
     let key = ObjectKey {
@@ -88,7 +88,7 @@ async fn a_namespace_serves_those_after_it_and_secrets_are_sealed() {
 }
 
 #[tokio::test]
-async fn one_that_is_refused_is_named_and_nothing_is_written() {
+async fn one_invalid_object_rejects_the_set() {
     let server = Server::start().await;
     let client = Client::new(server.address);
     let before = server.cluster.state().revision();
@@ -116,8 +116,8 @@ async fn one_that_is_refused_is_named_and_nothing_is_written() {
         ),
     ];
     for (object, code, expected) in table {
-        let answer = apply(&client, "&fieldValidation=Strict", &[good.clone(), object]).await;
-        let status = answer.expect(code);
+        let response = apply(&client, "&fieldValidation=Strict", &[good.clone(), object]).await;
+        let status = response.expect(code);
         assert!(
             status.to_string().contains(&expected.replace('"', "\\\"")),
             "{expected}: {status}"
@@ -129,7 +129,7 @@ async fn one_that_is_refused_is_named_and_nothing_is_written() {
 }
 
 #[tokio::test]
-async fn fields_of_others_are_taken_only_by_force() {
+async fn field_conflicts_require_force() {
     let server = Server::start().await;
     let client = Client::new(server.address);
     client.post(BACKENDS, &backend("db", &["10.0.0.1:1"])).await.expect(201);
@@ -146,15 +146,15 @@ async fn fields_of_others_are_taken_only_by_force() {
 }
 
 #[tokio::test]
-async fn a_dry_run_answers_for_all_and_keeps_nothing() {
+async fn dry_run_reports_results_without_writing() {
     let server = Server::start().await;
     let client = Client::new(server.address);
     apply(&client, "", &served("10.0.0.1:1")).await.expect(201);
     let before = server.cluster.state().revision();
     let objects = [namespace("shop"), backend("db", &["10.0.0.2:1"])];
-    let tried = apply(&client, "&dryRun=All", &objects).await;
-    assert_eq!(results(&tried.expect(201)), ["Created", "Configured"]);
-    let warnings = tried.warnings().join("\n");
+    let dry_run = apply(&client, "&dryRun=All", &objects).await;
+    assert_eq!(results(&dry_run.expect(201)), ["Created", "Configured"]);
+    let warnings = dry_run.warnings().join("\n");
     assert!(
         warnings.contains("default/db: 100.0 % of new connections would move"),
         "{warnings}"
@@ -163,16 +163,16 @@ async fn a_dry_run_answers_for_all_and_keeps_nothing() {
 }
 
 #[tokio::test]
-async fn whoever_may_not_write_one_of_them_writes_none() {
-    let folder = tempfile::tempdir().expect("a folder");
-    let path = folder.path().join("audit.log");
+async fn one_forbidden_object_rejects_the_set() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let path = directory.path().join("audit.log");
     let (server, cluster) = audited(&path).await;
     let root = Client::new(server.address);
     let binding = json!({
         "apiVersion": "rbac.authorization.k8s.io/v1", "kind": "RoleBinding", "metadata": { "name": "jane" },
         "subjects": [{ "kind": "User", "name": "jane" }], "roleRef": { "kind": "ClusterRole", "name": "edit" },
     });
-    let mighty = json!({
+    let privileged = json!({
         "apiVersion": "rbac.authorization.k8s.io/v1", "kind": "ClusterRoleBinding", "metadata": { "name": "jane" },
         "subjects": [{ "kind": "User", "name": "jane" }], "roleRef": { "kind": "ClusterRole", "name": "cluster-admin" },
     });
@@ -181,15 +181,15 @@ async fn whoever_may_not_write_one_of_them_writes_none() {
     cluster.token(&token, "jane", &[], "2999-01-01T00:00:00Z");
     let jane = Client::signed_in(server.address, &token);
     let own = backend("own", &["10.0.0.1:1"]);
-    for forbidden in [namespace("shop"), mighty] {
+    for forbidden in [namespace("shop"), privileged] {
         let refused = apply(&jane, "", &[own.clone(), forbidden]).await.expect(403);
         let message = refused["message"].as_str().expect("text");
         assert!(message.starts_with("spec.objects[1]: "), "{message}");
     }
     jane.get(&format!("{BACKENDS}/own")).await.expect(404);
     apply(&jane, "", &[own, service("web", "web")]).await.expect(201);
-    let nobody = Client::anonymous(server.address);
-    nobody.send(Method::POST, SETS, &[], "{}").await.expect(401);
+    let anonymous = Client::anonymous(server.address);
+    anonymous.send(Method::POST, SETS, &[], "{}").await.expect(401);
 
     let lines = lines(server, &path).await;
     let of_jane: Vec<Value> = lines

@@ -15,18 +15,18 @@ use guideway_identity::ApiToken;
 
 use crate::cluster::ROOT;
 
-/// Far more than any step takes.
+/// Reached only if the test fails.
 pub(crate) const DEADLINE: Duration = Duration::from_secs(30);
 
-/// A whole answer.
+/// A fully read response.
 #[derive(Debug)]
-pub(crate) struct Answer {
+pub(crate) struct Response {
     pub(crate) status: StatusCode,
     pub(crate) headers: HeaderMap,
     pub(crate) text: String,
 }
 
-impl Answer {
+impl Response {
     pub(crate) fn json(&self) -> Value {
         serde_json::from_str(&self.text).unwrap_or_else(|error| panic!("{error} in {:?}", self.text))
     }
@@ -46,11 +46,11 @@ impl Answer {
 
 pub(crate) struct Client {
     address: SocketAddr,
-    /// The token that is shown, if any.
+    /// The bearer token, if any.
     token: Option<String>,
 }
 
-/// An answer whose body is still coming.
+/// A streaming response.
 pub(crate) struct Stream {
     pub(crate) status: StatusCode,
     body: Incoming,
@@ -62,7 +62,7 @@ impl Client {
         Client::signed_in(address, &ROOT)
     }
 
-    /// As whom a token speaks for.
+    /// A client that authenticates with `token`.
     pub(crate) fn signed_in(address: SocketAddr, token: &ApiToken) -> Client {
         Client {
             address,
@@ -70,7 +70,7 @@ impl Client {
         }
     }
 
-    /// As nobody.
+    /// A client without credentials.
     pub(crate) fn anonymous(address: SocketAddr) -> Client {
         Client { address, token: None }
     }
@@ -92,11 +92,11 @@ impl Client {
         path: &str,
         headers: &[(&str, &str)],
         body: impl Into<Bytes>,
-    ) -> Answer {
+    ) -> Response {
         let whole = async {
             let (headers, mut stream) = self.exchange(method, path, headers, body.into()).await;
             while stream.more().await {}
-            Answer {
+            Response {
                 status: stream.status,
                 headers,
                 text: String::from_utf8(stream.buffer).expect("UTF-8"),
@@ -132,32 +132,32 @@ impl Client {
         (head.headers, stream)
     }
 
-    pub(crate) async fn get(&self, path: &str) -> Answer {
+    pub(crate) async fn get(&self, path: &str) -> Response {
         self.send(Method::GET, path, &[], "").await
     }
 
-    pub(crate) async fn post(&self, path: &str, body: &Value) -> Answer {
+    pub(crate) async fn post(&self, path: &str, body: &Value) -> Response {
         let json = [("content-type", "application/json")];
         self.send(Method::POST, path, &json, body.to_string()).await
     }
 
-    pub(crate) async fn put(&self, path: &str, body: &Value) -> Answer {
+    pub(crate) async fn put(&self, path: &str, body: &Value) -> Response {
         let json = [("content-type", "application/json")];
         self.send(Method::PUT, path, &json, body.to_string()).await
     }
 
-    pub(crate) async fn delete(&self, path: &str) -> Answer {
+    pub(crate) async fn delete(&self, path: &str) -> Response {
         self.send(Method::DELETE, path, &[], "").await
     }
 
     /// `kind` is `json`, `merge` or `strategic-merge`.
-    pub(crate) async fn patch(&self, kind: &str, path: &str, body: &Value) -> Answer {
+    pub(crate) async fn patch(&self, kind: &str, path: &str, body: &Value) -> Response {
         let content_type = format!("application/{kind}-patch+json");
         let headers = [("content-type", content_type.as_str())];
         self.send(Method::PATCH, path, &headers, body.to_string()).await
     }
 
-    /// Opens a watch that has answered 200.
+    /// Opens a watch and asserts status 200.
     pub(crate) async fn watch(&self, path: &str) -> Stream {
         let stream = self.open(Method::GET, path, &[], "").await;
         assert_eq!(stream.status, 200);
@@ -183,9 +183,9 @@ impl Stream {
         timeout(DEADLINE, next).await.expect("an event in time")
     }
 
-    /// Type and object name of the next event.
+    /// Returns the next event, asserting its type and object name.
     pub(crate) async fn expect(&mut self, event: &str, name: &str) -> Value {
-        let found = self.event().await.expect("the watch goes on");
+        let found = self.event().await.expect("the watch is still open");
         assert_eq!(
             (&found["type"], &found["object"]["metadata"]["name"]),
             (&event.into(), &name.into()),

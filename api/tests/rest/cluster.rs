@@ -1,4 +1,4 @@
-//! A cluster of one that keeps its state in memory: the real state and the real server, without a log under them.
+//! An in-memory cluster: the real state machine and API server, without Raft.
 
 #[path = "live.rs"]
 pub(crate) mod live;
@@ -30,43 +30,43 @@ use tokio::net::TcpListener;
 use tokio::sync::{oneshot, watch};
 use tokio::task::JoinHandle;
 
-/// The token of someone who may do everything: that of every client here unless it says otherwise.
+/// The superuser token that clients use by default.
 pub(crate) static ROOT: LazyLock<ApiToken> = LazyLock::new(|| ApiToken::create().expect("random bytes"));
 
-/// The state, and the failures that a test wants next.
+/// The cluster state and injected failures.
 pub(crate) struct MemoryCluster {
     applied: watch::Sender<Applied>,
-    /// What every propose answers, if set.
+    /// If set, every proposal fails with this.
     pub(crate) propose_failure: Mutex<Option<ProposeFailure>>,
-    /// What every linearizable read answers, if set.
+    /// If set, every linearizable read fails with this.
     pub(crate) read_failure: Mutex<Option<ReadFailure>>,
-    /// While true, proposals are neither applied nor answered, and no session is closed.
+    /// While true, proposals and session closes block.
     pub(crate) hangs: watch::Sender<bool>,
-    /// What `/readyz` sees.
+    /// The checks that `/readyz` reports.
     pub(crate) readiness: Mutex<Vec<ReadinessCheck>>,
-    /// With which it seals Secrets.
+    /// The keys that encrypt Secrets.
     pub(crate) sealing: Sealing,
-    /// What its data planes carry.
+    /// The simulated active sessions.
     pub(crate) live: LiveSessions,
-    /// What users did.
+    /// User-action Events.
     deeds: Mutex<kept::Deeds>,
     /// The audit logs of nodes.
     pub(crate) audits: Mutex<Vec<(NodeId, AuditLog)>>,
-    /// Nodes that do not say what users did through them.
+    /// Nodes that do not respond to event, probe and audit queries.
     pub(crate) silent: Mutex<Vec<NodeId>>,
 }
 
-/// The keys of a node, as its data folder would have them.
+/// A node's sealing keys.
 pub(crate) struct Sealing(pub(crate) SealingKeys);
 
 impl Sealer for Sealing {
-    fn seal(&self, plain: &[u8], place: &[u8]) -> Result<Vec<u8>, SealerFault> {
-        let sealed = self.0.seal(plain, place);
+    fn seal(&self, plain: &[u8], context: &[u8]) -> Result<Vec<u8>, SealerFault> {
+        let sealed = self.0.seal(plain, context);
         sealed.map_err(|error| SealerFault(error.to_string()))
     }
 
-    fn open(&self, envelope: &[u8], place: &[u8]) -> Result<Vec<u8>, SealerFault> {
-        let opened = self.0.open(envelope, place);
+    fn open(&self, envelope: &[u8], context: &[u8]) -> Result<Vec<u8>, SealerFault> {
+        let opened = self.0.open(envelope, context);
         opened.map_err(|error| SealerFault(error.to_string()))
     }
 }
@@ -98,7 +98,7 @@ impl MemoryCluster {
         cluster
     }
 
-    /// Has a token speak for a user.
+    /// Registers a token for a user.
     pub(crate) fn token(&self, token: &ApiToken, user: &str, groups: &[&str], until: &str) {
         let object = serde_json::json!({
             "apiVersion": "guideway.dev/v1alpha1",
@@ -117,7 +117,7 @@ impl MemoryCluster {
         self.apply(Command::Create { object, uid });
     }
 
-    /// Applies a command as the log would, and shows the result to watchers.
+    /// Applies a command as if it were committed, and notifies watchers.
     pub(crate) fn apply(&self, command: Command) -> Committed {
         let time = now();
         let mut committed = None;
@@ -134,12 +134,12 @@ impl MemoryCluster {
         committed.expect("applied")
     }
 
-    /// One more member, which never starts.
+    /// Adds a member without starting it.
     pub(crate) fn join(&self, name: &str) {
         self.apply(Command::JoinNode { node: facts(name) });
     }
 
-    /// A node has started.
+    /// Marks a node as live.
     pub(crate) fn start_node(&self, node: NodeId, incarnation: Incarnation) {
         let facts = self.state().node(node).expect("a member").facts.clone();
         self.apply(Command::NodeUp {
@@ -155,7 +155,7 @@ impl MemoryCluster {
 
     async fn released(&self) {
         let mut hangs = self.hangs.subscribe();
-        hangs.wait_for(|hangs| !hangs).await.expect("the cluster lives");
+        hangs.wait_for(|hangs| !hangs).await.expect("the cluster exists");
     }
 }
 
@@ -264,10 +264,10 @@ impl Probes for MemoryCluster {
 }
 
 impl AuditLogs for MemoryCluster {
-    fn audit_lines(&self, asked: Vec<(NodeId, AuditQuery)>) -> BoxFuture<'_, FoundAuditLines> {
+    fn audit_lines(&self, queries: Vec<(NodeId, AuditQuery)>) -> BoxFuture<'_, FoundAuditLines> {
         let (silent, audits) = (self.silent.lock().expect("lock"), self.audits.lock().expect("lock"));
         let mut found = FoundAuditLines::default();
-        for (node, query) in asked {
+        for (node, query) in queries {
             let audit = audits.iter().find(|(of, _)| *of == node);
             match audit.filter(|_| !silent.contains(&node)) {
                 Some((_, audit)) => found.pages.push((node, audit.newest(&query).expect("read"))),
@@ -338,12 +338,12 @@ impl Server {
         Server::serving(Arc::new(MemoryCluster::new()), limits).await
     }
 
-    /// One node of several: they serve the same state.
+    /// Starts a server for an existing cluster, which other servers may share.
     pub(crate) async fn serving(cluster: Arc<MemoryCluster>, limits: Limits) -> Server {
         Server::with(cluster, limits, Transport::Plain, AuditLog::off()).await
     }
 
-    /// With a transport and an audit log of the test's own.
+    /// Starts a server with a custom transport and audit log.
     pub(crate) async fn with(
         cluster: Arc<MemoryCluster>,
         limits: Limits,

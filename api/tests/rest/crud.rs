@@ -7,7 +7,7 @@ use super::manifests::{GATEWAYS, NAMESPACES, SERVICES, gateway, namespace, servi
 use crate::cluster::Server;
 
 #[tokio::test]
-async fn an_object_lives_from_create_to_delete() {
+async fn create_get_update_delete() {
     let server = Server::start().await;
     let client = Client::new(server.address);
     let created = client.post(SERVICES, &service("db", "pg")).await.expect(201);
@@ -59,7 +59,7 @@ async fn names_are_generated() {
 }
 
 #[tokio::test]
-async fn taken_names_and_missing_namespaces() {
+async fn duplicate_name_and_missing_namespace_fail() {
     let server = Server::start().await;
     let client = Client::new(server.address);
     client.post(SERVICES, &service("db", "pg")).await.expect(201);
@@ -80,7 +80,7 @@ async fn taken_names_and_missing_namespaces() {
 }
 
 #[tokio::test]
-async fn updates_need_the_version_and_identity_they_name() {
+async fn update_checks_version_and_uid() {
     let server = Server::start().await;
     let client = Client::new(server.address);
     let path = format!("{SERVICES}/db");
@@ -145,13 +145,13 @@ async fn body_and_path_must_agree() {
         message.contains("name of the object (other) does not match the name on the URL (db)"),
         "{message}"
     );
-    // What the path says need not be repeated.
+    // The body may omit fields that the path provides.
     let bare = json!({ "spec": { "ports": [{ "port": 1 }] } });
     client.put(&format!("{SERVICES}/db"), &bare).await.expect(200);
 }
 
 #[tokio::test]
-async fn invalid_objects_name_every_fault() {
+async fn invalid_object_reports_every_error() {
     let server = Server::start().await;
     let client = Client::new(server.address);
     let mut body = gateway("edge");
@@ -174,7 +174,7 @@ async fn invalid_objects_name_every_fault() {
 }
 
 #[tokio::test]
-async fn older_versions_are_the_same_objects() {
+async fn older_api_versions_serve_same_objects() {
     let server = Server::start().await;
     let client = Client::new(server.address);
     let mut body = gateway("edge");

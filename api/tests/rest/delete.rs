@@ -3,17 +3,17 @@
 use hyper::Method;
 use serde_json::{Value, json};
 
-use super::client::{Answer, Client};
+use super::client::{Client, Response};
 use super::manifests::{NAMESPACES, SERVICES, namespace, service};
 use crate::cluster::Server;
 
-async fn delete_with(client: &Client, path: &str, options: &Value) -> Answer {
+async fn delete_with(client: &Client, path: &str, options: &Value) -> Response {
     let json = [("content-type", "application/json")];
     client.send(Method::DELETE, path, &json, options.to_string()).await
 }
 
 #[tokio::test]
-async fn preconditions_hold() {
+async fn preconditions_are_checked() {
     let server = Server::start().await;
     let client = Client::new(server.address);
     let created = client.post(SERVICES, &service("db", "pg")).await.expect(201);
@@ -38,7 +38,7 @@ async fn preconditions_hold() {
 }
 
 #[tokio::test]
-async fn options_that_mean_nothing_are_refused() {
+async fn invalid_options_are_rejected() {
     let server = Server::start().await;
     let client = Client::new(server.address);
     client.post(SERVICES, &service("db", "pg")).await.expect(201);
@@ -62,14 +62,14 @@ async fn options_that_mean_nothing_are_refused() {
 }
 
 #[tokio::test]
-async fn a_collection_goes_by_selector() {
+async fn delete_collection_uses_selector() {
     let server = Server::start().await;
     let client = Client::new(server.address);
     for (name, app) in [("a", "web"), ("b", "web"), ("c", "db")] {
         client.post(SERVICES, &service(name, app)).await.expect(201);
     }
-    let rehearsed = client.delete(&format!("{SERVICES}?dryRun=All")).await.expect(200);
-    assert_eq!(rehearsed["items"].as_array().map(Vec::len), Some(3));
+    let dry_run = client.delete(&format!("{SERVICES}?dryRun=All")).await.expect(200);
+    assert_eq!(dry_run["items"].as_array().map(Vec::len), Some(3));
     let deleted = client
         .delete(&format!("{SERVICES}?labelSelector=app%3Dweb"))
         .await
@@ -82,7 +82,7 @@ async fn a_collection_goes_by_selector() {
 }
 
 #[tokio::test]
-async fn a_namespace_takes_its_contents_along() {
+async fn namespace_delete_cascades() {
     let server = Server::start().await;
     let client = Client::new(server.address);
     client.post(NAMESPACES, &namespace("shop")).await.expect(201);

@@ -45,7 +45,8 @@ async fn groups_and_versions() {
 }
 
 #[tokio::test]
-async fn resources_list_only_what_works() {
+#[expect(clippy::too_many_lines, reason = "a table of expected verbs")]
+async fn resources_list_supported_verbs() {
     let server = Server::start().await;
     let client = Client::new(server.address);
     let all = json!([
@@ -128,7 +129,7 @@ async fn resources_list_only_what_works() {
 }
 
 #[tokio::test]
-async fn aggregated_discovery_says_the_same() {
+async fn aggregated_discovery_lists_resources() {
     let server = Server::start().await;
     let client = Client::new(server.address);
     let accept = "application/json;g=apidiscovery.k8s.io;v=v2;as=APIGroupDiscoveryList,application/json";
@@ -141,12 +142,12 @@ async fn aggregated_discovery_says_the_same() {
             "customresourcedefinitions",
         ),
     ] {
-        let answer = client.send(Method::GET, path, &[("accept", accept)], "").await;
+        let response = client.send(Method::GET, path, &[("accept", accept)], "").await;
         assert_eq!(
-            answer.headers["content-type"],
+            response.headers["content-type"],
             "application/json;g=apidiscovery.k8s.io;v=v2;as=APIGroupDiscoveryList"
         );
-        let list = answer.expect(200);
+        let list = response.expect(200);
         assert_eq!(list["kind"], "APIGroupDiscoveryList");
         let first = &list["items"][0];
         assert_eq!(first["metadata"]["name"], group);

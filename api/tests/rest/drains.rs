@@ -9,7 +9,7 @@ use crate::cluster::Server;
 const DRAINS: &str = "/apis/guideway.dev/v1alpha1/drains";
 
 #[tokio::test]
-async fn a_drain_is_kept_shown_and_checked() {
+async fn drain_is_stored_listed_and_validated() {
     let server = Server::start().await;
     let client = Client::new(server.address);
     let drain = json!({

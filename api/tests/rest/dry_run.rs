@@ -1,4 +1,4 @@
-//! `dryRun=All` on every write: the answer of a real one, and nothing kept.
+//! `dryRun=All`: every write responds as usual but persists nothing.
 
 use guideway_model::NodeId;
 use guideway_model::impact::EffectCounts;
@@ -12,7 +12,7 @@ const BACKENDS: &str = "/apis/guideway.dev/v1alpha1/namespaces/default/backends"
 const ROUTES: &str = "/apis/gateway.networking.k8s.io/v1/namespaces/default/tcproutes";
 
 #[tokio::test]
-async fn nothing_is_kept() {
+async fn dry_run_persists_nothing() {
     let server = Server::start().await;
     let client = Client::new(server.address);
     let created = client.post(SERVICES, &service("db", "pg")).await.expect(201);
@@ -47,9 +47,9 @@ async fn nothing_is_kept() {
     client.delete(&format!("{path}?dryRun=Most")).await.expect(400);
 }
 
-/// A route to three endpoints, of which a write is tried that takes one away.
+/// Dry-runs the removal of one of a route's three endpoints.
 #[tokio::test]
-async fn what_would_become_of_the_traffic_is_a_warning() {
+async fn traffic_impact_is_a_warning() {
     let server = Server::start().await;
     let client = Client::new(server.address);
     server.cluster.join("two");
@@ -82,13 +82,13 @@ async fn what_would_become_of_the_traffic_is_a_warning() {
             },
         ),
     ];
-    live.tried.lock().expect("lock").clear();
+    live.dry_runs.lock().expect("lock").clear();
 
     let path = format!("{BACKENDS}/db?dryRun=All");
     let fewer = json!({ "spec": { "endpoints": [{ "ip": "10.0.0.1", "port": 1 }, { "ip": "10.0.0.2", "port": 1 }] } });
-    let tried = client.patch("merge", &path, &fewer).await;
-    tried.expect(200);
-    let warnings = tried.warnings();
+    let dry_run = client.patch("merge", &path, &fewer).await;
+    dry_run.expect(200);
+    let warnings = dry_run.warnings();
     assert_eq!(
         warnings[0],
         "299 - \"on node one: 3 active sessions would move to another endpoint, 12 be pinned, 1 be closed\""
@@ -100,7 +100,7 @@ async fn what_would_become_of_the_traffic_is_a_warning() {
     );
     assert!(warnings[1].ends_with("; 10.0.0.3:1 would leave\""), "{warnings:?}");
     assert_eq!(warnings.len(), 2);
-    let asked = live.tried.lock().expect("lock").clone();
+    let asked = live.dry_runs.lock().expect("lock").clone();
     assert_eq!(asked.len(), 1);
     assert_eq!(asked[0].commands.len(), 1);
     assert!(asked[0].before.listeners != asked[0].after.listeners);
@@ -118,9 +118,9 @@ async fn what_would_become_of_the_traffic_is_a_warning() {
     assert!(one.warnings().join("\n").contains("would no longer receive traffic"));
 }
 
-/// A Drain of a node changes no table, and closes what is left there.
+/// A node Drain changes no table, but closes the node's remaining sessions.
 #[tokio::test]
-async fn what_a_drain_would_close_at_its_deadline_is_a_warning() {
+async fn drain_warns_about_closes_at_deadline() {
     let server = Server::start().await;
     let client = Client::new(server.address);
     server.cluster.join("two");
@@ -137,29 +137,29 @@ async fn what_a_drain_would_close_at_its_deadline_is_a_warning() {
         })
     };
     let path = "/apis/guideway.dev/v1alpha1/drains?dryRun=All";
-    let tried = client.post(path, &drain("Close")).await;
+    let dry_run = client.post(path, &drain("Close")).await;
     let expected = "299 - \"on node two: 0 active sessions would move to another endpoint, 0 be pinned, 0 be closed, 7 be \
                     closed at the deadline\"";
-    assert_eq!(tried.warnings(), [expected]);
-    tried.expect(201);
+    assert_eq!(dry_run.warnings(), [expected]);
+    dry_run.expect(201);
     let kept = client.post(path, &drain("Keep")).await;
     assert!(matches!(&kept.warnings()[..], [only] if only.contains("closes no session")));
 }
 
 #[tokio::test]
-async fn a_write_that_changes_no_traffic_says_nothing_and_asks_nobody() {
+async fn no_impact_skips_warnings_and_node_queries() {
     let server = Server::start().await;
     let client = Client::new(server.address);
     client.post(GATEWAYS, &gateway("edge")).await.expect(201);
     let label = json!({ "metadata": { "labels": { "a": "b" } } });
-    let tried = client
+    let dry_run = client
         .patch("merge", &format!("{GATEWAYS}/edge?dryRun=All"), &label)
         .await;
-    tried.expect(200);
+    dry_run.expect(200);
     let unused = client
         .post(&format!("{SERVICES}?dryRun=All"), &service("db", "pg"))
         .await;
     unused.expect(201);
-    assert_eq!((tried.warnings(), unused.warnings()), (vec![], vec![]));
-    assert!(server.cluster.live.tried.lock().expect("lock").is_empty());
+    assert_eq!((dry_run.warnings(), unused.warnings()), (vec![], vec![]));
+    assert!(server.cluster.live.dry_runs.lock().expect("lock").is_empty());
 }

@@ -1,4 +1,4 @@
-//! `EndpointHealth`: what is shown of what is agreed on, and the events that go with it.
+//! `EndpointHealth` objects and health Events.
 
 use guideway_model::health::{Opinion, Watched};
 use guideway_model::{Command, Incarnation, NodeId, Outcome};
@@ -24,7 +24,7 @@ async fn checked() -> (Server, Client) {
     (server, client)
 }
 
-/// The node says of the first endpoint that it is up, or down.
+/// Casts the node's health vote for the first endpoint.
 fn vote(server: &Server, up: bool) {
     let state = server.cluster.state();
     let watched: Watched = state.watched().next().expect("an endpoint").clone();
@@ -45,7 +45,7 @@ fn names(list: &Value) -> Vec<&str> {
 }
 
 #[tokio::test]
-async fn each_endpoint_of_a_route_says_what_is_agreed_and_who_says_so() {
+async fn shows_cluster_status_and_node_votes() {
     let (server, client) = checked().await;
     let list = client.get(HEALTHS).await.expect(200);
     assert_eq!(names(&list), ["tcproute-web-10-0-0-1-80", "tcproute-web-fd00--1-80"]);
@@ -80,7 +80,7 @@ async fn each_endpoint_of_a_route_says_what_is_agreed_and_who_says_so() {
 }
 
 #[tokio::test]
-async fn they_are_selected_and_paged() {
+async fn selectors_and_pagination() {
     let (server, client) = checked().await;
     vote(&server, false);
     for (selector, expected) in [
@@ -112,7 +112,7 @@ async fn they_are_selected_and_paged() {
 }
 
 #[tokio::test]
-async fn events_say_when_an_endpoint_went_and_came() {
+async fn health_changes_emit_events() {
     let (server, client) = checked().await;
     vote(&server, false);
     vote(&server, true);

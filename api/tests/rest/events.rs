@@ -1,4 +1,4 @@
-//! `Event`: what has happened, or was done by a user, that no object shows.
+//! `Event`: cluster events and user actions.
 
 use guideway_model::{Command, Incarnation, NodeId};
 use hyper::Method;
@@ -55,7 +55,7 @@ fn names(list: &Value) -> Vec<&str> {
 }
 
 #[tokio::test]
-async fn a_node_that_was_passed_over_has_an_event() {
+async fn skipped_node_emits_event() {
     let (_server, client) = passed_over().await;
     let list = client.get(PASSED_OVER).await.expect(200);
     assert_eq!(names(&list), ["two.passed-over-1"]);
@@ -68,7 +68,7 @@ async fn a_node_that_was_passed_over_has_an_event() {
     );
     let message = event["message"].as_str().expect("text");
     assert!(message.starts_with("table generation 1"), "{message}");
-    // What `kubectl describe` asks for.
+    // The selector that `kubectl describe` uses.
     let node = client.get("/apis/guideway.dev/v1alpha1/nodes/two").await.expect(200);
     let uid = node["metadata"]["uid"].as_str().expect("a uid");
     let selector = format!("involvedObject.uid%3D{uid},involvedObject.kind%3DNode,involvedObject.name%3Dtwo");
@@ -87,7 +87,7 @@ async fn a_node_that_was_passed_over_has_an_event() {
 }
 
 #[tokio::test]
-async fn nodes_that_come_lead_and_go_and_new_tables_have_events() {
+async fn node_and_table_changes_emit_events() {
     let (server, client) = passed_over().await;
     server.cluster.apply(Command::Lead {
         node: NodeId(2),
@@ -118,12 +118,12 @@ async fn nodes_that_come_lead_and_go_and_new_tables_have_events() {
     assert_eq!(event["involvedObject"]["uid"], route["metadata"]["uid"]);
     let message = event["message"].as_str().expect("text");
     assert!(message.starts_with("table generation 1"), "{message}");
-    // Who reads one namespace does not learn of routes in another.
+    // The message must not reveal routes in other namespaces.
     assert!(!message.contains('/'), "{message}");
 }
 
 #[tokio::test]
-async fn events_are_only_read() {
+async fn events_are_read_only() {
     let (_server, client) = passed_over().await;
     client.get(&format!("{EVENTS}/no-such")).await.expect(404);
     client.post(EVENTS, &json!({})).await.expect(405);
@@ -134,9 +134,9 @@ async fn events_are_only_read() {
     assert_eq!(&cells[1..4], [json!("Warning"), json!("PassedOver"), json!("node/two")]);
 }
 
-/// The events of one object but for its creation: reason, message, count.
+/// An object's events, except `Created`, as reason, message and count.
 async fn about(client: &Client, kind: &str, name: &str) -> Vec<(String, String, u64)> {
-    told(
+    select_events(
         client,
         &format!("involvedObject.kind%3D{kind},involvedObject.name%3D{name},reason!%3DCreated"),
     )
@@ -144,7 +144,7 @@ async fn about(client: &Client, kind: &str, name: &str) -> Vec<(String, String, 
 }
 
 /// The selected events: reason, message, count.
-async fn told(client: &Client, selector: &str) -> Vec<(String, String, u64)> {
+async fn select_events(client: &Client, selector: &str) -> Vec<(String, String, u64)> {
     let found = client
         .get(&format!("/api/v1/events?fieldSelector={selector}"))
         .await
@@ -164,7 +164,7 @@ fn event(reason: &str, message: &str, count: u64) -> (String, String, u64) {
 }
 
 #[tokio::test]
-async fn who_closed_sessions_is_an_event_of_their_route() {
+async fn closing_sessions_emits_route_event() {
     let server = Server::start().await;
     let client = Client::new(server.address);
     for (path, object) in [
@@ -201,7 +201,7 @@ async fn who_closed_sessions_is_an_event_of_their_route() {
 }
 
 #[tokio::test]
-async fn who_wrote_an_object_and_who_may_not_are_its_events() {
+async fn writes_and_denials_emit_events() {
     let server = Server::start().await;
     let client = Client::new(server.address);
     let json = ("content-type", "application/merge-patch+json");
@@ -229,13 +229,13 @@ async fn who_wrote_an_object_and_who_may_not_are_its_events() {
         event("Refused", "joe (by root) was denied permission to patch it", 2),
         event("Deleted", "root deleted it", 1),
     ];
-    assert_eq!(told(&client, "involvedObject.kind%3DBackend").await, expected);
-    // Who reads Events need not be one who may know of Secrets.
-    assert_eq!(told(&client, "involvedObject.kind%3DSecret").await, []);
+    assert_eq!(select_events(&client, "involvedObject.kind%3DBackend").await, expected);
+    // Users who can read Events may not be allowed to see Secrets.
+    assert_eq!(select_events(&client, "involvedObject.kind%3DSecret").await, []);
 }
 
 #[tokio::test]
-async fn who_drains_is_an_event_of_the_drain_and_of_what_it_empties() {
+async fn drain_emits_events_on_itself_and_target() {
     let server = Server::start().await;
     let client = Client::new(server.address);
     server.cluster.join("two");
@@ -279,14 +279,14 @@ async fn who_drains_is_an_event_of_the_drain_and_of_what_it_empties() {
 }
 
 #[tokio::test]
-async fn a_node_that_does_not_say_what_was_done_through_it_is_named() {
+async fn unresponsive_node_causes_warning() {
     let server = Server::start().await;
     let client = Client::new(server.address);
     server.cluster.silent.lock().expect("lock").push(NodeId(1));
-    let answer = client.get(EVENTS).await;
-    answer.expect(200);
+    let response = client.get(EVENTS).await;
+    response.expect(200);
     assert_eq!(
-        answer.warnings(),
+        response.warnings(),
         ["299 - \"no response from one: events for user actions on those nodes are missing\""]
     );
 }

@@ -1,4 +1,4 @@
-//! What the cluster cannot do, as clients see it; and paths and methods that do not exist.
+//! Error responses for cluster failures, unknown paths and unsupported methods.
 
 use guideway_api::ports::{ProposeFailure, ReadFailure};
 use hyper::Method;
@@ -8,7 +8,8 @@ use super::manifests::{SERVICES, service};
 use crate::cluster::Server;
 
 #[tokio::test]
-async fn writes_that_fail() {
+#[expect(clippy::too_many_lines, reason = "a table of cases")]
+async fn write_failures_map_to_status_codes() {
     let server = Server::start().await;
     let client = Client::new(server.address);
     let table = [
@@ -74,9 +75,9 @@ async fn writes_that_fail() {
     ];
     for (failure, code, reason, part) in table {
         *server.cluster.propose_failure.lock().expect("lock") = Some(failure);
-        let answer = client.post(SERVICES, &service("db", "pg")).await;
-        assert_eq!(answer.headers.contains_key("retry-after"), code == 429);
-        let status = answer.expect(code);
+        let response = client.post(SERVICES, &service("db", "pg")).await;
+        assert_eq!(response.headers.contains_key("retry-after"), code == 429);
+        let status = response.expect(code);
         assert_eq!(status["kind"], "Status");
         assert_eq!(status["apiVersion"], "v1");
         assert_eq!(status["status"], "Failure");
@@ -87,7 +88,7 @@ async fn writes_that_fail() {
 }
 
 #[tokio::test]
-async fn reads_that_fail_offer_the_local_state() {
+async fn read_failures_suggest_local_read() {
     let server = Server::start().await;
     let client = Client::new(server.address);
     client.post(SERVICES, &service("db", "pg")).await.expect(201);
@@ -125,7 +126,7 @@ async fn reads_that_fail_offer_the_local_state() {
 }
 
 #[tokio::test]
-async fn several_documents_in_one_request_are_refused_with_a_remedy() {
+async fn multi_document_body_is_rejected_with_hint() {
     let server = Server::start().await;
     let client = Client::new(server.address);
     let body = format!("{}\n---\n{}\n", service("a", "a"), service("b", "b"));
@@ -135,7 +136,7 @@ async fn several_documents_in_one_request_are_refused_with_a_remedy() {
 }
 
 #[tokio::test]
-async fn paths_that_do_not_exist() {
+async fn unknown_paths_return_404() {
     let server = Server::start().await;
     let client = Client::new(server.address);
     for path in [
@@ -155,7 +156,7 @@ async fn paths_that_do_not_exist() {
 }
 
 #[tokio::test]
-async fn methods_that_do_not_work_name_those_that_do() {
+async fn unsupported_methods_return_allow_header() {
     let server = Server::start().await;
     let client = Client::new(server.address);
     for (method, path, allowed) in [
@@ -164,8 +165,8 @@ async fn methods_that_do_not_work_name_those_that_do() {
         (Method::POST, "/version", "GET"),
         (Method::DELETE, "/apis/guideway.dev/v1alpha1/nodes/one", "GET"),
     ] {
-        let answer = client.send(method, path, &[], "").await;
-        assert_eq!(answer.headers["allow"], allowed, "{path}");
-        assert_eq!(answer.expect(405)["reason"], "MethodNotAllowed");
+        let response = client.send(method, path, &[], "").await;
+        assert_eq!(response.headers["allow"], allowed, "{path}");
+        assert_eq!(response.expect(405)["reason"], "MethodNotAllowed");
     }
 }

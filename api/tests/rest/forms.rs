@@ -1,4 +1,4 @@
-//! The other forms of objects: tables and metadata alone, in get, list and watch.
+//! Table and metadata-only representations in get, list and watch.
 
 use hyper::Method;
 use serde_json::{Value, json};
@@ -61,7 +61,7 @@ async fn rows_have_a_cell_for_each_column() {
     let nodes = get("/apis/guideway.dev/v1alpha1/nodes").await;
     assert_eq!(nodes["rows"][0]["cells"][0], "one");
     assert_eq!(nodes["rows"][0]["cells"][2], "leader");
-    // Every kind has a table whose rows fit.
+    // Every kind has a table that starts with the name.
     let discovered = client.get("/apis/gateway.networking.k8s.io/v1").await.expect(200);
     for resource in discovered["resources"].as_array().expect("resources") {
         let plural = resource["name"].as_str().expect("text");
@@ -75,7 +75,7 @@ async fn rows_have_a_cell_for_each_column() {
 }
 
 #[tokio::test]
-async fn watches_send_rows_and_name_the_columns_once() {
+async fn table_watch_sends_columns_once() {
     let server = Server::start().await;
     let client = Client::new(server.address);
     client.post(SERVICES, &service("a", "x")).await.expect(201);
@@ -99,7 +99,7 @@ async fn watches_send_rows_and_name_the_columns_once() {
 }
 
 #[tokio::test]
-async fn metadata_alone() {
+async fn metadata_only_representation() {
     let server = Server::start().await;
     let client = Client::new(server.address);
     client.post(SERVICES, &service("a", "x")).await.expect(201);

@@ -1,4 +1,4 @@
-//! `SessionGroup`: sessions added up by what they have in common.
+//! `SessionGroup`: aggregated sessions.
 
 use std::time::Duration;
 
@@ -49,7 +49,7 @@ fn groups(list: &Value) -> Vec<(Value, u64)> {
 }
 
 #[tokio::test]
-async fn the_busiest_groups_come_first_with_their_sums() {
+async fn groups_are_summed_and_sorted_by_throughput() {
     let (_server, client) = start().await;
     let list = client.get(ALL).await.expect(200);
     assert_eq!(
@@ -68,7 +68,7 @@ async fn the_busiest_groups_come_first_with_their_sums() {
         (&status["bytesFromClient"], &status["bytesFromEndpoint"]),
         (&json!(2000), &json!(6000))
     );
-    // At a first look, the mean of ten seconds.
+    // The first snapshot reports the mean over the sessions' ten seconds.
     assert_eq!(
         (
             &status["rates"]["bytesFromClient"],
@@ -80,12 +80,12 @@ async fn the_busiest_groups_come_first_with_their_sums() {
 }
 
 #[tokio::test]
-async fn groups_are_made_by_what_is_asked_for_of_what_is_selected() {
+async fn group_by_combines_with_selectors() {
     let (_server, client) = start().await;
     let by_node = client.get(&format!("{ALL}?groupBy=node")).await.expect(200);
     let mut found = groups(&by_node);
     found.sort_by_key(|(spec, count)| (spec.to_string(), *count));
-    // Groups are of one namespace: node two has sessions of two.
+    // Groups are per namespace, and node two has sessions in two namespaces.
     assert_eq!(
         found,
         [
@@ -119,7 +119,7 @@ async fn groups_are_made_by_what_is_asked_for_of_what_is_selected() {
 }
 
 #[tokio::test]
-async fn who_asks_soon_after_is_shown_the_same_look() {
+async fn snapshot_is_cached_between_requests() {
     let (server, client) = start().await;
     assert_eq!(
         groups(&client.get(&format!("{ALL}?groupBy=protocol")).await.expect(200)).len(),
@@ -130,16 +130,16 @@ async fn who_asks_soon_after_is_shown_the_same_look() {
     let known = groups(&again)
         .iter()
         .any(|(spec, _)| spec["endpoint"] == "10.0.0.9:5432");
-    // Unless the machine was so busy that the look was old by then, and both looks say so by their time.
+    // On a busy machine the cache may have expired, which the measurement interval then shows.
     let measured = again["items"][0]["status"]["rates"]["measuredMilliseconds"].as_u64();
     assert_eq!(known, measured.is_some_and(|over| over >= 1000), "{again}");
 }
 
 #[tokio::test]
-async fn a_node_that_does_not_answer_is_named() {
+async fn unresponsive_node_causes_warning() {
     let (server, client) = start().await;
     server.cluster.live.silent.lock().expect("lock").push(NodeId(2));
-    let answer = client.get(ALL).await;
-    assert_eq!(groups(&answer.expect(200)).len(), 1);
-    assert!(answer.warnings()[0].contains("two"), "{:?}", answer.warnings());
+    let response = client.get(ALL).await;
+    assert_eq!(groups(&response.expect(200)).len(), 1);
+    assert!(response.warnings()[0].contains("two"), "{:?}", response.warnings());
 }

@@ -6,7 +6,7 @@ use super::client::Client;
 use crate::cluster::Server;
 
 #[tokio::test]
-async fn version_is_one_that_clients_parse() {
+async fn version_has_kubernetes_format() {
     let server = Server::start().await;
     let client = Client::new(server.address);
     let version = client.get("/version").await.expect(200);
@@ -15,15 +15,19 @@ async fn version_is_one_that_clients_parse() {
 }
 
 #[tokio::test]
-async fn readiness_names_what_is_waited_for() {
+async fn readiness_lists_failing_checks() {
     let server = Server::start().await;
     let client = Client::new(server.address);
     for path in ["/healthz", "/livez", "/readyz"] {
-        let answer = client.get(path).await;
-        assert_eq!((answer.status.as_u16(), answer.text.as_str()), (200, "ok"), "{path}");
+        let response = client.get(path).await;
+        assert_eq!(
+            (response.status.as_u16(), response.text.as_str()),
+            (200, "ok"),
+            "{path}"
+        );
     }
-    let answer = client.get("/readyz?verbose").await;
-    assert_eq!(answer.text, "[+]caught-up ok\nreadyz check passed\n");
+    let response = client.get("/readyz?verbose").await;
+    assert_eq!(response.text, "[+]caught-up ok\nreadyz check passed\n");
 
     *server.cluster.readiness.lock().expect("lock") = vec![
         ReadinessCheck {
@@ -35,10 +39,10 @@ async fn readiness_names_what_is_waited_for() {
             result: Err("applied 5 of 9".to_owned()),
         },
     ];
-    let answer = client.get("/readyz").await;
-    assert_eq!(answer.status, 503);
+    let response = client.get("/readyz").await;
+    assert_eq!(response.status, 503);
     assert_eq!(
-        answer.text,
+        response.text,
         "[+]ping ok: late\n[-]caught-up failed: applied 5 of 9\nreadyz check failed\n"
     );
     assert_eq!(client.get("/livez").await.status, 200);

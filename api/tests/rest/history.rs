@@ -3,7 +3,7 @@
 use guideway_identity::ApiToken;
 use serde_json::{Value, json};
 
-use super::client::{Answer, Client};
+use super::client::{Client, Response};
 use super::manifests::{GATEWAYS, NAMESPACES, backend, gateway, namespace, route};
 use crate::cluster::Server;
 
@@ -30,7 +30,7 @@ async fn apply(client: &Client, namespace: &str, objects: &[Value]) {
     client.post(&path, &set).await.expect(201);
 }
 
-async fn rollback(client: &Client, spec: Value) -> Answer {
+async fn rollback(client: &Client, spec: Value) -> Response {
     client.post(ROLLBACKS, &json!({"spec": spec})).await
 }
 
@@ -70,7 +70,7 @@ fn sign_in(server: &Server, user: &str) -> (ApiToken, Client) {
 }
 
 #[tokio::test]
-async fn a_revision_has_its_author_and_the_manifests_before_and_after() {
+async fn revision_has_author_and_manifests() {
     let (_server, root) = start().await;
     for address in ["10.0.0.1:80", "10.0.0.2:80", "10.0.0.2:80", "10.0.0.3:80"] {
         apply(&root, "shop", &[backend("db", &[address])]).await;
@@ -166,9 +166,9 @@ async fn bad_requests_change_nothing() {
 #[tokio::test]
 async fn writes_are_reordered_or_refused_together() {
     let (_server, root) = start().await;
-    let quota = |most: &str| {
+    let quota = |max: &str| {
         json!({"apiVersion": "v1", "kind": "ResourceQuota", "metadata": {"name": "q"},
-               "spec": {"hard": {"count/backends.guideway.dev": most}}})
+               "spec": {"hard": {"count/backends.guideway.dev": max}}})
     };
     let (db, other) = (backend("db", &["10.0.0.1:80"]), backend("other", &["10.0.0.2:80"]));
     apply(&root, "shop", &[quota("2"), db, other]).await;
@@ -183,10 +183,10 @@ async fn writes_are_reordered_or_refused_together() {
     for name in ["db", "other"] {
         root.delete(&format!("{}/{name}", backends("shop"))).await.expect(200);
     }
-    let refusal = rollback(&root, json!({"toRevision": 6})).await;
+    let error = rollback(&root, json!({"toRevision": 6})).await;
     assert!(
-        refusal.status == 403 && refusal.text.contains("rollback to revision 6"),
-        "{refusal:?}"
+        error.status == 403 && error.text.contains("rollback to revision 6"),
+        "{error:?}"
     );
     assert_eq!(root.get(&backends("shop")).await.expect(200)["items"], json!([]));
 }
@@ -227,7 +227,7 @@ async fn secrets_are_redacted_and_restored() {
 }
 
 #[tokio::test]
-async fn users_see_and_undo_only_what_their_roles_allow() {
+async fn history_and_rollback_respect_rbac() {
     let (server, root) = start().await;
     apply(
         &root,

@@ -1,4 +1,4 @@
-//! Bounds on requests, time, heads and connections.
+//! Limits on requests, time, headers and connections.
 
 use std::time::Duration;
 
@@ -13,7 +13,7 @@ use super::manifests::{SERVICES, service};
 use crate::cluster::Server;
 
 #[tokio::test]
-async fn requests_at_work_are_bounded() {
+async fn concurrent_requests_are_limited() {
     let limits = Limits {
         requests: 1,
         ..Limits::default()
@@ -24,18 +24,18 @@ async fn requests_at_work_are_bounded() {
     let body = service("db", "pg");
     let held = client.post(SERVICES, &body);
     let others = async {
-        // The held request needs a moment to be at work.
+        // Poll until the blocked request holds the only slot.
         loop {
-            let answer = client.get(SERVICES).await;
-            if answer.status == 429 {
-                break answer;
+            let response = client.get(SERVICES).await;
+            if response.status == 429 {
+                break response;
             }
             tokio::task::yield_now().await;
         }
     };
     let release = async {
         let refused = others.await;
-        // Health and discovery answer all the same.
+        // Health and discovery are exempt from the limit.
         assert_eq!(client.get("/livez").await.status, 200);
         client.get("/apis").await.expect(200);
         server.cluster.hangs.send_replace(false);
@@ -50,7 +50,7 @@ async fn requests_at_work_are_bounded() {
 }
 
 #[tokio::test]
-async fn a_request_ends_in_time() {
+async fn slow_request_times_out() {
     let limits = Limits {
         request_timeout: Duration::from_millis(50),
         ..Limits::default()
@@ -68,7 +68,7 @@ async fn a_request_ends_in_time() {
 }
 
 #[tokio::test]
-async fn heads_are_bounded_in_size_and_time() {
+async fn headers_have_size_and_time_limits() {
     let limits = Limits {
         head_timeout: Duration::from_millis(100),
         ..Limits::default()
@@ -76,16 +76,16 @@ async fn heads_are_bounded_in_size_and_time() {
     let server = Server::with_limits(limits).await;
     let client = Client::new(server.address);
     let long = "x".repeat(70 * 1024);
-    let answer = client.send(Method::GET, SERVICES, &[("x-long", &long)], "").await;
-    assert_eq!(answer.status, 431);
+    let response = client.send(Method::GET, SERVICES, &[("x-long", &long)], "").await;
+    assert_eq!(response.status, 431);
 
     for beginning in ["", "PRI * HTTP/2.0", "GET /version HTTP/1.1\r\nhost: x\r\nx-slow: "] {
         let mut stream = TcpStream::connect(server.address).await.expect("connected");
         stream.write_all(beginning.as_bytes()).await.expect("written");
         let mut rest = Vec::new();
         let closed = timeout(DEADLINE, stream.read_to_end(&mut rest)).await;
-        // Closed or reset: either way the server has let go of it.
-        let _either = closed.expect("let go in time").is_err();
+        // Either a close or a reset is acceptable.
+        let _either = closed.expect("closed in time").is_err();
     }
 }
 
@@ -126,7 +126,7 @@ async fn shutdown_lets_requests_finish() {
 }
 
 #[tokio::test]
-async fn an_idle_connection_makes_room_and_a_watch_does_not() {
+async fn idle_connection_is_evicted_but_not_watch() {
     let limits = Limits {
         connections: 2,
         head_timeout: 10 * DEADLINE,

@@ -28,7 +28,7 @@ async fn with_services(names: &[&str]) -> (Server, Client) {
 }
 
 #[tokio::test]
-async fn one_namespace_or_all() {
+async fn lists_one_or_all_namespaces() {
     let (_server, client) = with_services(&["b", "a"]).await;
     client.post(NAMESPACES, &namespace("aaa")).await.expect(201);
     client
@@ -49,7 +49,7 @@ async fn one_namespace_or_all() {
 }
 
 #[tokio::test]
-async fn selectors() {
+async fn selectors_filter_lists() {
     let (_server, client) = with_services(&["a", "b", "c"]).await;
     let table = [
         ("labelSelector=app%3Da", vec!["a"]),
@@ -76,11 +76,14 @@ async fn selectors() {
 }
 
 #[tokio::test]
-async fn pages_show_one_version_although_objects_change() {
+async fn pages_form_consistent_snapshot() {
     let (_server, client) = with_services(&["a", "b", "c", "d", "e"]).await;
     let first = client.get(&format!("{SERVICES}?limit=2")).await.expect(200);
     assert_eq!(names(&first), ["a", "b"]);
-    let token = first["metadata"]["continue"].as_str().expect("more").to_owned();
+    let token = first["metadata"]["continue"]
+        .as_str()
+        .expect("a continue token")
+        .to_owned();
 
     client.delete(&format!("{SERVICES}/c")).await.expect(200);
     client.post(SERVICES, &service("cc", "new")).await.expect(201);
@@ -105,7 +108,7 @@ async fn pages_show_one_version_although_objects_change() {
         second["metadata"]["resourceVersion"],
         first["metadata"]["resourceVersion"]
     );
-    let token = second["metadata"]["continue"].as_str().expect("more");
+    let token = second["metadata"]["continue"].as_str().expect("a continue token");
     let third = client
         .get(&format!("{SERVICES}?limit=2&continue={token}"))
         .await
@@ -128,10 +131,10 @@ async fn pages_show_one_version_although_objects_change() {
 }
 
 #[tokio::test]
-async fn a_token_that_is_too_old_offers_the_present() {
+async fn expired_token_returns_replacement() {
     let (server, client) = with_services(&["a", "b", "c"]).await;
     let first = client.get(&format!("{SERVICES}?limit=1")).await.expect(200);
-    let token = first["metadata"]["continue"].as_str().expect("more");
+    let token = first["metadata"]["continue"].as_str().expect("a continue token");
     let mut touched = service("b", "b");
     for round in 0..=State::CHANGES_KEPT {
         touched["metadata"]["annotations"]["round"] = round.to_string().into();
@@ -158,16 +161,14 @@ async fn a_token_that_is_too_old_offers_the_present() {
         .await
         .expect(410);
     assert_eq!(status["reason"], "Expired");
-    let token = status["metadata"]["continue"]
-        .as_str()
-        .expect("a token for the present");
+    let token = status["metadata"]["continue"].as_str().expect("a replacement token");
     let rest = client.get(&format!("{SERVICES}?continue={token}")).await.expect(200);
     assert_eq!(names(&rest), ["b", "c"]);
     client.get(&format!("{SERVICES}?continue=nonsense")).await.expect(400);
 }
 
 #[tokio::test]
-async fn versions() {
+async fn future_resource_version_times_out() {
     let limits = Limits {
         version_wait: Duration::from_millis(50),
         ..Limits::default()
@@ -191,9 +192,9 @@ async fn versions() {
     }
     let later = version + 1;
     for path in [SERVICES.to_owned(), format!("{SERVICES}/a")] {
-        let answer = client.get(&format!("{path}?resourceVersion={later}")).await;
-        assert_eq!(answer.headers["retry-after"], "1");
-        let status = answer.expect(504);
+        let response = client.get(&format!("{path}?resourceVersion={later}")).await;
+        assert_eq!(response.headers["retry-after"], "1");
+        let status = response.expect(504);
         assert_eq!(status["reason"], "Timeout");
         assert_eq!(status["details"]["causes"][0]["reason"], "ResourceVersionTooLarge");
         assert_eq!(status["details"]["retryAfterSeconds"], 1);
@@ -201,7 +202,7 @@ async fn versions() {
 }
 
 #[tokio::test]
-async fn a_list_waits_for_the_version_it_asks_for() {
+async fn list_waits_for_requested_version() {
     let server = Server::start().await;
     let client = Client::new(server.address);
     let version = server.cluster.state().revision() + 1;
@@ -212,7 +213,7 @@ async fn a_list_waits_for_the_version_it_asks_for() {
 }
 
 #[tokio::test]
-async fn ten_thousand_objects_in_pages_and_at_once() {
+async fn lists_ten_thousand_objects() {
     const COUNT: usize = 10_000;
     let server = Server::start().await;
     let client = Client::new(server.address);

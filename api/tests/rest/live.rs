@@ -1,4 +1,4 @@
-//! The live sessions of a cluster in memory: rows that a test gives, and what became of them.
+//! In-memory sessions for tests, with their open and close events.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -15,20 +15,20 @@ use guideway_model::session::{
 };
 use guideway_model::{Incarnation, NodeId};
 
-/// The sessions, and the nodes that do not answer.
+/// Simulates the sessions of all nodes.
 #[derive(Default)]
 pub(crate) struct LiveSessions {
     rows: Mutex<Vec<(SessionId, SessionRow)>>,
     /// Nodes that do not answer.
     pub(crate) silent: Mutex<Vec<NodeId>>,
-    /// What each node counts of a change that is tried.
+    /// The counts that each node reports for a dry run.
     pub(crate) counts: Mutex<Vec<(NodeId, EffectCounts)>>,
-    /// What has opened and closed, with the node that tells it.
+    /// Open and close events.
     events: Mutex<Vec<(SessionId, SessionEvent)>>,
     /// The first event that is still kept.
     pub(crate) kept_from: Mutex<u64>,
-    /// The changes that were asked about.
-    pub(crate) tried: Mutex<Vec<Arc<TriedChange>>>,
+    /// The dry-run changes received so far.
+    pub(crate) dry_runs: Mutex<Vec<Arc<TriedChange>>>,
 }
 
 impl LiveSessions {
@@ -49,7 +49,7 @@ impl LiveSessions {
         let local = LocalSessionId {
             protocol: Protocol::Tcp,
             seat: 0,
-            index: u32::try_from(rows.len()).expect("few"),
+            index: u32::try_from(rows.len()).expect("a small count"),
             generation: 1,
         };
         let mut id = SessionId {
@@ -61,35 +61,35 @@ impl LiveSessions {
         change(&mut id, &mut row);
         row.id = id.local;
         rows.push((id, row.clone()));
-        self.tell(id, row, None);
+        self.push_event(id, row, None);
         id.to_string()
     }
 
-    /// Closes a session for a reason of the data plane.
+    /// Closes a session with the given close reason.
     pub(crate) fn end(&self, name: &str, reason: &str) {
         let mut rows = self.rows.lock().expect("lock");
-        let place = rows.iter().position(|(id, _)| id.to_string() == name);
-        let (id, row) = rows.remove(place.expect("a session of this name"));
-        self.tell(id, row, Some(reason.to_owned()));
+        let index = rows.iter().position(|(id, _)| id.to_string() == name);
+        let (id, row) = rows.remove(index.expect("a session of this name"));
+        self.push_event(id, row, Some(reason.to_owned()));
     }
 
-    fn tell(&self, id: SessionId, row: SessionRow, closed: Option<String>) {
+    fn push_event(&self, id: SessionId, row: SessionRow, closed: Option<String>) {
         let mut events = self.events.lock().expect("lock");
-        let number = u64::try_from(events.len()).expect("few");
+        let number = u64::try_from(events.len()).expect("a small count");
         events.push((id, SessionEvent { number, row, closed }));
     }
 
     fn end_of_events(&self) -> u64 {
-        u64::try_from(self.events.lock().expect("lock").len()).expect("few")
+        u64::try_from(self.events.lock().expect("lock").len()).expect("a small count")
     }
 
-    /// Nodes that are asked: all that carry a session, and the first.
+    /// The nodes to query: node 1 and every node with a session.
     fn nodes(&self) -> BTreeSet<NodeId> {
         let rows = self.rows.lock().expect("lock");
         rows.iter().map(|(id, _)| id.node).chain([NodeId(1)]).collect()
     }
 
-    /// Answers as nodes would, each with the numbers that all of them share.
+    /// Simulates the nodes' event responses. All nodes share one sequence.
     pub(crate) fn events(&self, filter: &SessionFilter, after: &Marks) -> FoundEvents {
         let mut found = FoundEvents::default();
         let (kept_from, next) = (*self.kept_from.lock().expect("lock"), self.end_of_events());
@@ -134,7 +134,7 @@ impl LiveSessions {
         self.silent.lock().expect("lock").clone()
     }
 
-    /// Answers as nodes would, of which the first is called `one`.
+    /// Simulates the nodes' list responses. Node 1 is named `one`.
     pub(crate) fn page(&self, query: &SessionQuery) -> FoundSessions {
         let name = |node: NodeId| if node == NodeId(1) { "one" } else { "another" };
         let mut starts: BTreeMap<(NodeId, Incarnation), Vec<SessionRow>> = BTreeMap::new();
@@ -145,7 +145,7 @@ impl LiveSessions {
         }
         let pages = starts
             .into_iter()
-            .map(|((node, start), rows)| travelled(&query.page(node, start, &rows)));
+            .map(|((node, start), rows)| round_tripped(&query.page(node, start, &rows)));
         let mut page = query.merge(pages);
         for node in self
             .nodes()
@@ -173,7 +173,7 @@ impl LiveSessions {
             congestion_window: 10,
             ..TcpFacts::default()
         };
-        // As a node does it, which counts segments only for who looks at one session.
+        // Like a real node, report TCP segments only for a get.
         let packets = |row: &SessionRow| match row.packets {
             [0, 0] => [9, 8],
             counted => counted,
@@ -208,7 +208,7 @@ impl LiveSessions {
     }
 
     pub(crate) fn impact(&self, change: Arc<TriedChange>) -> SessionImpact {
-        self.tried.lock().expect("lock").push(change);
+        self.dry_runs.lock().expect("lock").push(change);
         SessionImpact {
             nodes: self.counts.lock().expect("lock").clone(),
             silent: self.silent_nodes(),
@@ -216,8 +216,8 @@ impl LiveSessions {
     }
 }
 
-/// A page as it comes from another node.
-fn travelled(page: &SessionPage) -> SessionPage {
+/// Round-trips a page through JSON, as a peer RPC does.
+fn round_tripped(page: &SessionPage) -> SessionPage {
     let bytes = serde_json::to_vec(page).expect("JSON");
     serde_json::from_slice(&bytes).expect("a page")
 }

@@ -12,7 +12,7 @@ use crate::cluster::Server;
 const NODES: &str = "/apis/guideway.dev/v1alpha1/nodes";
 
 #[tokio::test]
-async fn nodes_show_what_they_are() {
+async fn node_reports_status_fields() {
     let server = Server::start().await;
     let client = Client::new(server.address);
     let list = client.get(NODES).await.expect(200);
@@ -38,7 +38,7 @@ async fn nodes_show_what_they_are() {
 }
 
 #[tokio::test]
-async fn nodes_are_found_by_name_and_only_read() {
+async fn nodes_are_selectable_and_read_only() {
     let server = Server::start().await;
     let client = Client::new(server.address);
     let missing = client.get(&format!("{NODES}/two")).await.expect(404);
@@ -52,7 +52,7 @@ async fn nodes_are_found_by_name_and_only_read() {
 }
 
 #[tokio::test]
-async fn nodes_say_on_which_addresses_of_gateways_they_listen() {
+async fn node_lists_bound_gateway_addresses() {
     let server = Server::start().await;
     let client = Client::new(server.address);
     let mut gateway = manifests::gateway("g");

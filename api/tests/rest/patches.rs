@@ -1,4 +1,4 @@
-//! `PATCH` in each of its kinds, and many of them at once.
+//! Each patch type, and concurrent patches.
 
 use guideway_api::ports::Cluster;
 use serde_json::json;
@@ -8,7 +8,7 @@ use super::manifests::{GATEWAYS, SERVICES, gateway, service};
 use crate::cluster::Server;
 
 #[tokio::test]
-async fn each_kind_changes_the_object() {
+async fn each_patch_type_applies() {
     let server = Server::start().await;
     let client = Client::new(server.address);
     client.post(SERVICES, &service("db", "pg")).await.expect(201);
@@ -42,7 +42,7 @@ async fn each_kind_changes_the_object() {
 }
 
 #[tokio::test]
-async fn a_patch_that_changes_nothing_writes_nothing() {
+async fn no_op_patch_is_not_written() {
     let server = Server::start().await;
     let client = Client::new(server.address);
     let created = client.post(SERVICES, &service("db", "pg")).await.expect(201);
@@ -52,7 +52,7 @@ async fn a_patch_that_changes_nothing_writes_nothing() {
         .await
         .expect(200);
     assert_eq!(patched, created);
-    // A list without the defaults that were filled in is the same list.
+    // Omitting defaulted fields from a list is not a change.
     let before = server.cluster.watch().borrow().index;
     let list = json!({ "spec": { "ports": service("db", "pg")["spec"]["ports"] } });
     client
@@ -78,9 +78,13 @@ async fn results_are_validated_like_any_write() {
         .patch("merge", &format!("{path}?fieldValidation=Strict"), &unknown)
         .await
         .expect(400);
-    let answer = client.patch("merge", &path, &unknown).await;
-    answer.expect(200);
-    assert!(answer.warnings()[0].contains("spec.frob"), "{:?}", answer.warnings());
+    let response = client.patch("merge", &path, &unknown).await;
+    response.expect(200);
+    assert!(
+        response.warnings()[0].contains("spec.frob"),
+        "{:?}",
+        response.warnings()
+    );
     let renamed = json!({ "metadata": { "name": "other" } });
     client.patch("merge", &path, &renamed).await.expect(400);
     let failing = json!([{ "op": "test", "path": "/kind", "value": "Pod" }]);
@@ -143,13 +147,13 @@ async fn patches_without_a_version_never_conflict() {
         let (client, path) = (&client, &path);
         async move { client.patch("merge", path, &patch).await.expect(200) }
     });
-    // Writes that do not take turns come between.
+    // Concurrent PUTs compete with the patches.
     let interference = async {
         for number in 0..PATCHES {
             let mut body = client.get(&path).await.expect(200);
             body["metadata"]["labels"]["round"] = number.to_string().into();
-            let answer = client.put(&path, &body).await;
-            assert!([200, 409].contains(&answer.status.as_u16()), "{}", answer.text);
+            let response = client.put(&path, &body).await;
+            assert!([200, 409].contains(&response.status.as_u16()), "{}", response.text);
         }
     };
     tokio::join!(futures_util::future::join_all(patches), interference);

@@ -1,4 +1,4 @@
-//! `Pin`: what is shown, selected and paged.
+//! `Pin`: fields, selectors and pagination.
 
 use guideway_api::Limits;
 use guideway_model::flow::FlowKey;
@@ -69,7 +69,7 @@ fn names(list: &Value) -> Vec<&str> {
 }
 
 #[tokio::test]
-async fn a_pin_says_what_goes_where_and_for_whom() {
+async fn pin_shows_flow_endpoint_and_holders() {
     let (_server, client) = with_pins(Limits::default(), 2).await;
     let list = client.get(DEFAULT).await.expect(200);
     assert_eq!(list["kind"], "PinList");
@@ -97,7 +97,7 @@ async fn a_pin_says_what_goes_where_and_for_whom() {
 }
 
 #[tokio::test]
-async fn a_holder_that_is_gone_is_shown_so() {
+async fn old_incarnation_is_not_live() {
     let (server, client) = with_pins(Limits::default(), 1).await;
     server.cluster.start_node(NodeId(1), Incarnation(0xdef));
     let list = client.get(DEFAULT).await.expect(200);
@@ -146,7 +146,7 @@ async fn selectors_and_pages() {
 }
 
 #[tokio::test]
-async fn what_cannot_be_read_is_refused() {
+async fn invalid_requests_are_rejected() {
     let (_server, client) = with_pins(Limits::default(), 1).await;
     let long = "7".repeat(10_000);
     for query in [

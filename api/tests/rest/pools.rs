@@ -1,4 +1,4 @@
-//! `Pool` and `PoolReview`: whose the rows are, and whose they would be.
+//! `Pool` and `PoolReview`: current and predicted table shares.
 
 use serde_json::{Value, json};
 
@@ -11,7 +11,7 @@ const REVIEWS: &str = "/apis/guideway.dev/v1alpha1/namespaces/default/poolreview
 const BACKENDS: &str = "/apis/guideway.dev/v1alpha1/namespaces/default/backends";
 const ROUTES: &str = "/apis/gateway.networking.k8s.io/v1/namespaces/default/tcproutes";
 
-/// A route with four fifths of its weight at two endpoints, and one at another.
+/// A route with 80% of its weight on two endpoints, and 20% on a third.
 async fn start() -> (Server, Client) {
     let server = Server::start().await;
     let client = Client::new(server.address);
@@ -47,14 +47,14 @@ fn review(object: Value) -> Value {
     })
 }
 
-/// Rows in hundredths of the table.
+/// Rows as a percentage of the table.
 fn percent(rows: &Value, of: &Value) -> u64 {
     let (rows, of) = (rows.as_u64().expect("a number"), of.as_u64().expect("a number"));
     (rows * 100 + of / 2) / of
 }
 
 #[tokio::test]
-async fn a_pool_says_how_many_rows_each_endpoint_has() {
+async fn pool_reports_rows_per_endpoint() {
     let (_server, client) = start().await;
     let pool = client.get(&format!("{POOLS}/tcproute.web.0")).await.expect(200);
     assert_eq!(
@@ -83,7 +83,7 @@ async fn a_pool_says_how_many_rows_each_endpoint_has() {
         ]
     );
     let sum: u64 = endpoints.iter().filter_map(|one| one["rows"].as_u64()).sum();
-    assert_eq!(status["rows"], sum, "every row leads somewhere");
+    assert_eq!(status["rows"], sum, "every row has an endpoint");
     let list = client.get(POOLS).await.expect(200);
     assert_eq!(
         (&list["items"][0]["spec"], &list["items"][0]["status"]),
@@ -102,7 +102,7 @@ async fn a_pool_says_how_many_rows_each_endpoint_has() {
 }
 
 #[tokio::test]
-async fn an_invalid_ref_keeps_its_rows_and_is_named() {
+async fn invalid_ref_keeps_its_rows() {
     let (_server, client) = start().await;
     client.delete(&format!("{BACKENDS}/new")).await.expect(200);
     let pool = client.get(&format!("{POOLS}/tcproute.web.0")).await.expect(200);
@@ -116,19 +116,19 @@ async fn an_invalid_ref_keeps_its_rows_and_is_named() {
 }
 
 #[tokio::test]
-async fn a_review_says_what_other_weights_would_move_and_keeps_nothing() {
+async fn review_predicts_weight_change() {
     let (server, client) = start().await;
     let before = server.cluster.state().revision();
-    let answer = client.post(REVIEWS, &review(weighted(50, 50))).await.expect(201);
+    let response = client.post(REVIEWS, &review(weighted(50, 50))).await.expect(201);
     assert_eq!(server.cluster.state().revision(), before);
-    let pools = answer["status"]["pools"].as_array().expect("pools");
-    assert_eq!(pools.len(), 1, "{answer}");
+    let pools = response["status"]["pools"].as_array().expect("pools");
+    assert_eq!(pools.len(), 1, "{response}");
     let pool = &pools[0];
     assert_eq!(
         (&pool["pool"], &pool["route"]),
         (&json!("tcproute.web.0"), &json!("default/web"))
     );
-    assert!(percent(&pool["movedRows"], &pool["rows"]) >= 30, "{answer}");
+    assert!(percent(&pool["movedRows"], &pool["rows"]) >= 30, "{response}");
     let new = &pool["endpoints"][2];
     assert_eq!(new["endpoint"], "10.0.0.3:80");
     assert_eq!(
@@ -140,7 +140,7 @@ async fn a_review_says_what_other_weights_would_move_and_keeps_nothing() {
 }
 
 #[tokio::test]
-async fn what_cannot_be_reviewed_is_said() {
+async fn invalid_review_is_rejected() {
     let (_server, client) = start().await;
     let mut nothing = review(weighted(1, 1));
     nothing["spec"] = json!({});
@@ -161,9 +161,9 @@ async fn what_cannot_be_reviewed_is_said() {
         .await;
     assert!(refused.text.contains("spec.colour"), "{}", refused.text);
     refused.expect(400);
-    // A review of one namespace tells of that namespace alone.
+    // A review reports only on its own namespace.
     client.post(NAMESPACES, &namespace("shop")).await.expect(201);
     let elsewhere = "/apis/guideway.dev/v1alpha1/namespaces/shop/poolreviews";
-    let answer = client.post(elsewhere, &review(weighted(50, 50))).await.expect(201);
-    assert_eq!(answer["status"]["pools"], json!([]));
+    let response = client.post(elsewhere, &review(weighted(50, 50))).await.expect(201);
+    assert_eq!(response["status"]["pools"], json!([]));
 }

@@ -1,4 +1,4 @@
-//! `RouteReview`: the answer, and what cannot be asked.
+//! `RouteReview`: results and validation.
 
 use hyper::Method;
 use serde_json::{Value, json};
@@ -31,20 +31,20 @@ fn review(spec: Value) -> Value {
     })
 }
 
-fn question() -> Value {
+fn base_spec() -> Value {
     json!({ "gateway": "edge", "listener": "main", "client": "192.0.2.7:50000" })
 }
 
 #[tokio::test]
-async fn the_answer_is_in_the_status() {
+async fn status_reports_selected_endpoint() {
     let (server, client) = start().await;
     let before = server.cluster.state().revision();
-    let answer = client.post(REVIEWS, &review(question())).await.expect(201);
-    assert_eq!(answer["kind"], "RouteReview");
-    assert_eq!(answer["metadata"]["name"], "why");
-    assert_eq!(answer["metadata"]["namespace"], "default");
-    assert_eq!(answer["spec"], question());
-    let status = &answer["status"];
+    let response = client.post(REVIEWS, &review(base_spec())).await.expect(201);
+    assert_eq!(response["kind"], "RouteReview");
+    assert_eq!(response["metadata"]["name"], "why");
+    assert_eq!(response["metadata"]["namespace"], "default");
+    assert_eq!(response["spec"], base_spec());
+    let status = &response["status"];
     assert!(
         status["endpoint"]
             .as_str()
@@ -58,7 +58,7 @@ async fn the_answer_is_in_the_status() {
         status["steps"].as_array().is_some_and(|steps| steps.len() >= 3),
         "{status}"
     );
-    assert_eq!(server.cluster.state().revision(), before, "nothing is kept");
+    assert_eq!(server.cluster.state().revision(), before, "nothing is stored");
 
     let by_port = json!({ "gateway": "edge", "port": 5432, "protocol": "TCP", "client": "192.0.2.7:50000" });
     let same = client.post(REVIEWS, &review(by_port)).await.expect(201);
@@ -67,31 +67,31 @@ async fn the_answer_is_in_the_status() {
         ("accept", "application/json;as=Table;v=v1;g=meta.k8s.io"),
         ("content-type", "application/json"),
     ];
-    let body = review(question()).to_string();
+    let body = review(base_spec()).to_string();
     let table = client.send(Method::POST, REVIEWS, &accept, body).await.expect(201);
     assert_eq!(table["rows"][0]["cells"][3], status["endpoint"]);
 }
 
 #[tokio::test]
-async fn what_if_an_endpoint_were_gone_or_an_object_applied() {
+async fn simulates_removed_endpoint_and_applied_object() {
     let (_server, client) = start().await;
-    let answer = client.post(REVIEWS, &review(question())).await.expect(201);
-    let endpoint = answer["status"]["endpoint"].as_str().expect("an endpoint").to_owned();
+    let response = client.post(REVIEWS, &review(base_spec())).await.expect(201);
+    let endpoint = response["status"]["endpoint"].as_str().expect("an endpoint").to_owned();
 
-    let mut without = question();
+    let mut without = base_spec();
     without["without"] = json!([endpoint]);
     let other = client.post(REVIEWS, &review(without)).await.expect(201);
     assert_ne!(other["status"]["endpoint"], endpoint.as_str());
     assert!(other["status"]["endpoint"].is_string());
 
-    let mut applied = question();
+    let mut applied = base_spec();
     applied["withObject"] = backend("db", &["10.9.9.9:1"]);
     let moved = client.post(REVIEWS, &review(applied)).await.expect(201);
     assert_eq!(moved["status"]["endpoint"], "10.9.9.9:1");
-    let again = client.post(REVIEWS, &review(question())).await.expect(201);
+    let again = client.post(REVIEWS, &review(base_spec())).await.expect(201);
     assert_eq!(again["status"]["endpoint"], endpoint.as_str(), "nothing was applied");
 
-    let mut unserved = question();
+    let mut unserved = base_spec();
     unserved["listener"] = json!("other");
     let refused = client.post(REVIEWS, &review(unserved)).await.expect(201);
     assert!(refused["status"].get("endpoint").is_none());
@@ -103,10 +103,10 @@ async fn what_if_an_endpoint_were_gone_or_an_object_applied() {
 }
 
 #[tokio::test]
-async fn faults_are_causes_by_path() {
+async fn validation_errors_have_field_paths() {
     let (_server, client) = start().await;
     let with = |field: &str, value: Value| {
-        let mut spec = question();
+        let mut spec = base_spec();
         spec[field] = value;
         spec
     };
@@ -157,7 +157,7 @@ async fn faults_are_causes_by_path() {
         assert!(causes.iter().any(|cause| cause["field"] == field), "{field}: {status}");
         assert!(status.to_string().len() < 4000, "{field}");
     }
-    let mut strange = review(question());
+    let mut strange = review(base_spec());
     strange["metadata"] = json!("x");
     client.post(REVIEWS, &strange).await.expect(422);
     strange = review(with("color", json!("red")));
@@ -174,7 +174,7 @@ async fn faults_are_causes_by_path() {
 }
 
 #[tokio::test]
-async fn a_review_agrees_with_the_plan_for_many_clients() {
+async fn review_agrees_with_plan() {
     let (server, client) = start().await;
     let state = server.cluster.state();
     let plan = guideway_model::plan::compile(&state, None);
@@ -182,19 +182,19 @@ async fn a_review_agrees_with_the_plan_for_many_clients() {
     let pool = &listener.service.routes()[0].pool;
     for port in 1..100u16 {
         let from = format!("198.51.100.9:{port}");
-        let asked = json!({ "gateway": "edge", "listener": "main", "client": from });
-        let answer = client.post(REVIEWS, &review(asked)).await.expect(201);
+        let spec = json!({ "gateway": "edge", "listener": "main", "client": from });
+        let response = client.post(REVIEWS, &review(spec)).await.expect(201);
         let hash = pool
             .flow_key(listener.socket, from.parse().expect("an address"))
             .hash(plan.seed);
         let choice = pool
             .choose(pool.key_kind(listener.socket.protocol), hash, None)
             .expect("an endpoint");
-        let place = answer["status"]["endpoint"]
+        let selected = response["status"]["endpoint"]
             .as_str()
             .expect("an endpoint")
             .parse()
             .expect("an address");
-        assert_eq!(pool.entry(place), Some(choice.entry), "{from}");
+        assert_eq!(pool.entry(selected), Some(choice.entry), "{from}");
     }
 }

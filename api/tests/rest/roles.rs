@@ -1,5 +1,5 @@
-//! Every verb of every resource, as discovery lists them, by role and namespace. A resource that is new must be added to
-//! [`ROWS`], or the test fails.
+//! Every verb of every resource, as discovery lists them, by role and namespace. A resource that is new must be added
+//! to [`ROWS`], or the test fails.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -13,12 +13,12 @@ use serde_json::{Value, json};
 use super::client::Client;
 use crate::cluster::{MemoryCluster, Server};
 
-/// The roles that each cluster has, in the columns' order.
+/// The built-in roles.
 const ROLES: [&str; 5] = ["cluster-admin", "admin", "edit", "view", "operator"];
 
 const READ: &[&str] = &["get", "list", "watch"];
 
-/// Who may do what with a resource: by letters of the roles in [`ROLES`], c a e v o.
+/// The roles that may read and write a resource, by their initials in [`ROLES`].
 struct Row {
     resource: &'static str,
     read: &'static str,
@@ -75,7 +75,7 @@ const ROWS: &[Row] = &[
     row("clusterrolebindings.rbac.authorization.k8s.io", "c", "c"),
     row("subjectaccessreviews.authorization.k8s.io", "", "c"),
     row("localsubjectaccessreviews.authorization.k8s.io", "", "c"),
-    // By whoever has signed in: questions, and what asks for a right for each object in it.
+    // Open to every authenticated user: self reviews, and kinds that authorize each object separately.
     row("changesets.guideway.dev", "", "*"),
     row("revisions.guideway.dev", "*", ""),
     row("rollbacks.guideway.dev", "", "*"),
@@ -84,7 +84,7 @@ const ROWS: &[Row] = &[
     row("selfsubjectreviews.authentication.k8s.io", "", "*"),
 ];
 
-/// One line of discovery.
+/// A resource from discovery.
 struct Listed {
     group_version: String,
     /// `plural.group`, without a sub-resource.
@@ -95,13 +95,13 @@ struct Listed {
     verbs: Vec<String>,
 }
 
-/// Someone with at most one role.
-struct Someone {
-    what: String,
+/// A user with at most one role.
+struct TestUser {
+    name: String,
     token: ApiToken,
     /// Index into [`ROLES`].
     role: Option<usize>,
-    /// Where it holds; `None` is everywhere.
+    /// The binding's namespace; `None` for cluster-wide.
     only_in: Option<&'static str>,
 }
 
@@ -114,30 +114,30 @@ async fn every_verb_by_role_and_namespace() {
         let namespace = json!({"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": name}});
         root.post("/api/v1/namespaces", &namespace).await.expect(201);
     }
-    let people = people(&cluster, &root).await;
+    let test_users = test_users(&cluster, &root).await;
     let listed = listed(&root).await;
     let rows: BTreeMap<&str, &Row> = ROWS.iter().map(|row| (row.resource, row)).collect();
     let served: BTreeSet<&str> = listed.iter().map(|listed| listed.qualified.as_str()).collect();
     assert_eq!(
         served,
         rows.keys().copied().collect(),
-        "the table has a row for what is served, and no other"
+        "ROWS matches the served resources"
     );
     let mut wrong = Vec::new();
-    let mut asked = 0;
-    for someone in &people {
-        let client = Client::signed_in(server.address, &someone.token);
+    let mut sent = 0;
+    for test_user in &test_users {
+        let client = Client::signed_in(server.address, &test_user.token);
         for listed in &listed {
             for verb in &listed.verbs {
-                for namespace in places(listed, verb) {
-                    let expected = may(someone, rows[listed.qualified.as_str()], listed, verb, namespace);
-                    let (code, denied) = ask(&client, listed, verb, namespace).await;
-                    asked += 1;
+                for namespace in scopes(listed, verb) {
+                    let expected = is_allowed(test_user, rows[listed.qualified.as_str()], listed, verb, namespace);
+                    let (code, denied) = send_request(&client, listed, verb, namespace).await;
+                    sent += 1;
                     if denied == expected || code == 401 {
-                        let place = namespace.unwrap_or("the cluster");
+                        let scope = namespace.unwrap_or("the cluster");
                         wrong.push(format!(
-                            "{} {verb} {} (status: {}) in {place}: {code}",
-                            someone.what, listed.qualified, listed.subresource
+                            "{} {verb} {} (status: {}) in {scope}: {code}",
+                            test_user.name, listed.qualified, listed.subresource
                         ));
                     }
                 }
@@ -146,16 +146,16 @@ async fn every_verb_by_role_and_namespace() {
     }
     assert!(
         wrong.is_empty(),
-        "{} of {asked} answers are wrong: {wrong:#?}",
+        "{} of {sent} responses are wrong: {wrong:#?}",
         wrong.len()
     );
-    assert!(asked > 3000, "{asked}");
-    nobody(server.address, &listed).await;
+    assert!(sent > 3000, "{sent}");
+    assert_anonymous_is_rejected(server.address, &listed).await;
 }
 
-/// Someone for each role in one namespace, and in all; and someone without any.
-async fn people(cluster: &MemoryCluster, root: &Client) -> Vec<Someone> {
-    let mut people = Vec::new();
+/// Creates a namespaced and a cluster-wide user for each role, and one user without a role.
+async fn test_users(cluster: &MemoryCluster, root: &Client) -> Vec<TestUser> {
+    let mut test_users = Vec::new();
     for (role, name) in ROLES.iter().enumerate() {
         for only_in in [None, Some("shop")] {
             let user = format!("{name}-{}", only_in.unwrap_or("everywhere"));
@@ -176,25 +176,25 @@ async fn people(cluster: &MemoryCluster, root: &Client) -> Vec<Someone> {
                 None => "/apis/rbac.authorization.k8s.io/v1/clusterrolebindings".to_owned(),
             };
             root.post(&path, &binding).await.expect(201);
-            people.push(someone(cluster, &user, Some(role), only_in));
+            test_users.push(test_user(cluster, &user, Some(role), only_in));
         }
     }
-    people.push(someone(cluster, "jane", None, None));
-    people
+    test_users.push(test_user(cluster, "jane", None, None));
+    test_users
 }
 
-fn someone(cluster: &MemoryCluster, user: &str, role: Option<usize>, only_in: Option<&'static str>) -> Someone {
+fn test_user(cluster: &MemoryCluster, user: &str, role: Option<usize>, only_in: Option<&'static str>) -> TestUser {
     let token = ApiToken::create().expect("random bytes");
     cluster.token(&token, user, &[], "2999-01-01T00:00:00Z");
-    Someone {
-        what: user.to_owned(),
+    TestUser {
+        name: user.to_owned(),
         token,
         role,
         only_in,
     }
 }
 
-/// What discovery lists, in its preferred versions.
+/// All resources in discovery, in their preferred versions.
 async fn listed(root: &Client) -> Vec<Listed> {
     let mut versions = vec!["v1".to_owned()];
     let groups = root.get("/apis").await.expect(200);
@@ -237,8 +237,8 @@ fn base(group_version: &str) -> String {
     format!("{root}/{group_version}")
 }
 
-/// Where a verb is tried: two namespaces, all of them where a collection is read, or the cluster.
-fn places(listed: &Listed, verb: &str) -> Vec<Option<&'static str>> {
+/// The scopes in which to test a verb. `None` is all namespaces, or cluster scope.
+fn scopes(listed: &Listed, verb: &str) -> Vec<Option<&'static str>> {
     match (listed.namespaced, verb) {
         (true, "list" | "watch") => vec![Some("shop"), Some("bank"), None],
         (true, _) => vec![Some("shop"), Some("bank")],
@@ -246,38 +246,37 @@ fn places(listed: &Listed, verb: &str) -> Vec<Option<&'static str>> {
     }
 }
 
-fn may(someone: &Someone, row: &Row, listed: &Listed, verb: &str, namespace: Option<&str>) -> bool {
-    let who = if READ.contains(&verb) && !listed.subresource {
+fn is_allowed(test_user: &TestUser, row: &Row, listed: &Listed, verb: &str, namespace: Option<&str>) -> bool {
+    let allowed_roles = if READ.contains(&verb) && !listed.subresource {
         row.read
     } else if listed.qualified == "floatingaddresses.guideway.dev" && ["update", "patch"].contains(&verb) {
         "co"
     } else {
         row.write
     };
-    if who == "*" {
+    if allowed_roles == "*" {
         return true;
     }
-    let Some(role) = someone.role else { return false };
+    let Some(role) = test_user.role else { return false };
     let by_role = if listed.subresource {
-        // Nobody but those who may do everything writes or asks for a status alone.
+        // Only `cluster-admin` may access the status subresource.
         ROLES[role] == "cluster-admin"
     } else {
-        who.contains(ROLES[role].chars().next().expect("a letter"))
+        allowed_roles.contains(ROLES[role].chars().next().expect("a letter"))
     };
-    // A namespace that is asked for by its name is looked for in itself.
-    let place = if listed.qualified == "namespaces" && ["get", "update", "patch", "delete"].contains(&verb) {
+    // A Namespace object is authorized within its own namespace.
+    let scope = if listed.qualified == "namespaces" && ["get", "update", "patch", "delete"].contains(&verb) {
         Some("shop")
     } else {
         namespace
     };
-    by_role && someone.only_in.is_none_or(|only| place == Some(only))
+    by_role && test_user.only_in.is_none_or(|only| scope == Some(only))
 }
 
-/// Sends a request that does no harm: what it names is not there, and what it selects is only tried. The code, and whether
-/// that is for want of a role.
-async fn ask(client: &Client, listed: &Listed, verb: &str, namespace: Option<&str>) -> (u16, bool) {
-    let place = namespace.map(|name| format!("/namespaces/{name}")).unwrap_or_default();
-    let collection = format!("/{}{place}/{}", base(&listed.group_version), listed.plural);
+/// Sends a read or a dry run. Returns the status code, and whether RBAC denied the request.
+async fn send_request(client: &Client, listed: &Listed, verb: &str, namespace: Option<&str>) -> (u16, bool) {
+    let scope = namespace.map(|name| format!("/namespaces/{name}")).unwrap_or_default();
+    let collection = format!("/{}{scope}/{}", base(&listed.group_version), listed.plural);
     let name = if listed.qualified == "namespaces" {
         "shop"
     } else {
@@ -302,21 +301,21 @@ async fn ask(client: &Client, listed: &Listed, verb: &str, namespace: Option<&st
         other => panic!("discovery lists the verb {other}, which this test does not know"),
     };
     let headers: &[(&str, &str)] = if body.is_empty() { &[] } else { &json };
-    let answer = client.send(method, &path, headers, body).await;
-    // What is built in cannot be deleted by anyone, which is another refusal.
-    let denied = answer.status == 403 && answer.text.contains(" may not ");
-    (answer.status.as_u16(), denied)
+    let response = client.send(method, &path, headers, body).await;
+    // Deleting a built-in object also gives 403, for a different reason.
+    let denied = response.status == 403 && response.text.contains(" may not ");
+    (response.status.as_u16(), denied)
 }
 
-/// Without signing in there is nothing, whatever the verb.
-async fn nobody(address: SocketAddr, listed: &[Listed]) {
+/// Checks that every verb needs authentication.
+async fn assert_anonymous_is_rejected(address: SocketAddr, listed: &[Listed]) {
     let server = Server::start().await;
-    let nobody = Client::anonymous(server.address);
+    let anonymous = Client::anonymous(server.address);
     for listed in listed {
         for verb in &listed.verbs {
-            for namespace in places(listed, verb) {
+            for namespace in scopes(listed, verb) {
                 assert_eq!(
-                    ask(&nobody, listed, verb, namespace).await.0,
+                    send_request(&anonymous, listed, verb, namespace).await.0,
                     401,
                     "{verb} {}",
                     listed.qualified
@@ -324,7 +323,7 @@ async fn nobody(address: SocketAddr, listed: &[Listed]) {
             }
         }
     }
-    // The first server is still there, and says the same to whom it does not know.
+    // The first server also rejects anonymous requests.
     let refused = Client::anonymous(address).get("/api").await.expect(401);
     assert_eq!(refused["reason"], Value::from("Unauthorized"));
 }

@@ -1,5 +1,4 @@
-//! Secrets through the API: clients see them open, the state holds them sealed, and every verb works on them as on any
-//! other object.
+//! Secrets are plaintext to clients and encrypted in the state, and support every verb.
 
 use std::sync::Arc;
 
@@ -16,7 +15,7 @@ const SECRETS: &str = "/api/v1/namespaces/default/secrets";
 const APPLY: [(&str, &str); 1] = [("content-type", "application/apply-patch+yaml")];
 const TABLE: [(&str, &str); 1] = [("accept", "application/json;as=Table;v=v1;g=meta.k8s.io")];
 
-/// What must not be found in the state; the second is the first in base64.
+/// Plaintexts that must not appear in the state. The second is the first in base64.
 const TEXTS: [&str; 3] = ["correct-horse", "Y29ycmVjdC1ob3JzZQ==", "battery-staple"];
 
 fn secret(name: &str) -> Value {
@@ -41,13 +40,13 @@ fn version(object: &Value) -> &str {
 }
 
 #[track_caller]
-fn is_open(object: &Value) {
+fn assert_decrypted(object: &Value) {
     assert_eq!(object["data"]["password"], TEXTS[1], "{object}");
     assert_eq!(object["metadata"]["annotations"]["note"], TEXTS[2], "{object}");
     assert!(object.get("sealed").is_none(), "{object}");
 }
 
-fn assert_sealed(server: &Server) {
+fn assert_encrypted(server: &Server) {
     for record in server.cluster.state().snapshot_records() {
         let record = String::from_utf8_lossy(&record).into_owned();
         for text in TEXTS {
@@ -57,14 +56,14 @@ fn assert_sealed(server: &Server) {
 }
 
 #[tokio::test]
-async fn every_read_opens_and_the_state_stays_sealed() {
+async fn reads_decrypt_and_state_stays_encrypted() {
     let server = Server::start().await;
     let client = Client::new(server.address);
     let mut watch = client.watch(&format!("{SECRETS}?watch=true")).await;
-    is_open(&client.post(SECRETS, &secret("s")).await.expect(201));
-    is_open(&watch.expect("ADDED", "s").await["object"]);
-    is_open(&client.get(&format!("{SECRETS}/s")).await.expect(200));
-    is_open(
+    assert_decrypted(&client.post(SECRETS, &secret("s")).await.expect(201));
+    assert_decrypted(&watch.expect("ADDED", "s").await["object"]);
+    assert_decrypted(&client.get(&format!("{SECRETS}/s")).await.expect(200));
+    assert_decrypted(
         &client
             .get(&format!("{SECRETS}?labelSelector=app=shop"))
             .await
@@ -72,16 +71,16 @@ async fn every_read_opens_and_the_state_stays_sealed() {
     );
     let row = &client.send(Method::GET, SECRETS, &TABLE, "").await.expect(200)["rows"][0];
     assert_eq!(row["cells"][2], 1, "one key of data: {row}");
-    assert_sealed(&server);
+    assert_encrypted(&server);
     client.delete(&format!("{SECRETS}/s")).await.expect(200);
-    is_open(&watch.expect("DELETED", "s").await["object"]);
+    assert_decrypted(&watch.expect("DELETED", "s").await["object"]);
     client.post(SECRETS, &secret("t")).await.expect(201);
-    is_open(&client.delete(SECRETS).await.expect(200)["items"][0]);
-    assert_sealed(&server);
+    assert_decrypted(&client.delete(SECRETS).await.expect(200)["items"][0]);
+    assert_encrypted(&server);
 }
 
 #[tokio::test]
-async fn a_write_that_changes_nothing_keeps_the_version() {
+async fn no_op_write_keeps_version() {
     let server = Server::start().await;
     let client = Client::new(server.address);
     let path = format!("{SECRETS}/s");
@@ -93,39 +92,39 @@ async fn a_write_that_changes_nothing_keeps_the_version() {
     assert_eq!(version(&patched), version(&first));
     let labelled = json!({ "metadata": { "labels": { "tier": "one" } } });
     let labelled = client.patch("strategic-merge", &path, &labelled).await.expect(200);
-    is_open(&labelled);
+    assert_decrypted(&labelled);
     assert_ne!(version(&labelled), version(&first));
     assert_eq!(labelled["metadata"]["generation"], first["metadata"]["generation"]);
     let other = json!({ "stringData": { "password": "another" } });
     let changed = client.patch("merge", &path, &other).await.expect(200);
     assert_eq!(changed["data"]["password"], "YW5vdGhlcg==");
-    assert_sealed(&server);
+    assert_encrypted(&server);
 }
 
 #[tokio::test]
-async fn applying_and_trying_work_on_what_is_sealed() {
+async fn apply_and_dry_run_handle_encryption() {
     let server = Server::start().await;
     let client = Client::new(server.address);
     let path = format!("{SECRETS}/s?fieldManager=ci");
     let apply = async |body: Value| client.send(Method::PATCH, &path, &APPLY, body.to_string()).await;
     let first = apply(secret("s")).await.expect(201);
-    is_open(&first);
+    assert_decrypted(&first);
     let again = apply(secret("s")).await.expect(200);
     assert_eq!(version(&again), version(&first));
     let mut more = secret("s");
     more["stringData"] = json!({ "user": "correct-horse" });
-    let tried = client
+    let dry_run = client
         .send(Method::PATCH, &format!("{path}&dryRun=All"), &APPLY, more.to_string())
         .await
         .expect(200);
-    assert_eq!(tried["data"]["user"], TEXTS[1], "{tried}");
+    assert_eq!(dry_run["data"]["user"], TEXTS[1], "{dry_run}");
     let found = client.get(&format!("{SECRETS}/s")).await.expect(200);
     assert_eq!((version(&found), found["data"].get("user")), (version(&first), None));
-    assert_sealed(&server);
+    assert_encrypted(&server);
 }
 
 #[tokio::test]
-async fn immutable_data_are_compared_although_they_are_sealed() {
+async fn immutability_is_enforced_despite_encryption() {
     let server = Server::start().await;
     let client = Client::new(server.address);
     let mut fixed = secret("s");
@@ -140,7 +139,7 @@ async fn immutable_data_are_compared_although_they_are_sealed() {
 }
 
 #[tokio::test]
-async fn nobody_sends_a_sealed_secret_in() {
+async fn clients_cannot_set_sealed_field() {
     let server = Server::start().await;
     let client = Client::new(server.address);
     let mut sent = secret("s");
@@ -152,12 +151,12 @@ async fn nobody_sends_a_sealed_secret_in() {
     let message = refused["message"].as_str().expect("text");
     assert!(message.contains("unknown field \"sealed\""), "{message}");
     let dropped = client.post(&format!("{SECRETS}?fieldValidation=Ignore"), &sent).await;
-    is_open(&dropped.expect(201));
-    assert_sealed(&server);
+    assert_decrypted(&dropped.expect(201));
+    assert_encrypted(&server);
 }
 
 #[tokio::test]
-async fn an_envelope_that_was_moved_opens_nothing_and_is_named() {
+async fn copied_envelope_fails_to_decrypt() {
     let server = Server::start().await;
     let client = Client::new(server.address);
     for name in ["one", "two"] {
@@ -166,7 +165,7 @@ async fn an_envelope_that_was_moved_opens_nothing_and_is_named() {
     let state = server.cluster.state();
     let (Some(Object::Secret(one)), Some(Object::Secret(two))) = (state.get(&key("one")), state.get(&key("two")))
     else {
-        panic!("both are there");
+        panic!("a Secret is missing");
     };
     let mut moved = two.as_ref().clone();
     moved.sealed.clone_from(&one.sealed);
@@ -183,10 +182,13 @@ async fn an_envelope_that_was_moved_opens_nothing_and_is_named() {
         "{message}"
     );
     let list = client.get(SECRETS).await.expect(500);
-    assert_eq!(list["message"], failed["message"], "a list must not look whole");
+    assert_eq!(
+        list["message"], failed["message"],
+        "a list must not silently omit the Secret"
+    );
     client.get(&format!("{SECRETS}/one")).await.expect(200);
-    // Who owns what cannot be told any more, so it is deleted and made again.
+    // An undecryptable Secret cannot be updated, so delete and recreate it.
     client.delete(&format!("{SECRETS}/two")).await.expect(200);
-    is_open(&client.post(SECRETS, &secret("two")).await.expect(201));
-    is_open(&client.get(&format!("{SECRETS}/two")).await.expect(200));
+    assert_decrypted(&client.post(SECRETS, &secret("two")).await.expect(201));
+    assert_decrypted(&client.get(&format!("{SECRETS}/two")).await.expect(200));
 }

@@ -1,4 +1,4 @@
-//! `Session`: watches of what opens and closes.
+//! Watches of `Session`.
 
 use std::time::Duration;
 
@@ -40,7 +40,7 @@ fn expired(event: &Value) -> &str {
 }
 
 #[tokio::test]
-async fn sessions_that_are_there_come_first_then_those_that_open_and_close() {
+async fn existing_sessions_precede_events() {
     let (server, client) = start().await;
     let live = &server.cluster.live;
     let first = live.add(1, "10.1.0.1:1001", "10.0.0.1:80");
@@ -53,14 +53,14 @@ async fn sessions_that_are_there_come_first_then_those_that_open_and_close() {
     let closed = watch.expect("DELETED", &first).await;
     assert_eq!(closed["object"]["status"]["closeReason"], "client_fin");
     assert_eq!(closed["object"]["status"]["state"], "Closed");
-    // From the version of an event the next ones come, and no other.
+    // Resuming from an event's version sends only later events.
     let after = version(&opened["object"]);
     let mut resumed = client.watch(&format!("{ALL}?watch=true&resourceVersion={after}")).await;
     resumed.expect("DELETED", &first).await;
 }
 
 #[tokio::test]
-async fn a_watch_goes_on_from_a_list() {
+async fn watch_resumes_from_list_version() {
     let (server, client) = start().await;
     let live = &server.cluster.live;
     let first = live.add(1, "10.1.0.1:1001", "10.0.0.1:80");
@@ -80,13 +80,13 @@ async fn a_watch_goes_on_from_a_list() {
     watch.expect("DELETED", &second).await;
     watch.expect("ADDED", &third).await;
     assert_ne!(first, third);
-    // An order of its own is no start of a watch: one from there begins anew.
+    // A sorted list has no cursors, so a watch from it relists.
     let sorted = client.get(&format!("{ALL}?sortBy=-bytes")).await.expect(200);
     assert_eq!(version(&sorted), "0");
 }
 
 #[tokio::test]
-async fn selectors_say_what_is_told() {
+async fn selectors_filter_events() {
     let (server, client) = start().await;
     let live = &server.cluster.live;
     let first = live.add(1, "10.1.0.1:1001", "10.0.0.1:80");
@@ -106,7 +106,7 @@ async fn selectors_say_what_is_told() {
 }
 
 #[tokio::test]
-async fn what_changes_while_a_session_lives_does_not_select() {
+async fn selectors_on_changing_fields_are_rejected() {
     let (_server, client) = start().await;
     for (field, selector) in [
         ("age", "fieldSelector=age%3E5m"),
@@ -126,7 +126,7 @@ async fn what_changes_while_a_session_lives_does_not_select() {
 }
 
 #[tokio::test]
-async fn bookmarks_say_how_far_everything_has_been_told() {
+async fn bookmarks_carry_cursors() {
     let (server, client) = start().await;
     let first = server.cluster.live.add(1, "10.1.0.1:1001", "10.0.0.1:80");
     let query = "watch=true&sendInitialEvents=true&resourceVersionMatch=NotOlderThan&allowWatchBookmarks=true";
@@ -138,7 +138,7 @@ async fn bookmarks_say_how_far_everything_has_been_told() {
         end["object"]["metadata"]["annotations"]["k8s.io/initial-events-end"],
         "true"
     );
-    let later = watch.event().await.expect("another");
+    let later = watch.event().await.expect("a second bookmark");
     assert_eq!(
         (&later["type"], version(&later["object"])),
         (&"BOOKMARK".into(), "1-abc-1")
@@ -146,7 +146,7 @@ async fn bookmarks_say_how_far_everything_has_been_told() {
 }
 
 #[tokio::test]
-async fn a_watch_that_has_lost_something_ends_with_410() {
+async fn missed_events_end_watch_with_410() {
     let (server, client) = start().await;
     server.cluster.join("two");
     let live = &server.cluster.live;
@@ -172,7 +172,7 @@ async fn a_watch_that_has_lost_something_ends_with_410() {
 }
 
 #[tokio::test]
-async fn a_node_that_comes_is_followed_from_its_first_session_on() {
+async fn new_node_is_added_to_watch() {
     let (server, client) = start().await;
     server.cluster.join("two");
     let live = &server.cluster.live;
@@ -188,7 +188,7 @@ async fn a_node_that_comes_is_followed_from_its_first_session_on() {
 }
 
 #[tokio::test]
-async fn no_more_watches_than_the_limit() {
+async fn session_watches_are_limited() {
     let (server, client) = start().await;
     let path = format!("{ALL}?watch=true");
     let first = server.cluster.live.add(1, "10.1.0.1:1001", "10.0.0.1:80");

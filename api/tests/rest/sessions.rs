@@ -1,4 +1,4 @@
-//! `Session`: what is shown, selected, sorted, paged and closed.
+//! `Session`: fields, selectors, sorting, pagination and closing.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -68,7 +68,7 @@ fn names(list: &Value) -> Vec<String> {
 }
 
 #[tokio::test]
-async fn the_order_of_rate_is_that_of_the_rates_shown() {
+async fn sort_by_rate_matches_reported_rates() {
     let (server, client) = start().await;
     let live = &server.cluster.live;
     for (millis, bytes) in [(1900, 1900), (1000, 1500), (100, 300)] {
@@ -84,7 +84,7 @@ async fn the_order_of_rate_is_that_of_the_rates_shown() {
 }
 
 #[tokio::test]
-async fn one_session_shows_everything() {
+async fn get_returns_session_details() {
     let (_server, client, [first, second, ..]) = with_four().await;
     let session = client.get(&format!("{DEFAULT}/{first}")).await.expect(200);
     assert_eq!(session["kind"], "Session");
@@ -137,7 +137,7 @@ async fn one_session_shows_everything() {
 }
 
 #[tokio::test]
-async fn a_session_is_found_only_by_its_very_name_and_in_its_namespace() {
+async fn get_requires_exact_name_and_namespace() {
     let (_server, client, [first, second, _, fourth]) = with_four().await;
     client.get(&format!("{DEFAULT}/{second}")).await.expect(404);
     let upper = first.replace("abc", "ABC");
@@ -162,19 +162,19 @@ async fn a_session_is_found_only_by_its_very_name_and_in_its_namespace() {
 }
 
 #[tokio::test]
-async fn lists_name_the_nodes_that_did_not_answer() {
+async fn unresponsive_node_causes_warning() {
     let (_server, client, [first, second, third, _]) = with_four().await;
-    let answer = client.get(ALL).await;
-    assert_eq!(names(&answer.expect(200)), [first.clone(), third, second]);
+    let response = client.get(ALL).await;
+    assert_eq!(names(&response.expect(200)), [first.clone(), third, second]);
     assert_eq!(
-        answer.warnings(),
+        response.warnings(),
         ["299 - \"no response from two: their sessions are missing\""]
     );
     assert_eq!(names(&client.get(DEFAULT).await.expect(200)), [first]);
 }
 
 #[tokio::test]
-async fn selectors() {
+async fn selectors_filter_and_sort_sessions() {
     let (_server, client, [first, second, third, _]) = with_four().await;
     let table: &[(&str, &[&String])] = &[
         ("fieldSelector=spec.endpoint%3D10.0.0.1:5432", &[&first]),
@@ -230,7 +230,7 @@ async fn selectors() {
 }
 
 #[tokio::test]
-async fn what_cannot_be_read_is_refused_with_what_could_be() {
+async fn invalid_queries_explain_valid_values() {
     let (_server, client, _) = with_four().await;
     let long = "x".repeat(10_000);
     for (query, part) in [
@@ -274,7 +274,7 @@ async fn what_cannot_be_read_is_refused_with_what_could_be() {
 }
 
 #[tokio::test]
-async fn pages_have_at_most_what_was_asked_for_and_no_more_than_the_limit() {
+async fn page_size_respects_both_limits() {
     let limits = Limits {
         list_page: 4,
         ..Limits::default()
@@ -314,7 +314,7 @@ async fn pages_have_at_most_what_was_asked_for_and_no_more_than_the_limit() {
 }
 
 #[tokio::test]
-async fn a_delete_closes() {
+async fn delete_closes_session() {
     let (server, client, [first, second, third, fourth]) = with_four().await;
     client
         .delete(&format!("{DEFAULT}/{first}?dryRun=All"))
@@ -334,14 +334,14 @@ async fn a_delete_closes() {
 }
 
 #[tokio::test]
-async fn a_delete_of_a_collection_closes_what_is_selected() {
+async fn delete_collection_closes_selected_sessions() {
     let (server, client, [first, second, third, fourth]) = with_four().await;
     let shop = "/apis/guideway.dev/v1alpha1/namespaces/shop/sessions";
-    let tried = client.delete(&format!("{shop}?dryRun=All&minBytes=1")).await;
-    let status = tried.expect(200);
+    let dry_run = client.delete(&format!("{shop}?dryRun=All&minBytes=1")).await;
+    let status = dry_run.expect(200);
     assert_eq!(status["message"], "2 sessions on 1 node would be closed");
     assert_eq!(
-        tried.warnings(),
+        dry_run.warnings(),
         [
             "299 - \"2 sessions on 1 node would be closed\"",
             "299 - \"no response from two: their sessions are missing\""
@@ -360,7 +360,7 @@ async fn a_delete_of_a_collection_closes_what_is_selected() {
 }
 
 #[tokio::test]
-async fn the_table_reads_well() {
+async fn table_has_expected_columns_and_cells() {
     let (_server, client, [first, _, third, _]) = with_four().await;
     let accept = [("accept", "application/json;as=Table;v=v1;g=meta.k8s.io")];
     let table = client.send(Method::GET, ALL, &accept, "").await.expect(200);
@@ -403,7 +403,7 @@ async fn the_table_reads_well() {
 }
 
 #[tokio::test]
-async fn a_session_is_not_created() {
+async fn create_returns_405() {
     let (_server, client) = start().await;
     client.post(DEFAULT, &serde_json::json!({})).await.expect(405);
 }

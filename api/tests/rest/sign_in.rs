@@ -1,4 +1,4 @@
-//! Who gets in: tokens, those who act as someone else, and what everyone may ask for.
+//! Authentication: tokens, impersonation and anonymous paths.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -23,12 +23,12 @@ async fn whoami(client: &Client, headers: &[(&str, &str)]) -> Value {
     let mut all = vec![("content-type", "application/json")];
     all.extend_from_slice(headers);
     let path = "/apis/authentication.k8s.io/v1/selfsubjectreviews";
-    let answer = client.send(Method::POST, path, &all, review).await;
-    answer.expect(201)["status"]["userInfo"].clone()
+    let response = client.send(Method::POST, path, &all, review).await;
+    response.expect(201)["status"]["userInfo"].clone()
 }
 
 #[tokio::test]
-async fn a_token_is_good_until_it_is_revoked_or_expires() {
+async fn revoked_or_expired_token_is_rejected() {
     let cluster = Arc::new(MemoryCluster::new());
     let server = Server::serving(Arc::clone(&cluster), Limits::default()).await;
     let (good, old) = (token(), token());
@@ -63,9 +63,9 @@ async fn a_token_is_good_until_it_is_revoked_or_expires() {
 }
 
 #[tokio::test]
-async fn what_is_no_token_gets_nobody_in() {
+async fn malformed_authorization_is_rejected() {
     let server = Server::start().await;
-    let nobody = Client::anonymous(server.address);
+    let anonymous = Client::anonymous(server.address);
     for value in [
         "Bearer",
         "Bearer ",
@@ -73,17 +73,19 @@ async fn what_is_no_token_gets_nobody_in() {
         "Basic cm9vdDpyb290",
         "gwt_0000000000_00",
     ] {
-        let answer = nobody.send(Method::GET, "/api", &[("authorization", value)], "").await;
-        answer.expect(401);
+        let response = anonymous
+            .send(Method::GET, "/api", &[("authorization", value)], "")
+            .await;
+        response.expect(401);
     }
 }
 
 #[tokio::test]
-async fn without_signing_in_one_learns_whether_the_node_is_well_and_nothing_else() {
+async fn anonymous_access_is_limited_to_public_paths() {
     let server = Server::start().await;
-    let nobody = Client::anonymous(server.address);
+    let anonymous = Client::anonymous(server.address);
     for path in ["/healthz", "/livez", "/readyz", "/readyz?verbose", "/version"] {
-        assert_eq!(nobody.get(path).await.status, 200, "{path}");
+        assert_eq!(anonymous.get(path).await.status, 200, "{path}");
     }
     for path in [
         "/",
@@ -95,26 +97,26 @@ async fn without_signing_in_one_learns_whether_the_node_is_well_and_nothing_else
         "/healthz/x",
         "/nothing",
     ] {
-        assert_eq!(nobody.get(path).await.status, 401, "{path}");
+        assert_eq!(anonymous.get(path).await.status, 401, "{path}");
     }
-    // Who asks for the files of the dashboard is not asked who they are, also where there is none.
-    assert_eq!(nobody.get("/ui").await.status, 308);
-    assert_eq!(nobody.get("/ui/").await.status, 200);
-    assert_eq!(nobody.get("/ui/no-such-file").await.status, 404);
+    // Dashboard paths need no authentication, even for missing files.
+    assert_eq!(anonymous.get("/ui").await.status, 308);
+    assert_eq!(anonymous.get("/ui/").await.status, 200);
+    assert_eq!(anonymous.get("/ui/no-such-file").await.status, 404);
     assert_eq!(Client::new(server.address).get("/metrics").await.text, "a_metric 1\n");
 }
 
 #[tokio::test]
-async fn failures_from_one_address_are_limited_and_lock_nobody_out() {
+async fn throttle_does_not_lock_out_valid_tokens() {
     let limits = Limits {
         failed_sign_ins: 3,
         failed_sign_in_memory: Duration::from_secs(3600),
         ..Limits::default()
     };
     let server = Server::with_limits(limits).await;
-    let stranger = Client::anonymous(server.address);
+    let anonymous = Client::anonymous(server.address);
     for _ in 0..5 {
-        stranger.get("/api").await.expect(401);
+        anonymous.get("/api").await.expect(401);
     }
     let wrong = Client::signed_in(server.address, &token());
     for _ in 0..3 {
@@ -123,13 +125,13 @@ async fn failures_from_one_address_are_limited_and_lock_nobody_out() {
     let refused = wrong.get("/api").await;
     assert_eq!(refused.headers["retry-after"], "3600");
     assert_eq!(refused.expect(429)["reason"], "TooManyRequests");
-    // Behind a proxy everybody has this address.
+    // Valid clients may share the address behind a proxy.
     Client::new(server.address).get("/api").await.expect(200);
-    stranger.get("/api").await.expect(401);
+    anonymous.get("/api").await.expect(401);
 }
 
 #[tokio::test]
-async fn acting_as_someone_else_needs_leave() {
+async fn impersonation_requires_permission() {
     let cluster = Arc::new(MemoryCluster::new());
     let server = Server::serving(Arc::clone(&cluster), Limits::default()).await;
     let jane = token();
@@ -154,7 +156,7 @@ async fn acting_as_someone_else_needs_leave() {
 }
 
 #[tokio::test]
-async fn nobody_makes_a_token_for_someone_mightier() {
+async fn token_creation_cannot_escalate_privileges() {
     let cluster = Arc::new(MemoryCluster::new());
     let server = Server::serving(Arc::clone(&cluster), Limits::default()).await;
     let root = Client::new(server.address);

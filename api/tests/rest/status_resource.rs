@@ -7,7 +7,7 @@ use super::manifests::{SERVICES, service};
 use crate::cluster::Server;
 
 #[tokio::test]
-async fn status_is_written_apart_from_the_rest() {
+async fn status_and_spec_are_written_separately() {
     let server = Server::start().await;
     let client = Client::new(server.address);
     let created = client.post(SERVICES, &service("db", "pg")).await.expect(201);

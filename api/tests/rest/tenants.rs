@@ -1,4 +1,4 @@
-//! Someone with a role in one namespace: what they see of others, what they may hand on, and what they are told.
+//! Tenant isolation: visibility of other namespaces, privilege escalation and denial messages.
 
 use std::sync::Arc;
 
@@ -13,7 +13,7 @@ use crate::cluster::{MemoryCluster, Server};
 
 const RBAC: &str = "/apis/rbac.authorization.k8s.io/v1";
 
-/// A server, someone who may do everything, and someone who is `admin` in the namespace `shop`.
+/// A server, a superuser, and an `admin` of the namespace `shop`.
 async fn tenant() -> (Server, Client, Client) {
     let cluster = Arc::new(MemoryCluster::new());
     let server = Server::serving(Arc::clone(&cluster), Limits::default()).await;
@@ -40,7 +40,7 @@ fn secret(name: &str) -> Value {
 }
 
 #[tokio::test]
-async fn a_secret_of_another_is_not_read_and_nobody_says_whether_it_is_there() {
+async fn denial_does_not_reveal_secret_existence() {
     let (_server, root, jane) = tenant().await;
     root.post("/api/v1/namespaces/bank/secrets", &secret("there"))
         .await
@@ -50,29 +50,29 @@ async fn a_secret_of_another_is_not_read_and_nobody_says_whether_it_is_there() {
         .expect(201);
     jane.get("/api/v1/namespaces/shop/secrets/own").await.expect(200);
     for method in [Method::GET, Method::DELETE, Method::PUT, Method::PATCH] {
-        let mut answers = Vec::new();
+        let mut responses = Vec::new();
         for name in ["there", "gone"] {
             let path = format!("/api/v1/namespaces/bank/secrets/{name}");
             let headers = [("content-type", "application/merge-patch+json")];
-            let answer = jane.send(method.clone(), &path, &headers, "{}").await;
-            answer.expect(403);
-            answers.push(answer.text.replace(name, "NAME"));
+            let response = jane.send(method.clone(), &path, &headers, "{}").await;
+            response.expect(403);
+            responses.push(response.text.replace(name, "NAME"));
         }
-        assert_eq!(answers[0], answers[1], "{method}");
+        assert_eq!(responses[0], responses[1], "{method}");
     }
-    // Nor whether its namespace is.
-    let mut answers = Vec::new();
+    // A denial does not reveal whether the namespace exists either.
+    let mut responses = Vec::new();
     for place in ["bank", "nowhere"] {
-        let answer = jane.get(&format!("/api/v1/namespaces/{place}/secrets")).await;
-        answer.expect(403);
-        answers.push(answer.text.replace(place, "PLACE"));
+        let response = jane.get(&format!("/api/v1/namespaces/{place}/secrets")).await;
+        response.expect(403);
+        responses.push(response.text.replace(place, "PLACE"));
     }
-    assert_eq!(answers[0], answers[1]);
+    assert_eq!(responses[0], responses[1]);
     jane.get("/api/v1/secrets").await.expect(403);
 }
 
 #[tokio::test]
-async fn a_refusal_says_who_may_not_do_what_and_where() {
+async fn denial_names_user_verb_and_namespace() {
     let (_server, _root, jane) = tenant().await;
     let status = jane.get("/api/v1/namespaces/bank/secrets/there").await.expect(403);
     assert_eq!(status["reason"], "Forbidden");
@@ -84,28 +84,28 @@ async fn a_refusal_says_who_may_not_do_what_and_where() {
 }
 
 #[tokio::test]
-async fn what_one_does_not_hold_one_does_not_hand_on() {
+async fn roles_and_bindings_cannot_escalate_privileges() {
     let (_server, root, jane) = tenant().await;
     let role = |rules: Value| json!({"apiVersion": "rbac.authorization.k8s.io/v1", "kind": "Role", "metadata": {"name": "r"}, "rules": rules});
     let roles = format!("{RBAC}/namespaces/shop/roles");
-    let mighty = json!([{"verbs": ["*"], "apiGroups": ["*"], "resources": ["*"]}]);
+    let privileged = json!([{"verbs": ["*"], "apiGroups": ["*"], "resources": ["*"]}]);
     let small = json!([{"verbs": ["get"], "apiGroups": [""], "resources": ["secrets"]}]);
-    let refused = jane.post(&roles, &role(mighty.clone())).await.expect(403);
+    let refused = jane.post(&roles, &role(privileged.clone())).await.expect(403);
     let message = refused["message"].as_str().expect("text");
     assert!(
         message.contains("would grant permissions that they do not hold: * on * of \"*\""),
         "{message}"
     );
     jane.post(&roles, &role(small)).await.expect(201);
-    // Not by a patch either, nor by an apply.
-    let patch = json!([{"op": "replace", "path": "/rules", "value": mighty}]).to_string();
+    // Patch and apply cannot escalate either.
+    let patch = json!([{"op": "replace", "path": "/rules", "value": privileged}]).to_string();
     let json_patch = [("content-type", "application/json-patch+json")];
     jane.send(Method::PATCH, &format!("{roles}/r"), &json_patch, patch)
         .await
         .expect(403);
     let apply = [("content-type", "application/apply-patch+yaml")];
     let path = format!("{roles}/r?fieldManager=test&force=true");
-    jane.send(Method::PATCH, &path, &apply, role(mighty.clone()).to_string())
+    jane.send(Method::PATCH, &path, &apply, role(privileged.clone()).to_string())
         .await
         .expect(403);
     let binding = json!({
@@ -118,7 +118,7 @@ async fn what_one_does_not_hold_one_does_not_hand_on() {
 }
 
 #[tokio::test]
-async fn an_apply_that_creates_needs_both_verbs() {
+async fn creating_apply_needs_patch_and_create() {
     let (_server, root, _) = tenant().await;
     let rules = json!([{"verbs": ["get", "patch"], "apiGroups": [""], "resources": ["configmaps"]}]);
     let role = json!({"apiVersion": "rbac.authorization.k8s.io/v1", "kind": "Role", "metadata": {"name": "p"}, "rules": rules});
@@ -147,7 +147,7 @@ async fn an_apply_that_creates_needs_both_verbs() {
 }
 
 #[tokio::test]
-async fn a_review_does_not_bring_objects_that_one_could_not_write() {
+async fn review_object_requires_write_permission() {
     let (_server, _root, jane) = tenant().await;
     let review = json!({
         "apiVersion": "guideway.dev/v1alpha1", "kind": "RouteReview", "metadata": {},
@@ -165,7 +165,7 @@ async fn a_review_does_not_bring_objects_that_one_could_not_write() {
 }
 
 #[tokio::test]
-async fn a_review_says_nothing_of_others_at_a_shared_port() {
+async fn review_hides_other_tenants_on_shared_port() {
     let (_server, root, jane) = tenant().await;
     for namespace in ["shop", "bank"] {
         let hostname = format!("{namespace}.test");
@@ -202,7 +202,7 @@ async fn a_review_says_nothing_of_others_at_a_shared_port() {
 }
 
 #[tokio::test]
-async fn one_may_ask_what_one_may_do() {
+async fn access_reviews_report_permissions() {
     let (_server, root, jane) = tenant().await;
     let ask = |verb: &str, resource: &str, namespace: &str| {
         json!({
@@ -231,7 +231,7 @@ async fn one_may_ask_what_one_may_do() {
             .iter()
             .any(|rule| rule["resources"].as_array().expect("list").contains(&json!("secrets")))
     );
-    // About others only those ask who may.
+    // Reviewing another user's access needs permission.
     let other = json!({
         "apiVersion": "authorization.k8s.io/v1", "kind": "SubjectAccessReview",
         "spec": {"user": "jane", "nonResourceAttributes": {"verb": "get", "path": "/metrics"}},

@@ -1,4 +1,4 @@
-//! TLS: whose certificates are known, what becomes of others, and how the node's own is replaced.
+//! TLS: client certificates, handshake limits and server certificate replacement.
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
@@ -33,7 +33,7 @@ fn now() -> UnixTime {
 }
 
 fn authority() -> Authority {
-    Authority::create("cluster", now()).expect("an authority")
+    Authority::create("cluster", now()).expect("a CA")
 }
 
 /// The certificate of a node, with its key.
@@ -54,7 +54,7 @@ fn node(authority: &Authority) -> (Vec<CertificateDer<'static>>, PrivateKeyDer<'
 fn certified(authority: &Authority) -> Arc<CertifiedKey> {
     let (chain, key) = node(authority);
     let certified = CertifiedKey::from_der(chain, key, &aws_lc_rs::default_provider());
-    Arc::new(certified.expect("they go together"))
+    Arc::new(certified.expect("the key matches the certificate"))
 }
 
 fn tls(authority: &Authority) -> ServerTls {
@@ -77,7 +77,7 @@ fn client(
     version: &'static SupportedProtocolVersion,
 ) -> ClientConfig {
     let mut roots = RootCertStore::empty();
-    roots.add(authority.certificate().clone()).expect("an authority");
+    roots.add(authority.certificate().clone()).expect("a CA");
     let builder = ClientConfig::builder_with_provider(Arc::new(aws_lc_rs::default_provider()))
         .with_protocol_versions(&[version])
         .expect("a version")
@@ -94,10 +94,12 @@ fn client(
         .collect::<Result<_, _>>()
         .expect("PEM");
     let key = PrivateKeyDer::from_pem_slice(key.as_bytes()).expect("PEM");
-    builder.with_client_auth_cert(chain, key).expect("they go together")
+    builder
+        .with_client_auth_cert(chain, key)
+        .expect("the key matches the certificate")
 }
 
-/// Who the server says one is; `Err` where there is no connection.
+/// Sends a SelfSubjectReview. Returns `Err` if the connection fails.
 async fn whoami(address: SocketAddr, config: ClientConfig) -> Result<(u16, Value), String> {
     let body = json!({"apiVersion": "authentication.k8s.io/v1", "kind": "SelfSubjectReview"}).to_string();
     let request = Request::post("/apis/authentication.k8s.io/v1/selfsubjectreviews")
@@ -105,30 +107,30 @@ async fn whoami(address: SocketAddr, config: ClientConfig) -> Result<(u16, Value
         .header("content-type", "application/json")
         .body(Full::new(Bytes::from(body)))
         .expect("a request");
-    let (head, text) = ask(address, config, request).await?;
+    let (head, text) = send(address, config, request).await?;
     Ok((head.status.as_u16(), serde_json::from_str(&text).expect("JSON")))
 }
 
-/// The answer to one request on a connection of its own.
-async fn ask(
+/// Sends one request on a new connection.
+async fn send(
     address: SocketAddr,
     config: ClientConfig,
     request: Request<Full<Bytes>>,
 ) -> Result<(Parts, String), String> {
-    let asked = async {
+    let exchange = async {
         let stream = TcpStream::connect(address).await.map_err(|error| error.to_string())?;
         let name = ServerName::from(address.ip());
         let stream = TlsConnector::from(Arc::new(config)).connect(name, stream).await;
         let stream = stream.map_err(|error| error.to_string())?;
-        let shaken = hyper::client::conn::http1::handshake(TokioIo::new(stream)).await;
-        let (mut sender, connection) = shaken.map_err(|error| error.to_string())?;
+        let handshake = hyper::client::conn::http1::handshake(TokioIo::new(stream)).await;
+        let (mut sender, connection) = handshake.map_err(|error| error.to_string())?;
         tokio::spawn(connection);
-        let answer = sender.send_request(request).await.map_err(|error| error.to_string())?;
-        let (head, body) = answer.into_parts();
+        let response = sender.send_request(request).await.map_err(|error| error.to_string())?;
+        let (head, body) = response.into_parts();
         let body = body.collect().await.map_err(|error| error.to_string())?;
         Ok((head, String::from_utf8(body.to_bytes().to_vec()).expect("UTF-8")))
     };
-    timeout(DEADLINE, asked).await.expect("in time")
+    timeout(DEADLINE, exchange).await.expect("in time")
 }
 
 fn good() -> Validity {
@@ -136,7 +138,7 @@ fn good() -> Validity {
 }
 
 #[tokio::test]
-async fn a_certificate_of_the_cluster_says_who_one_is() {
+async fn client_certificate_identifies_user() {
     let authority = authority();
     let server = serve(tls(&authority), Limits::default()).await;
     for version in [&TLS12, &TLS13] {
@@ -158,7 +160,7 @@ async fn a_certificate_of_the_cluster_says_who_one_is() {
 }
 
 #[tokio::test]
-async fn a_certificate_of_another_cluster_or_time_is_refused() {
+async fn foreign_or_expired_certificate_is_rejected() {
     let (authority, other) = (authority(), authority());
     let server = serve(tls(&authority), Limits::default()).await;
     let ended = Validity::starting(UnixTime::since_unix_epoch(Duration::from_secs(1_600_000_000)), HOUR);
@@ -172,24 +174,24 @@ async fn a_certificate_of_another_cluster_or_time_is_refused() {
 }
 
 #[tokio::test]
-async fn the_certificate_of_a_node_gives_it_nothing_here() {
+async fn node_certificate_does_not_authenticate() {
     let authority = authority();
     let server = serve(tls(&authority), Limits::default()).await;
     let (chain, key) = node(&authority);
     let mut roots = RootCertStore::empty();
-    roots.add(authority.certificate().clone()).expect("an authority");
+    roots.add(authority.certificate().clone()).expect("a CA");
     let config = ClientConfig::builder_with_provider(Arc::new(aws_lc_rs::default_provider()))
         .with_safe_default_protocol_versions()
         .expect("versions")
         .with_root_certificates(roots)
         .with_client_auth_cert(chain, key)
-        .expect("they go together");
-    let (code, answer) = whoami(server.address, config).await.expect("answered");
-    assert_eq!(code, 401, "{answer}");
+        .expect("the key matches the certificate");
+    let (code, response) = whoami(server.address, config).await.expect("answered");
+    assert_eq!(code, 401, "{response}");
 }
 
 #[tokio::test]
-async fn one_socket_takes_certificates_by_tls_and_tokens_by_plain_http() {
+async fn one_port_serves_tls_and_plaintext() {
     let authority = authority();
     let server = serve_by(Transport::Both(tls(&authority)), Limits::default()).await;
     let jane = client(&authority, Some((&authority, "jane", &[], good())), &TLS13);
@@ -212,12 +214,12 @@ async fn new_connections_get_the_new_certificate() {
     assert!(whoami(server.address, trusts(&authority)).await.is_err());
     assert!(
         whoami(server.address, trusts(&other)).await.is_ok(),
-        "clients are those of the same authority"
+        "the client CA is unchanged"
     );
 }
 
 #[tokio::test]
-async fn by_tls_the_cookie_of_the_dashboard_is_for_tls_alone() {
+async fn cookie_is_secure_over_tls() {
     let authority = authority();
     let server = serve(tls(&authority), Limits::default()).await;
     let request = |method: Method, headers: &[(&str, &str)]| {
@@ -227,10 +229,10 @@ async fn by_tls_the_cookie_of_the_dashboard_is_for_tls_alone() {
         }
         request.body(Full::default()).expect("a request")
     };
-    let nobody = || client(&authority, None, &TLS13);
+    let anonymous = || client(&authority, None, &TLS13);
     let token = format!("Bearer {}", ROOT.text());
     let shown = request(Method::POST, &[("authorization", &token)]);
-    let (head, text) = ask(server.address, nobody(), shown).await.expect("answered");
+    let (head, text) = send(server.address, anonymous(), shown).await.expect("answered");
     assert_eq!(head.status, 200, "{text}");
     let set = head.headers["set-cookie"].to_str().expect("text");
     let ends = "; Path=/; Max-Age=900; HttpOnly; SameSite=Strict; Secure";
@@ -239,13 +241,13 @@ async fn by_tls_the_cookie_of_the_dashboard_is_for_tls_alone() {
     let plain = cookie.replace("__Host-", "");
     for (cookie, code) in [(cookie, 200), (&*plain, 401)] {
         let sent = request(Method::GET, &[("cookie", cookie)]);
-        let (head, text) = ask(server.address, nobody(), sent).await.expect("answered");
+        let (head, text) = send(server.address, anonymous(), sent).await.expect("answered");
         assert_eq!(head.status, code, "{text}");
     }
 }
 
 #[tokio::test]
-async fn another_page_does_not_use_the_certificate_of_a_browser() {
+async fn cross_origin_certificate_use_is_rejected() {
     let authority = authority();
     let server = serve(tls(&authority), Limits::default()).await;
     for (name, value, code) in [
@@ -260,23 +262,23 @@ async fn another_page_does_not_use_the_certificate_of_a_browser() {
         let request = Request::get(path).header("host", "one").header(name, value);
         let request = request.body(Full::default()).expect("a request");
         let jane = client(&authority, issued, &TLS13);
-        let (head, text) = ask(server.address, jane, request).await.expect("answered");
+        let (head, text) = send(server.address, jane, request).await.expect("answered");
         assert_eq!(head.status, code, "{name}: {value}: {text}");
     }
 }
 
 #[tokio::test]
-async fn a_watch_ends_with_the_certificate_by_which_it_began() {
+async fn watch_ends_when_certificate_expires() {
     let authority = authority();
     let server = serve(tls(&authority), Limits::default()).await;
-    // On a machine that takes longer than that to begin, the next certificate gets more time.
+    // Retry with a longer lifetime if the credential expires before the watch starts.
     for seconds in [2, 10, 20] {
         let soon = Validity::starting(now(), Duration::from_secs(seconds));
         let issued = Some((&authority, "jane", &["system:masters"][..], soon));
         let path = "/api/v1/namespaces/default/services?watch=true";
         let request = Request::get(path).header("host", "one").body(Full::default());
         let jane = client(&authority, issued, &TLS13);
-        match ask(server.address, jane, request.expect("a request")).await {
+        match send(server.address, jane, request.expect("a request")).await {
             Ok((head, text)) if head.status == 200 => {
                 let last: Value = serde_json::from_str(text.lines().last().expect("a line")).expect("JSON");
                 assert_eq!(
@@ -287,14 +289,14 @@ async fn a_watch_ends_with_the_certificate_by_which_it_began() {
                 return;
             }
             Ok((head, text)) => assert_eq!(head.status, 401, "{text}"),
-            Err(_too_late_to_shake_hands) => {}
+            Err(_handshake_failed) => {}
         }
     }
     panic!("no watch began within 20 seconds");
 }
 
 #[tokio::test]
-async fn who_never_shakes_hands_is_cut_off() {
+async fn silent_client_times_out() {
     let limits = Limits {
         handshake_timeout: Duration::from_millis(50),
         head_timeout: Duration::from_millis(50),
@@ -314,7 +316,7 @@ async fn who_never_shakes_hands_is_cut_off() {
 }
 
 #[tokio::test]
-async fn who_says_nothing_keeps_nobody_waiting_and_does_so_only_so_often() {
+async fn silent_clients_are_limited_per_address() {
     let limits = Limits {
         handshake_timeout: HOUR,
         handshakes: 1,
@@ -328,8 +330,11 @@ async fn who_says_nothing_keeps_nobody_waiting_and_does_so_only_so_often() {
     let (code, _) = whoami(server.address, anyone()).await.expect("answered");
     assert_eq!(code, 401);
     let _second = TcpStream::connect(server.address).await.expect("connected");
-    assert!(whoami(server.address, anyone()).await.is_err(), "two are enough");
+    assert!(
+        whoami(server.address, anyone()).await.is_err(),
+        "the per-address limit is reached"
+    );
     drop(first);
     let again = async { while whoami(server.address, anyone()).await.is_err() {} };
-    timeout(DEADLINE, again).await.expect("there is a place again");
+    timeout(DEADLINE, again).await.expect("the handshake slot is released");
 }

@@ -1,5 +1,4 @@
-//! The files of the dashboard: who gets them, and what browsers are told they may do. They hold with and without a dashboard
-//! in the binary.
+//! The dashboard's files and security headers. These tests pass with or without an embedded dashboard.
 
 use std::sync::Arc;
 
@@ -7,23 +6,23 @@ use guideway_api::{Limits, has_dashboard};
 use guideway_identity::ApiToken;
 use hyper::Method;
 
-use super::client::{Answer, Client};
+use super::client::{Client, Response};
 use crate::cluster::{MemoryCluster, Server};
 
-const OWN: (&str, &str) = ("sec-fetch-site", "same-origin");
+const SAME_ORIGIN: (&str, &str) = ("sec-fetch-site", "same-origin");
 
-async fn get(server: &Server, path: &str, headers: &[(&str, &str)]) -> Answer {
+async fn get(server: &Server, path: &str, headers: &[(&str, &str)]) -> Response {
     Client::anonymous(server.address)
         .send(Method::GET, path, headers, "")
         .await
 }
 
-fn policy(answer: &Answer) -> &str {
-    answer.headers["content-security-policy"].to_str().expect("text")
+fn policy(response: &Response) -> &str {
+    response.headers["content-security-policy"].to_str().expect("text")
 }
 
 #[tokio::test]
-async fn anyone_gets_the_page_and_it_may_do_little() {
+async fn index_is_public_with_strict_csp() {
     let server = Server::start().await;
     let page = get(&server, "/ui/", &[]).await;
     assert_eq!(page.status, 200);
@@ -57,7 +56,7 @@ async fn anyone_gets_the_page_and_it_may_do_little() {
 }
 
 #[tokio::test]
-async fn what_the_page_names_is_there_and_compressed_for_those_who_take_it() {
+async fn referenced_assets_are_served_and_cacheable() {
     let server = Server::start().await;
     let page = get(&server, "/ui/", &[]).await;
     let names: Vec<&str> = page
@@ -75,7 +74,7 @@ async fn what_the_page_names_is_there_and_compressed_for_those_who_take_it() {
 }
 
 #[tokio::test]
-async fn where_the_other_nodes_are_is_told_to_who_has_signed_in() {
+async fn node_origins_require_sign_in() {
     let cluster = Arc::new(MemoryCluster::new());
     let token = ApiToken::create().expect("random bytes");
     cluster.token(&token, "jane", &["system:masters"], "2999-01-01T00:00:00Z");
@@ -86,7 +85,7 @@ async fn where_the_other_nodes_are_is_told_to_who_has_signed_in() {
         .map(|(_, record)| record.facts.api_url.clone())
         .collect();
     let client = Client::signed_in(server.address, &token);
-    let signed_in = client.send(Method::POST, "/sign-in", &[OWN], "").await;
+    let signed_in = client.send(Method::POST, "/sign-in", &[SAME_ORIGIN], "").await;
     let set = signed_in.headers["set-cookie"].to_str().expect("text");
     let cookie = set.split(';').next().expect("a part");
     let known = get(&server, "/ui/", &[("cookie", cookie)]).await;
@@ -100,7 +99,7 @@ async fn where_the_other_nodes_are_is_told_to_who_has_signed_in() {
             policy(&unknown)
         );
     }
-    // Looking at the page is no failed sign-in, however often.
+    // Loading the page with a bad cookie does not count as a failed sign-in.
     for _ in 0..40 {
         assert_eq!(
             get(&server, "/ui/", &[("cookie", "guideway=nonsense")]).await.status,

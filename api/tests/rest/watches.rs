@@ -40,7 +40,7 @@ async fn objects_first_then_changes() {
 }
 
 #[tokio::test]
-async fn from_a_version_every_change_comes_once() {
+async fn resumed_watch_sends_each_change_once() {
     let server = Server::start().await;
     let client = Client::new(server.address);
     client.post(SERVICES, &service("a", "a")).await.expect(201);
@@ -96,7 +96,7 @@ async fn selectors_make_objects_enter_and_leave() {
     named.expect("MODIFIED", "one").await;
     client.delete(&path).await.expect(200);
     named.expect("DELETED", "one").await;
-    // A watch on the object itself is one by name.
+    // A watch on an object's path selects it by name.
     let mut single = client.watch(&format!("{SERVICES}/two?watch=true")).await;
     single.expect("ADDED", "two").await;
 }
@@ -123,7 +123,7 @@ async fn initial_events_end_with_a_bookmark() {
 }
 
 #[tokio::test]
-async fn bookmarks_come_in_time_and_carry_the_version() {
+async fn periodic_bookmarks_carry_version() {
     let limits = Limits {
         bookmark_interval: Duration::from_millis(20),
         ..Limits::default()
@@ -146,7 +146,7 @@ async fn bookmarks_come_in_time_and_carry_the_version() {
 }
 
 #[tokio::test]
-async fn a_watch_ends_in_time_and_at_shutdown() {
+async fn watch_ends_on_timeout_and_shutdown() {
     let server = Server::start().await;
     let client = Client::new(server.address);
     let mut short = client.watch(&format!("{SERVICES}?watch=true&timeoutSeconds=1")).await;
@@ -157,14 +157,14 @@ async fn a_watch_ends_in_time_and_at_shutdown() {
 }
 
 #[tokio::test]
-async fn versions_that_are_gone_answer_410() {
+async fn expired_version_returns_410() {
     let server = Server::start().await;
     let client = Client::new(server.address);
     client.post(NAMESPACES, &namespace("busy")).await.expect(201);
     let mut behind = client.watch(&format!("{SERVICES}?watch=true&resourceVersion=1")).await;
     overflow(&server);
     let event = loop {
-        // What was sent before it fell behind.
+        // Skip events sent before the watch fell behind.
         let event = behind.event().await.expect("an error at the end");
         if event["type"] == "ERROR" {
             break event;
@@ -182,7 +182,7 @@ async fn versions_that_are_gone_answer_410() {
     assert_eq!(status["kind"], "Status");
 }
 
-/// Makes more changes than are kept, faster than any watch can follow: nothing is awaited between them.
+/// Overflows the change ring buffer without yielding, so that no watch can keep up.
 fn overflow(server: &Server) {
     let key = guideway_model::ObjectKey {
         kind: Kind::Namespace,
@@ -213,11 +213,11 @@ async fn the_number_of_watches_is_bounded() {
     let path = format!("{SERVICES}?watch=true");
     let first = client.watch(&path).await;
     let _second = client.watch(&path).await;
-    let answer = client.get(&path).await;
-    assert_eq!(answer.headers["retry-after"], "1");
-    assert_eq!(answer.expect(429)["reason"], "TooManyRequests");
+    let response = client.get(&path).await;
+    assert_eq!(response.headers["retry-after"], "1");
+    assert_eq!(response.expect(429)["reason"], "TooManyRequests");
     drop(first);
-    // The place is free as soon as the server sees the connection close.
+    // The slot is released once the server notices the disconnect.
     loop {
         let stream = client.open(Method::GET, &path, &[], "").await;
         if stream.status == 200 {
@@ -229,7 +229,7 @@ async fn the_number_of_watches_is_bounded() {
 }
 
 #[tokio::test]
-async fn a_version_from_the_future_is_too_large() {
+async fn future_version_returns_504() {
     let limits = Limits {
         version_wait: Duration::from_millis(50),
         ..Limits::default()

@@ -1,4 +1,4 @@
-//! Watches whose caller loses the right: they end, and tell nothing that came after.
+//! A watch ends when its caller loses authorization, without sending later events.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,7 +17,7 @@ const MAPS: &str = "/api/v1/namespaces/shop/configmaps";
 const TOKENS: &str = "/apis/guideway.dev/v1alpha1/apitokens";
 const BINDINGS: &str = "/apis/rbac.authorization.k8s.io/v1/namespaces/shop/rolebindings";
 
-/// A server, someone who may do everything, and jane, who may look at `shop`, with her token.
+/// A server, a superuser, and the token of jane, who may read `shop`.
 async fn shop() -> (Server, Client, ApiToken) {
     let limits = Limits {
         session_watch_interval: Duration::from_millis(10),
@@ -52,9 +52,9 @@ fn map(name: &str) -> Value {
     json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": name}})
 }
 
-/// The watch says so, and ends.
-async fn ends(watch: &mut Stream, code: u16) -> Value {
-    let last = watch.event().await.expect("it says why");
+/// Asserts that the watch ends with an error of this code. Returns its message.
+async fn assert_ends_with(watch: &mut Stream, code: u16) -> Value {
+    let last = watch.event().await.expect("an ERROR event");
     assert_eq!(
         (&last["type"], &last["object"]["code"]),
         (&"ERROR".into(), &code.into()),
@@ -65,48 +65,48 @@ async fn ends(watch: &mut Stream, code: u16) -> Value {
 }
 
 #[tokio::test]
-async fn without_its_binding_a_watch_ends_and_tells_nothing_more() {
+async fn deleting_binding_ends_watch() {
     let (server, root, token) = shop().await;
     let jane = Client::signed_in(server.address, &token);
     let mut watch = jane.watch(&format!("{MAPS}?watch=true")).await;
     root.post(MAPS, &map("before")).await.expect(201);
     watch.expect("ADDED", "before").await;
-    // What others may is nothing to her.
+    // Changes to another user's binding do not affect the watch.
     root.post(BINDINGS, &binding("joe")).await.expect(201);
     root.delete(&format!("{BINDINGS}/joe")).await.expect(200);
     root.post(MAPS, &map("between")).await.expect(201);
     watch.expect("ADDED", "between").await;
     root.delete(&format!("{BINDINGS}/jane")).await.expect(200);
     root.post(MAPS, &map("after")).await.expect(201);
-    let message = ends(&mut watch, 403).await;
+    let message = assert_ends_with(&mut watch, 403).await;
     let expected = "configmaps is forbidden: user \"jane\" may not watch configmaps in the namespace \"shop\"";
     assert_eq!(message, expected);
 }
 
 #[tokio::test]
-async fn a_watch_that_is_told_nothing_ends_too() {
+async fn role_change_ends_idle_watch() {
     let (server, root, token) = shop().await;
     let jane = Client::signed_in(server.address, &token);
     let mut watch = jane.watch(&format!("{MAPS}?watch=true")).await;
     let role = format!("{RBAC}/namespaces/shop/roles/looks");
     let patch = json!([{"op": "replace", "path": "/rules/0/verbs", "value": ["get"]}]);
     root.patch("json", &role, &patch).await.expect(200);
-    ends(&mut watch, 403).await;
+    assert_ends_with(&mut watch, 403).await;
 }
 
 #[tokio::test]
-async fn with_its_token_a_watch_ends() {
+async fn revoking_token_ends_watch() {
     let (server, root, token) = shop().await;
     let jane = Client::signed_in(server.address, &token);
     let mut watch = jane.watch(&format!("{MAPS}?watch=true")).await;
     root.delete(&format!("{TOKENS}/{}", token.id())).await.expect(200);
-    ends(&mut watch, 401).await;
+    assert_ends_with(&mut watch, 401).await;
 }
 
 #[tokio::test]
-async fn when_its_token_expires_a_watch_ends() {
+async fn token_expiry_ends_watch() {
     let (server, _root, _) = shop().await;
-    // On a machine that takes longer than that to begin, the next token gets more time.
+    // Retry with a longer lifetime if the credential expires before the watch starts.
     for seconds in [2_u64, 10, 25] {
         let token = ApiToken::create().expect("random bytes");
         let now = std::time::UNIX_EPOCH.elapsed().expect("after 1970").as_millis();
@@ -117,7 +117,7 @@ async fn when_its_token_expires_a_watch_ends() {
         let jane = Client::signed_in(server.address, &token);
         let mut watch = jane.open(Method::GET, &format!("{MAPS}?watch=true"), &[], "").await;
         if watch.status == 200 {
-            ends(&mut watch, 401).await;
+            assert_ends_with(&mut watch, 401).await;
             return;
         }
         assert_eq!(watch.status, 401);
@@ -126,12 +126,12 @@ async fn when_its_token_expires_a_watch_ends() {
 }
 
 #[tokio::test]
-async fn signing_out_ends_the_watches_of_the_cookie() {
+async fn sign_out_ends_cookie_watches() {
     let (server, _root, token) = shop().await;
     let own = ("sec-fetch-site", "same-origin");
     let jane = Client::signed_in(server.address, &token);
-    let answer = jane.send(Method::POST, "/sign-in", &[own], "").await;
-    let set = answer.headers["set-cookie"].to_str().expect("text").to_owned();
+    let response = jane.send(Method::POST, "/sign-in", &[own], "").await;
+    let set = response.headers["set-cookie"].to_str().expect("text").to_owned();
     let cookie = ("cookie", set.split(';').next().expect("a part"));
     let browser = Client::anonymous(server.address);
     let path = format!("{MAPS}?watch=true");
@@ -140,13 +140,13 @@ async fn signing_out_ends_the_watches_of_the_cookie() {
     let mut by_token = jane.watch(&path).await;
     let page = [cookie, own, ("x-guideway-page", "dashboard")];
     browser.send(Method::DELETE, "/sign-in", &page, "").await.expect(200);
-    ends(&mut by_cookie, 401).await;
+    assert_ends_with(&mut by_cookie, 401).await;
     Client::new(server.address).post(MAPS, &map("after")).await.expect(201);
     by_token.expect("ADDED", "after").await;
 }
 
 #[tokio::test]
-async fn who_may_no_longer_act_as_another_watches_no_longer_as_them() {
+async fn losing_impersonation_ends_watch() {
     let (server, root, _) = shop().await;
     let token = ApiToken::create().expect("random bytes");
     server.cluster.token(&token, "ops", &[], "2999-01-01T00:00:00Z");
@@ -169,19 +169,19 @@ async fn who_may_no_longer_act_as_another_watches_no_longer_as_them() {
     root.delete(&format!("{RBAC}/clusterrolebindings/ops"))
         .await
         .expect(200);
-    ends(&mut watch, 403).await;
+    assert_ends_with(&mut watch, 403).await;
 }
 
 #[tokio::test]
-async fn watches_of_sessions_end_alike() {
+async fn session_watches_are_reauthorized() {
     let (server, root, token) = shop().await;
     let jane = Client::signed_in(server.address, &token);
     let path = "/apis/guideway.dev/v1alpha1/namespaces/shop/sessions?watch=true";
     let mut one = jane.watch(path).await;
     root.delete(&format!("{BINDINGS}/jane")).await.expect(200);
-    ends(&mut one, 403).await;
+    assert_ends_with(&mut one, 403).await;
     root.post(BINDINGS, &binding("jane")).await.expect(201);
     let mut other = jane.watch(path).await;
     root.delete(&format!("{TOKENS}/{}", token.id())).await.expect(200);
-    ends(&mut other, 401).await;
+    assert_ends_with(&mut other, 401).await;
 }

@@ -1,4 +1,4 @@
-//! Watches of what is computed: they tell what differs between two looks.
+//! Watches of computed resources, which send the differences between polls.
 
 use std::time::Duration;
 
@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use super::client::{Client, Stream};
 use crate::cluster::Server;
 
-const OWN: &str = "/apis/guideway.dev/v1alpha1";
+const GUIDEWAY_API: &str = "/apis/guideway.dev/v1alpha1";
 
 async fn start() -> (Server, Client) {
     let limits = Limits {
@@ -22,10 +22,10 @@ async fn start() -> (Server, Client) {
     (server, client)
 }
 
-/// The first event that is like that; looks between may tell of other things.
+/// Returns the first matching event, skipping others.
 async fn seek(watch: &mut Stream, wanted: impl Fn(&Value) -> bool) -> Value {
     loop {
-        let event = watch.event().await.expect("the watch goes on");
+        let event = watch.event().await.expect("the watch is still open");
         if wanted(&event) {
             return event;
         }
@@ -37,44 +37,46 @@ fn is(event: &Value, kind: &str, name: &str) -> bool {
 }
 
 #[tokio::test]
-async fn nodes_are_there_first_and_then_told_as_they_change() {
+async fn node_watch_sends_initial_state_then_changes() {
     let (server, client) = start().await;
-    let mut watch = client.watch(&format!("{OWN}/nodes?watch=true")).await;
+    let mut watch = client.watch(&format!("{GUIDEWAY_API}/nodes?watch=true")).await;
     let first = watch.expect("ADDED", "one").await;
     assert_eq!(first["object"]["kind"], "Node");
     assert_eq!(
         first["object"],
-        client.get(&format!("{OWN}/nodes/one")).await.expect(200)
+        client.get(&format!("{GUIDEWAY_API}/nodes/one")).await.expect(200)
     );
     server.cluster.join("two");
     seek(&mut watch, |event| is(event, "ADDED", "two")).await;
     server.cluster.join("three");
-    // What is applied is a figure of the node.
+    // The applied index is part of a node's status.
     seek(&mut watch, |event| is(event, "MODIFIED", "one")).await;
-    let mut named = client.watch(&format!("{OWN}/nodes/two?watch=true")).await;
+    let mut named = client.watch(&format!("{GUIDEWAY_API}/nodes/two?watch=true")).await;
     named.expect("ADDED", "two").await;
 }
 
-/// Rights are looked up for the first selector: another one must not widen what it selects.
+/// Only the first selector is authorized, so a second must not widen the selection.
 #[tokio::test]
-async fn of_two_selectors_the_first_counts() {
+async fn repeated_selector_uses_first_value() {
     let (server, client) = start().await;
     server.cluster.join("two");
     let selectors = "fieldSelector=metadata.name=two&fieldSelector=metadata.name!=three";
-    let mut watch = client.watch(&format!("{OWN}/nodes?watch=true&{selectors}")).await;
+    let mut watch = client
+        .watch(&format!("{GUIDEWAY_API}/nodes?watch=true&{selectors}"))
+        .await;
     watch.expect("ADDED", "two").await;
     server.cluster.join("four");
     server.cluster.join("five");
-    let changed = watch.event().await.expect("the watch goes on");
+    let changed = watch.event().await.expect("the watch is still open");
     assert!(is(&changed, "MODIFIED", "two"), "{changed}");
 }
 
 #[tokio::test]
-async fn what_is_not_there_any_more_is_deleted() {
+async fn vanished_object_emits_deleted() {
     let (server, client) = start().await;
     let session = server.cluster.live.add(1, "10.1.0.1:1001", "10.0.0.1:80");
     let mut watch = client
-        .watch(&format!("{OWN}/sessiongroups?watch=true&groupBy=client"))
+        .watch(&format!("{GUIDEWAY_API}/sessiongroups?watch=true&groupBy=client"))
         .await;
     watch.expect("ADDED", "10.1.0.1").await;
     server.cluster.live.end(&session, "client_fin");
@@ -82,13 +84,13 @@ async fn what_is_not_there_any_more_is_deleted() {
 }
 
 #[tokio::test]
-async fn each_look_ends_in_a_bookmark_that_says_what_is_missing() {
+async fn bookmarks_carry_warnings() {
     let (server, client) = start().await;
     server.cluster.join("two");
     server.cluster.live.add(1, "10.1.0.1:1001", "10.0.0.1:80");
     server.cluster.live.silent.lock().expect("lock").push(NodeId(2));
     let query = "watch=true&allowWatchBookmarks=true&sendInitialEvents=true&resourceVersionMatch=NotOlderThan";
-    let mut watch = client.watch(&format!("{OWN}/sessiongroups?{query}")).await;
+    let mut watch = client.watch(&format!("{GUIDEWAY_API}/sessiongroups?{query}")).await;
     seek(&mut watch, |event| event["type"] == "ADDED").await;
     let annotations = |bookmark: &Value| bookmark["object"]["metadata"]["annotations"].clone();
     let missing = "no response from two: their sessions are missing";
@@ -105,29 +107,31 @@ async fn each_look_ends_in_a_bookmark_that_says_what_is_missing() {
 }
 
 #[tokio::test]
-async fn there_is_no_past_to_go_on_from() {
+async fn nonzero_resource_version_returns_410() {
     let (_server, client) = start().await;
-    let list = client.get(&format!("{OWN}/nodes")).await.expect(200);
+    let list = client.get(&format!("{GUIDEWAY_API}/nodes")).await.expect(200);
     assert_eq!(list["metadata"]["resourceVersion"], "0");
-    let mut watch = client.watch(&format!("{OWN}/nodes?watch=true&resourceVersion=0")).await;
+    let mut watch = client
+        .watch(&format!("{GUIDEWAY_API}/nodes?watch=true&resourceVersion=0"))
+        .await;
     watch.expect("ADDED", "one").await;
     let refused = client
-        .get(&format!("{OWN}/nodes?watch=true&resourceVersion=3"))
+        .get(&format!("{GUIDEWAY_API}/nodes?watch=true&resourceVersion=3"))
         .await
         .expect(410);
     let message = refused["message"].as_str().expect("text");
     assert!(message.contains("watch from 0"), "{message}");
-    // What cannot be selected is an answer, not an event.
+    // An invalid query is an HTTP error instead of a watch event.
     let colours = client
-        .get(&format!("{OWN}/sessiongroups?watch=true&groupBy=colour"))
+        .get(&format!("{GUIDEWAY_API}/sessiongroups?watch=true&groupBy=colour"))
         .await;
     colours.expect(400);
 }
 
 #[tokio::test]
-async fn who_watches_the_same_shares_the_looks() {
+async fn identical_watches_share_a_poller() {
     let (_server, client) = start().await;
-    let nodes = format!("{OWN}/nodes?watch=true");
+    let nodes = format!("{GUIDEWAY_API}/nodes?watch=true");
     let mut watches = Vec::new();
     for query in ["", "&resourceVersion=0", "&allowWatchBookmarks=true&timeoutSeconds=60"] {
         let mut watch = client.watch(&format!("{nodes}{query}")).await;
@@ -135,8 +139,11 @@ async fn who_watches_the_same_shares_the_looks() {
         watches.push(watch);
     }
     watches.push(client.watch("/api/v1/events?watch=true").await);
-    // Two questions are open, which is the limit of this server.
-    let refused = client.get(&format!("{OWN}/pools?watch=true")).await.expect(429);
+    // The server is at its limit of two pollers.
+    let refused = client
+        .get(&format!("{GUIDEWAY_API}/pools?watch=true"))
+        .await
+        .expect(429);
     let message = refused["message"].as_str().expect("text");
     assert!(message.contains("2 distinct watches"), "{message}");
 }
