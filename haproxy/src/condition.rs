@@ -9,7 +9,7 @@ use crate::config::{Proxy, is_one_of};
 use crate::context::{Context, Problem};
 use crate::{sources, units};
 
-/// A class of clients that no condition tells apart.
+/// An equivalence class of clients, on which every condition has one value.
 #[derive(Clone, Copy)]
 pub(crate) struct Client<'a> {
     pub(crate) source: IpNet,
@@ -50,7 +50,7 @@ pub(crate) enum Matcher {
 }
 
 impl Condition {
-    /// Parses the end of a rule; no words are the condition that always holds.
+    /// Parses a rule's trailing condition. An empty one is always true.
     pub(crate) fn parse(
         context: &Context<'_>,
         proxy: &Proxy<'_>,

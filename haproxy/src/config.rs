@@ -9,7 +9,7 @@ use crate::{Host, SyntaxError, syntax};
 const SECTIONS: &str = "global defaults frontend backend listen acme cache crt-store fcgi-app http-errors log-forward \
                         log-profile mailers peers program resolvers ring traces userlist";
 
-/// Whether a list of words that are separated by spaces has this one.
+/// Whether a space-separated list contains the word.
 pub(crate) fn is_one_of(word: &str, list: &str) -> bool {
     list.split(' ').any(|listed| listed == word)
 }
@@ -32,7 +32,8 @@ pub(crate) struct Directive {
     pub(crate) line: usize,
     /// At least one.
     pub(crate) words: Vec<String>,
-    /// Set by [`Proxy::all`]. Whoever reads a directive translates it or reports it; the others are reported at the end.
+    /// Set by [`Proxy::all`]. The code that reads a directive must translate or report it; unread ones are reported at
+    /// the end.
     pub(crate) is_read: Cell<bool>,
 }
 
@@ -205,7 +206,7 @@ impl<'a> Proxy<'a> {
         self.last("mode").map_or("tcp", |mode| mode.value())
     }
 
-    /// Whether it accepts connections, in any mode that is not known to be another than TCP.
+    /// Whether it accepts connections and is not known to use a non-TCP mode.
     pub(crate) fn is_tcp_service(&self) -> bool {
         let has_bind = self.directives.iter().any(|directive| directive.words[0] == "bind");
         let listens = self.section.kind == "frontend" || (self.section.kind == "listen" && has_bind);

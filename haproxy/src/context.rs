@@ -1,4 +1,4 @@
-//! What the translations of all sections share: the input, the diagnostics and the names of objects.
+//! State shared by all sections' translations: the input, diagnostics and object names.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -24,7 +24,7 @@ impl Problem {
         Problem { line, message }
     }
 
-    /// Something that is not translated, and that may keep clients out.
+    /// An untranslated setting that may restrict access.
     pub(crate) fn access(line: usize, what: &str) -> Problem {
         let message = format!("{what} cannot be translated, and dropping it could weaken access control");
         Problem { line, message }

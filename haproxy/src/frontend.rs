@@ -18,7 +18,7 @@ use crate::sources::Acl;
 use crate::units::{self, HOUR_MS, Time};
 use crate::untranslated;
 
-/// The most parents of a route. A port range that needs more listeners leaves its service out.
+/// Maximum parents of a route. A service whose port range needs more listeners is omitted.
 const MAX_LISTENERS: usize = 32;
 
 pub(crate) struct Service<'a> {
@@ -138,7 +138,7 @@ fn router<'a>(context: &Context<'a>, proxy: &Proxy<'a>) -> Result<Router<'a>, Pr
     })
 }
 
-/// A range stays one if all of its ports behave alike and reach the same port of the servers.
+/// A range is kept intact if all its ports behave alike and each maps to the same server port.
 fn port_ranges(router: &Router<'_>, bind: &Bind) -> Result<Vec<RangeInclusive<u16>>, Problem> {
     let by_source_only = |matcher: &Matcher| matches!(matcher, Matcher::Source(_) | Matcher::Constant(_));
     let is_range = bind.tls.is_none()

@@ -48,7 +48,7 @@ pub trait Host {
 pub struct Import {
     /// The manifests, without namespaces.
     pub objects: Vec<Value>,
-    /// What was not translated, or not exactly, in the order of the file.
+    /// Untranslated and approximated directives, in file order.
     pub diagnostics: Vec<Diagnostic>,
     /// The TCP-mode services that have no manifests, such as `listen db`.
     pub left_out: Vec<String>,
@@ -71,7 +71,7 @@ pub struct Diagnostic {
 pub struct SyntaxError {
     /// The line, from 1.
     pub line: usize,
-    /// The fault and its remedy.
+    /// The error and its remedy.
     pub message: String,
 }
 

@@ -16,7 +16,7 @@ const GATEWAY_GROUP: &str = "gateway.networking.k8s.io";
 const GATEWAY_API: &str = "gateway.networking.k8s.io/v1";
 const GUIDEWAY_API: &str = "guideway.dev/v1alpha1";
 
-/// Listeners share a route if they agree in all of this.
+/// Listeners share a route if all these fields are equal.
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Route<'a> {
     backend: &'a str,

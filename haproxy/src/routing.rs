@@ -11,7 +11,7 @@ use crate::context::Problem;
 use crate::rules::{Rules, admits};
 use crate::sources::Acl;
 
-/// Everything that takes part in the decision.
+/// The inputs of the routing decision.
 pub(crate) struct Router<'a> {
     pub(crate) rules: Rules,
     /// `use_backend` rules, and last the default backend, each with its line.

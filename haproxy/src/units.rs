@@ -6,7 +6,7 @@ use crate::config::Proxy;
 use crate::context::{Context, Problem};
 
 pub(crate) const HOUR_MS: u64 = 3_600_000;
-/// The longest idle or affinity timeout of the model, which stands for none.
+/// The model's maximum idle or affinity timeout, used where HAProxy has no timeout.
 pub(crate) const FOREVER_MS: u64 = 8784 * HOUR_MS;
 
 /// A time and the line that sets it.
@@ -39,7 +39,7 @@ impl Time {
         Ok(time.transpose()?.filter(|time| time.ms > 0))
     }
 
-    /// The nearest duration that a field with these bounds takes.
+    /// Clamps the duration to a field's bounds.
     pub(crate) fn within(self, context: &Context<'_>, bounds_ms: RangeInclusive<u64>) -> String {
         let ms = self.ms.clamp(*bounds_ms.start(), *bounds_ms.end());
         if ms != self.ms {

@@ -92,7 +92,7 @@ fn limits_are_translated() {
 }
 
 #[test]
-fn what_could_weaken_access_control_leaves_the_service_out() {
+fn untranslatable_access_rule_omits_service() {
     for directives in [
         "tcp-request connection reject if { src -f missing.lst }",
         "tcp-request connection reject if { src office.example }",
@@ -126,7 +126,7 @@ fn what_could_weaken_access_control_leaves_the_service_out() {
 }
 
 #[test]
-fn a_refused_name_does_not_fall_through_to_the_default_backend() {
+fn rejected_sni_does_not_reach_default_backend() {
     let import = translate(&listen(
         "tcp-request content reject if { req.ssl_sni admin.example }\nserver a 10.0.0.1:1",
     ));

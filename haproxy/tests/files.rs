@@ -1,4 +1,4 @@
-//! Files as people write them, `defaults`, and the report.
+//! File syntax, `defaults` sections and diagnostics.
 
 use guideway_haproxy::import;
 use serde_json::json;
@@ -42,7 +42,7 @@ fn defaults_apply_and_the_rest_is_reported_by_line() {
 }
 
 #[test]
-fn the_form_of_a_file_changes_nothing() {
+fn formatting_does_not_affect_output() {
     let expected = complete(FILE);
     for variant in [
         FILE.replace('\n', "\r\n"),

@@ -22,7 +22,7 @@ fn a_port_is_served_only_on_its_own_addresses() {
 }
 
 #[test]
-fn a_range_stays_one_only_for_servers_without_a_port() {
+fn range_is_kept_for_portless_servers() {
     let import =
         complete("listen a\nbind :2000-3499\nserver a 10.0.0.1\nlisten b\nbind :81-83\nserver a 10.0.0.1:80\n");
     let range = |name: &str| spec(&import, "ClientTrafficPolicy", name)["portRange"].clone();

@@ -1,4 +1,4 @@
-//! What the watches have seen of one Kubernetes cluster.
+//! The watch cache of one Kubernetes cluster.
 
 use std::collections::BTreeMap;
 
@@ -24,7 +24,7 @@ pub(crate) const WATCHED_KINDS: [Kind; 13] = [
     Kind::BackendTrafficPolicy,
 ];
 
-/// What one task watches.
+/// The scope of one watch task.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Watch {
     /// Whether the API server answers.

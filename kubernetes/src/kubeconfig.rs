@@ -34,7 +34,7 @@ pub enum KubeconfigError {
         section: &'static str,
         /// The field.
         field: &'static str,
-        /// What to do instead.
+        /// The suggested alternative.
         remedy: &'static str,
     },
 }

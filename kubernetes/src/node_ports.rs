@@ -14,7 +14,7 @@ use crate::remote::{items, text};
 
 const EXCLUDED: &str = "node.kubernetes.io/exclude-from-external-load-balancers";
 
-/// The most that an EndpointSlice may have.
+/// Maximum endpoints in an EndpointSlice.
 const SLICE_ENDPOINTS: usize = 1000;
 
 /// A Kubernetes node.

@@ -85,7 +85,7 @@ impl Remote {
     }
 }
 
-/// The first faults of an object, in one line.
+/// An object's first validation errors, in one line.
 pub(crate) fn describe(causes: &[guideway_model::outcome::Cause]) -> String {
     let causes = causes.iter().take(4);
     let causes: Vec<String> = causes
@@ -190,7 +190,7 @@ impl Links {
     }
 }
 
-/// What a parentRef or targetRef of an object in `namespace` names.
+/// The target of a parentRef or targetRef in `namespace`.
 pub(crate) fn parent(reference: &Value, namespace: &str) -> Option<ObjectKey> {
     referent(reference, (GATEWAY_GROUP, "Gateway"), namespace)
 }

@@ -26,7 +26,7 @@ pub(crate) struct Problem {
     pub(crate) message: String,
 }
 
-/// What to do with a selected object.
+/// The action for a selected object.
 #[derive(Debug)]
 pub(crate) enum Desired {
     Store(Object),
@@ -56,7 +56,7 @@ struct Selector<'a> {
     selection: Selection,
 }
 
-/// `is_refused` says of which objects Guideway has refused the current version.
+/// `is_refused` identifies objects whose current version Guideway rejected.
 pub(crate) fn select(
     source: &KubernetesSource,
     cache: &Cache,

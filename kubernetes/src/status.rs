@@ -22,7 +22,7 @@ const STANDARD_TYPES: [&str; 8] = [
     "SupportedVersion",
 ];
 
-/// What became of an object.
+/// The outcome of mirroring an object.
 pub(crate) enum Verdict<'a> {
     /// This is its current copy.
     Mirrored(&'a Object),
@@ -212,7 +212,7 @@ mod tests {
     }
 
     #[test]
-    fn our_entry_is_written_once_and_retracted_and_others_stay() {
+    fn status_patch_preserves_other_controllers() {
         let theirs = json!({"parentRef": {"name": "theirs"}, "controllerName": "example.test/other", "conditions": []});
         let problem = Problem {
             reason: "Invalid",

@@ -19,7 +19,7 @@ use crate::writer::Writer;
 /// Most patches in flight; the others wait in the queue, which has at most one for each object.
 const CONCURRENCY: usize = 4;
 
-/// What a status was computed from: the resourceVersions on both sides, and the problem.
+/// The inputs of a status: the resourceVersions on both sides, and the problem.
 type Inputs = (String, Option<u64>, Option<Problem>);
 
 pub(crate) struct StatusWriter {

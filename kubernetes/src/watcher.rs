@@ -40,7 +40,7 @@ pub(crate) struct Watcher {
     pub(crate) updates: mpsc::Sender<Update>,
 }
 
-/// Where a watch continues.
+/// The position from which a watch resumes.
 struct Cursor {
     version: &'static str,
     resource_version: String,

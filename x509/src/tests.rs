@@ -1,4 +1,5 @@
-//! What the relaxed rules must still refuse. `chaos-tests/tests/openssl_certificates.rs` has what they accept.
+//! Certificates that the relaxed rules must still reject. `chaos-tests/tests/openssl_certificates.rs` has those that
+//! they accept.
 
 use std::sync::Arc;
 
@@ -44,7 +45,7 @@ fn violation(roots: Roots, chain: &[&Issuer]) -> Option<Violation> {
 }
 
 #[test]
-fn a_trusted_leaf_is_still_checked_for_name_dates_and_purpose() {
+fn trusted_leaf_is_still_validated() {
     let check = |change: fn(&mut CertificateParams)| {
         let mut params = params("db.example.test", true);
         change(&mut params);
@@ -81,7 +82,7 @@ fn a_trusted_leaf_is_still_checked_for_name_dates_and_purpose() {
 }
 
 #[test]
-fn a_ca_with_the_same_name_and_another_key_is_not_trusted() {
+fn ca_name_alone_is_not_trusted() {
     let (real, forged) = (self_signed(params("ca", true)), self_signed(params("ca", true)));
     let leaf = |issuer| signed(params("db.example.test", true), issuer);
     assert_eq!(violation(trusting(&real), &[&leaf(&real)]), None);
