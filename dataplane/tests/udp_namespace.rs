@@ -44,6 +44,7 @@ fn inside() {
         ports_of_listeners_and_of_others_are_left_alone(bed::config(driver), &shares[..1]);
         std::fs::write(range, "32768 60999").expect("range");
         datagrams_that_cannot_leave_together_leave_one_by_one(bed::config(driver));
+        gso_fallback_preserves_order(bed::config(driver));
     }
     writeln!(std::io::stdout(), "test udp_namespace ... ok").expect("someone who listens");
 }
@@ -153,15 +154,41 @@ fn datagrams_that_cannot_leave_together_leave_one_by_one(config: Config) {
         for number in 0..COUNT {
             client.send(&[number; 1400]).expect("send");
         }
-        // A busy machine may reorder them.
-        let mut echoed = BTreeSet::new();
-        for _ in 0..COUNT {
+        for number in 0..COUNT {
             let mut answer = [0; 2000];
             let length = client.recv(&mut answer).expect("an echo in time");
-            assert!(answer[..length] == [answer[0]; 1400], "echo {}", answer[0]);
-            echoed.insert(answer[0]);
+            assert!(answer[..length] == [number; 1400], "echo {number}");
         }
-        assert_eq!(echoed, (0..COUNT).collect());
+    }
+}
+
+/// A GSO batch that exceeds the MTU of 1280 must not be overtaken by the single datagram behind it, in either direction.
+fn gso_fallback_preserves_order(config: Config) {
+    let endpoint = UdpSocket::bind(at(0)).expect("bind");
+    endpoint.set_read_timeout(Some(PATIENCE)).expect("timeout");
+    let target = Target::Endpoint(endpoint.local_addr().expect("address"));
+    let driver = config.driver;
+    let bed = start(config, 8005, &[(target, 1)]);
+    let client = &clients(1)[0];
+    let mut buffer = [0; 2000];
+    client.connect(at(8005)).expect("connect");
+    client.send(b"open").expect("send");
+    let (_, source) = endpoint.recv_from(&mut buffer).expect("first datagram");
+    endpoint.connect(source).expect("connect");
+    for (sender, receiver) in [(client, &endpoint), (&endpoint, client)] {
+        // GSO works for the first burst, which must not vouch for the larger segments of the second.
+        for lengths in [[100, 100, 200], [1400, 1400, 1500]] {
+            // Pausing the workers makes them receive the burst as one batch.
+            let paused = bed.plane.export().freeze().expect("freeze");
+            for (number, length) in (0..).zip(lengths) {
+                sender.send(&vec![number; length]).expect("send");
+            }
+            drop(paused);
+            for expected in (0..).zip(lengths) {
+                let length = receiver.recv(&mut buffer).expect("relayed datagram");
+                assert_eq!((buffer[0], length), expected, "{driver:?}");
+            }
+        }
     }
 }
 

@@ -259,6 +259,7 @@ impl Flows {
             opened: now,
             bytes: [arrival.place.len() as u64, 0],
             singly: [false; 2],
+            gso_verified: [0; 2],
             together: false,
             round: self.round.wrapping_sub(2),
             armed: false,

@@ -46,6 +46,8 @@ pub(super) struct Record {
     pub(super) bytes: [u64; 2],
     /// Whether datagrams toward a side must leave one by one: the client, the endpoint.
     pub(super) singly: [bool; 2],
+    /// The largest GSO segment size that the kernel has accepted through io_uring, per side.
+    pub(super) gso_verified: [u16; 2],
     /// Whether its socket may give several datagrams in one piece: dearer to receive where one datagram is what comes.
     pub(super) together: bool,
     /// The round in which its socket was last ready.

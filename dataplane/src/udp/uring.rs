@@ -232,6 +232,27 @@ impl Flows {
                 }
                 self.settle(ring, false);
             }
+            if let Some(segment) = sent.segment
+                && number + 1 < self.post.len()
+            {
+                self.verify_gso(ring, &sent, segment);
+            }
+        }
+    }
+
+    /// Submits a queued GSO send at once, unless its segment size is known to work for the flow. If the kernel rejects
+    /// it, its datagrams are resent individually, and later sends of the same submission would have overtaken them.
+    fn verify_gso(&mut self, ring: &mut Option<Reactor>, sent: &Sent, segment: u16) {
+        let side = sent.door.map_or(Side::Endpoint, |_| Side::Client).index();
+        let record = self.records.get(sent.flow);
+        if record.is_some_and(|record| segment <= record.gso_verified[side]) {
+            return;
+        }
+        self.settle(ring, false);
+        if let Some(record) = self.records.get_mut(sent.flow)
+            && !record.singly[side]
+        {
+            record.gso_verified[side] = segment;
         }
     }
 

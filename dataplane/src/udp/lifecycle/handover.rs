@@ -166,6 +166,7 @@ impl Flows {
             opened: Micros(saved.opened),
             bytes: saved.bytes,
             singly: saved.no_gso,
+            gso_verified: [0; 2],
             together: saved.has_gro,
             round: self.round.wrapping_sub(2),
             armed: false,
