@@ -8,13 +8,14 @@ use std::path::PathBuf;
 use guideway_chaos_tests::repository::{self, Graph};
 
 /// Our crates that each of our crates may need directly.
-const MAY_SEE: [(&str, &[&str]); 21] = [
+const MAY_SEE: [(&str, &[&str]); 22] = [
     ("maglev", &[]),
     ("model", &["maglev"]),
     ("identity", &[]),
     ("x509", &[]),
     ("consensus", &["identity", "model"]),
-    ("dataplane", &["maglev", "model", "x509"]),
+    ("accounting", &["model"]),
+    ("dataplane", &["accounting", "maglev", "model", "x509"]),
     ("health", &["model", "x509"]),
     ("netlink", &[]),
     ("vip", &["model", "netlink"]),

@@ -4,12 +4,13 @@ pub(crate) mod error;
 
 use std::net::IpAddr;
 use std::num::NonZeroUsize;
-use std::path::PathBuf;
 use std::time::Duration;
 
 use guideway_model::node::{Incarnation, NodeId};
 
 use crate::core::selection::TryLimits;
+
+pub use guideway_accounting::{AccessLogConfig, AccessLogTarget};
 
 /// What a data plane is started with. Plain values; [`DataPlane::start`](crate::DataPlane::start) checks them.
 #[derive(Clone, Debug)]
@@ -134,26 +135,4 @@ impl Driver {
             Driver::IoUring => "io_uring",
         }
     }
-}
-
-/// Lines about sessions, one JSON object each.
-#[derive(Clone, Debug, Default)]
-pub struct AccessLogConfig {
-    /// Where they go.
-    pub target: AccessLogTarget,
-    /// Also one line when a session has reached its endpoint.
-    pub open_lines: bool,
-}
-
-/// Where access log lines go.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub enum AccessLogTarget {
-    /// Nowhere.
-    #[default]
-    Off,
-    /// Standard output.
-    Stdout,
-    /// Appended to this file, which is created if it is not there. When it is renamed or deleted, the path is opened
-    /// anew within a second; what was handed over until then goes into the renamed file.
-    File(PathBuf),
 }

@@ -360,9 +360,7 @@ impl Control {
             // A relay thread that panics aborts the process before it can be joined.
             drop(worker.join());
         }
-        if let Some(log) = &self.shared.log {
-            log.finish();
-        }
+        self.shared.accounting.finish();
         ShutdownReport {
             ended: before.saturating_sub(closed),
             closed,

@@ -35,6 +35,5 @@ pub use crate::control::plane::{Answer, DataPlane, Figures, Observer, ShutdownRe
 pub use crate::core::close_reason::CloseReason;
 pub use crate::io::driver::Running;
 pub use crate::state::descriptors::open_descriptors;
-pub use crate::state::inspect::ExternalSessions;
-pub use crate::state::watch::{SessionEvent, SessionWatch, Watched};
-pub use crate::telemetry::traffic::external::{ExternalEvent, ExternalSession};
+
+pub use guideway_accounting::{ExternalEvent, ExternalSession, ExternalSessions, SessionEvent, SessionWatch, Watched};

@@ -12,6 +12,7 @@ use std::net::SocketAddr;
 use std::rc::Rc;
 use std::sync::Arc;
 
+use guideway_accounting::{ListenerCounters, Names};
 use guideway_maglev::Seed;
 use guideway_model::health::Watched;
 use guideway_model::node::{Protocol, SocketKey};
@@ -36,7 +37,7 @@ use crate::state::Shared;
 use crate::state::affinity::{self, Held};
 use crate::state::limits::endpoint_slots::EndpointLimit;
 use crate::state::limits::scope::{Scope, ScopeKey};
-use crate::telemetry::metrics::counters::{EndpointCounters, ListenerCounters, Names};
+use crate::telemetry::EndpointCounters;
 use crate::tls::credentials::{Credentials, Trust};
 
 /// One listener under one plan. A session holds it only while it dials, so that an old table does not live as long as

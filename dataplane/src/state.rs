@@ -9,7 +9,6 @@ pub(crate) mod inspect;
 pub(crate) mod limits;
 pub(crate) mod schedulers;
 mod unhealthy;
-pub(crate) mod watch;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -19,6 +18,7 @@ use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
+use guideway_accounting::{Accounting, ExternalSessions};
 use guideway_model::Plan;
 use guideway_model::health::Watched;
 use guideway_model::node::{BindResult, SocketKey};
@@ -41,12 +41,8 @@ use crate::state::inspect::Inquiry;
 use crate::state::limits::SharedLimits;
 use crate::state::schedulers::Schedulers;
 use crate::state::unhealthy::UnhealthySet;
-use crate::state::watch::Watch;
-use crate::telemetry::access_log::AccessLog;
 use crate::telemetry::ejections::Ejections;
-use crate::telemetry::failure_counters::FailureBoard;
 use crate::telemetry::metrics::node::NodeMetrics;
-use crate::telemetry::traffic::TrafficBoard;
 use crate::tls::credentials::Credentials;
 
 /// Read by all threads; what changes in it is touched once per session at most.
@@ -59,7 +55,7 @@ pub(crate) struct Shared {
     pub(crate) sources: Sources,
     pub(crate) driver: Running,
     pub(crate) metrics: NodeMetrics,
-    pub(crate) log: Option<AccessLog>,
+    pub(crate) accounting: Arc<Accounting>,
     /// Live sessions of all threads, and how many there may be.
     pub(crate) sessions: AtomicU64,
     pub(crate) capacity: AtomicU64,
@@ -93,13 +89,10 @@ pub(crate) struct Shared {
     pub(crate) affinity: Affinity,
     pub(crate) schedulers: Schedulers,
     pub(crate) guards: SharedLimits,
-    pub(crate) watch: Watch,
-    pub(crate) external: std::sync::OnceLock<std::sync::Weak<dyn inspect::ExternalSessions>>,
+    pub(crate) external: std::sync::OnceLock<std::sync::Weak<dyn ExternalSessions>>,
     pub(crate) binds: Mutex<BTreeMap<SocketKey, BindResult>>,
     pub(crate) inbox: Inbox,
     pub(crate) idle_warnings: IdleWarnings,
-    pub(crate) symptoms: Arc<FailureBoard>,
-    pub(crate) traffic: Arc<TrafficBoard>,
 }
 
 impl Shared {

@@ -1,7 +1,13 @@
-//! Metrics, the access log, and counters of failures.
+//! Node-wide metrics and passive health checks. Per-session accounting is in [`guideway_accounting`].
 
-pub(crate) mod access_log;
 pub(crate) mod ejections;
-pub(crate) mod failure_counters;
 pub mod metrics;
-pub(crate) mod traffic;
+
+use std::sync::Arc;
+
+use self::ejections::Conduct;
+
+/// One worker's counters.
+pub(crate) type Counters = guideway_accounting::Counters<Arc<Conduct>>;
+/// One endpoint's counters, with its passive health check.
+pub(crate) type EndpointCounters = guideway_accounting::EndpointCounters<Arc<Conduct>>;

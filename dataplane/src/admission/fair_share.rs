@@ -6,11 +6,11 @@
 
 use std::sync::atomic::Ordering;
 
+use guideway_accounting::ListenerCounters;
 use guideway_model::node::Protocol;
 
 use crate::state::Shared;
 use crate::state::descriptors::{OF_FLOW, OF_SESSION};
-use crate::telemetry::metrics::counters::ListenerCounters;
 
 const FACTOR: u64 = 16;
 

@@ -3,6 +3,8 @@
 use std::io;
 use std::path::PathBuf;
 
+use guideway_accounting::AccessLogError;
+
 /// Why a data plane did not start.
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
@@ -42,4 +44,16 @@ pub enum StartError {
         /// What the operating system said.
         source: io::Error,
     },
+}
+
+impl StartError {
+    pub(crate) fn from_access_log(error: AccessLogError) -> StartError {
+        match error {
+            AccessLogError::Open { path, source } => StartError::AccessLog { path, source },
+            AccessLogError::Spawn(source) => StartError::Resource {
+                what: "the access log thread",
+                source,
+            },
+        }
+    }
 }

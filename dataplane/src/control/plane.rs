@@ -13,6 +13,7 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
+use guideway_accounting::Accounting;
 use guideway_model::Plan;
 use guideway_model::diagnosis::{Counts, Subject};
 use guideway_model::health::{Ejection, Watched};
@@ -21,7 +22,6 @@ use guideway_model::pin::{PinKey, Pins};
 use rustix::io::Errno;
 
 use crate::config::Config;
-pub use crate::config::error::StartError;
 use crate::control::Control;
 use crate::control::standby::Standby;
 use crate::core::expiry::Timeouts;
@@ -35,13 +35,11 @@ use crate::state::descriptors::{Descriptors, OF_SESSION};
 use crate::state::desired_pins::Needs;
 use crate::state::flows::Udp;
 use crate::state::limits::SharedLimits;
-use crate::state::watch::Watch;
 use crate::state::{Budget, Inbox, Shared, WorkerCommand, WorkerHandle};
-use crate::telemetry::access_log::AccessLog;
-use crate::telemetry::failure_counters::FailureBoard;
 use crate::telemetry::metrics::node::NodeMetrics;
-use crate::telemetry::traffic::TrafficBoard;
 use crate::worker;
+
+pub use crate::config::error::StartError;
 
 pub use self::external::ExternalReporter;
 pub use self::sessions::Answer;
@@ -223,7 +221,7 @@ impl DataPlane {
     /// What went wrong so far, and out of how much, for every listener and route that has had sessions under the present plan.
     /// Of those that no relay thread has any more nothing is told.
     pub fn symptoms(&self) -> BTreeMap<Subject, Counts> {
-        self.shared.symptoms.counts()
+        self.shared.accounting.failure_counts()
     }
 
     /// Figures of the moment.
@@ -294,7 +292,7 @@ fn share_with(config: Config, clock: Clock) -> Result<Shared, StartError> {
     crate::telemetry::metrics::describe();
     let metrics = NodeMetrics::register();
     Ok(Shared {
-        log: AccessLog::open(&config.access_log, clock, metrics.lines_dropped.clone())?,
+        accounting: Arc::new(Accounting::new(&config.access_log).map_err(StartError::from_access_log)?),
         clock,
         timeouts: Timeouts {
             handshake: config.handshake_timeout,
@@ -326,15 +324,12 @@ fn share_with(config: Config, clock: Clock) -> Result<Shared, StartError> {
         avoided: ArcSwap::default(),
         suspects: Mutex::default(),
         ejections: Arc::default(),
-        watch: Watch::default(),
         external: std::sync::OnceLock::new(),
         affinity: Affinity::new(config.max_affinity_entries),
         guards: SharedLimits::new(config.max_sources),
         binds: Mutex::default(),
         inbox: Inbox::default(),
         idle_warnings: Default::default(),
-        symptoms: Arc::new(FailureBoard::new()),
-        traffic: Arc::new(TrafficBoard::new()),
         config,
     })
 }

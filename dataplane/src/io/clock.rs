@@ -2,7 +2,6 @@
 
 use std::cell::Cell;
 use std::rc::Rc;
-use std::time::SystemTime;
 
 use rustix::time::{ClockId, clock_gettime};
 
@@ -32,10 +31,6 @@ impl Clock {
 
     pub(crate) fn now(&self) -> Micros {
         Micros(monotonic_micros().saturating_sub(self.origin))
-    }
-
-    pub(crate) fn time_of_day() -> SystemTime {
-        SystemTime::now()
     }
 }
 

@@ -2,6 +2,7 @@
 
 use std::rc::Rc;
 
+use guideway_accounting::ListenerCounters;
 use guideway_model::Plan;
 use guideway_model::node::SocketKey;
 use guideway_model::plan::{ListenerService, OpaqueListener};
@@ -12,7 +13,6 @@ use crate::listener::ListenerState;
 use crate::listener::proxy_policy::ProxyPolicy;
 use crate::listener::sni_router::SniRouter;
 use crate::state::Shared;
-use crate::telemetry::metrics::counters::ListenerCounters;
 
 /// What becomes of the connections that a socket takes.
 #[derive(Clone, Debug)]

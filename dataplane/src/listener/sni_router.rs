@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::Arc;
 
+use guideway_accounting::{ListenerCounters, Names};
 use guideway_maglev::Seed;
 use guideway_model::node::SocketKey;
 use guideway_model::plan::{
@@ -19,7 +20,6 @@ use crate::listener::proxy_policy::ProxyPolicy;
 use crate::listener::settings::SessionSettings;
 use crate::state::Shared;
 use crate::state::limits::scope::{Scope, ScopeKey};
-use crate::telemetry::metrics::counters::{ListenerCounters, Names};
 use crate::tls::credentials::Credentials;
 use crate::tls::server::Server;
 

@@ -17,16 +17,6 @@ use crate::state::{Shared, WorkerCommand};
 /// How long an answer may take; a thread that has not answered by then is counted as silent.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(2);
 
-/// Sessions that no worker carries. Their IDs have a [`LocalSessionId::forwarding`] mode other than Proxy.
-pub trait ExternalSessions: Send + Sync {
-    /// Shows every live session to `visit`, in no order.
-    fn visit(&self, visit: &mut dyn FnMut(SessionRow));
-    /// One session; `None` if it has ended.
-    fn detail(&self, id: LocalSessionId) -> Option<SessionDetail>;
-    /// Closes a session, and returns whether it was alive.
-    fn close(&self, id: LocalSessionId, reason: CloseReason) -> bool;
-}
-
 /// What a relay thread is asked.
 #[derive(Clone, Debug)]
 pub(crate) enum Question {

@@ -8,12 +8,12 @@ pub(crate) mod scope;
 use std::net::IpAddr;
 use std::sync::Arc;
 
+use guideway_accounting::FairShare;
 use guideway_model::plan::ClientPrefix;
 
 use crate::state::limits::clients::SourceTable;
 use crate::state::limits::endpoint_slots::Endpoints;
 use crate::state::limits::scope::Scopes;
-use crate::telemetry::metrics::active::FairShare;
 
 /// What the threads of a node count together.
 #[derive(Debug)]

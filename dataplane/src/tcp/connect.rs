@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use guideway_accounting::Outcome;
 use rustix::event::epoll::EventFlags;
 use rustix::io::Errno;
 
@@ -18,7 +19,6 @@ use crate::tcp::stats::Sockets;
 use crate::tcp::tls_state::Stage;
 use crate::tcp::upstream::{Handshake, Upstream};
 use crate::tcp::wait_queue::SlotState;
-use crate::tls::outcome::Outcome;
 
 /// An attempt that failed sooner has cost its client no time.
 const AT_ONCE: Duration = Duration::from_millis(50);

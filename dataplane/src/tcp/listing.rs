@@ -13,7 +13,6 @@ use crate::core::time::Micros;
 use crate::io::sockets::{self, tcp_info};
 use crate::listener::session_ids::local_id;
 use crate::state::Shared;
-use crate::state::watch::SessionEvent;
 use crate::tcp::record::Record;
 
 /// A read-only view of a worker's TCP sessions.
@@ -64,20 +63,12 @@ impl Listing<'_> {
 
     /// Tells those who watch that an endpoint accepted.
     pub(super) fn tell_opened(&self, key: Key) {
-        if self.shared.watch.is_on()
-            && let Some(row) = self.row(key)
-        {
-            self.shared.watch.tell(SessionEvent::Opened(row));
-        }
+        self.shared.accounting.publish(None, || self.row(key));
     }
 
     /// Tells those who watch that a session is about to be closed.
     pub(super) fn tell_closed(&self, key: Key, reason: CloseReason) {
-        if self.shared.watch.is_on()
-            && let Some(row) = self.row(key)
-        {
-            self.shared.watch.tell(SessionEvent::Closed(row, reason));
-        }
+        self.shared.accounting.publish(Some(reason), || self.row(key));
     }
 
     /// Where the session at a place goes.

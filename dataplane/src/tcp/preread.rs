@@ -7,6 +7,7 @@
 use std::rc::Rc;
 use std::sync::Arc;
 
+use guideway_accounting::Outcome;
 use guideway_model::certificate::ClientIdentity;
 use guideway_x509::Violation;
 use rustls::ProtocolVersion;
@@ -25,9 +26,8 @@ use crate::tcp::start_tls::{ClientStart, Preamble, SslRequest};
 use crate::tcp::stats::TcpStats;
 use crate::tcp::tls_state::Stage;
 use crate::tcp::tls_transfer::{Flushed, flush};
-use crate::tcp::transfer::Transfer;
-use crate::tcp::transfer::{Pulled, SCARCE_BYTES, pull, push};
-use crate::tls::outcome::Outcome;
+use crate::tcp::transfer::{Pulled, SCARCE_BYTES, Transfer, pull, push};
+use crate::tls::outcome::classify_error;
 use crate::tls::server::Server;
 use crate::tls::stream::Stream;
 
@@ -279,7 +279,7 @@ impl Preread<'_> {
         let connection = match hello.into_connection(config) {
             Ok(connection) => connection,
             Err((error, told)) => {
-                self.count_failed_greeting(Outcome::from(&error));
+                self.count_failed_greeting(classify_error(&error));
                 return self.refuse(CloseReason::HandshakeFailed, &client_hello::bytes_of(told));
             }
         };
@@ -355,14 +355,10 @@ impl Preread<'_> {
     /// The handshake failed for what the client said: what TLS answers is sent.
     fn break_off(&mut self, error: &rustls::Error) -> Option<Event> {
         tracing::debug!(%error, "TLS handshake with a client failed");
-        self.count_failed_greeting(Outcome::from(error));
+        self.count_failed_greeting(classify_error(error));
         let record = &mut *self.record;
         if let Some(violation) = Violation::of(error) {
-            record
-                .account
-                .listener
-                .symptoms
-                .tls_failed(Side::Client, violation.rule());
+            record.account.listener.tls_failed(Side::Client, violation.rule());
         }
         let (stream, port) = record.sealed(Side::Client)?;
         let told = flush(stream, port) == Flushed::All;

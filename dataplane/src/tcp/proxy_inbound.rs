@@ -9,8 +9,10 @@ use std::net::SocketAddr;
 use std::rc::Rc;
 use std::sync::Arc;
 
+use guideway_accounting::HeaderKind;
+
 use crate::core::close_reason::CloseReason;
-use crate::core::proxy_protocol::{Header, HeaderReader, Instead, Reading, Tlvs};
+use crate::core::proxy_protocol::{Header, HeaderReader, Instead, Reading, Tlvs, Version};
 use crate::core::session::{Event, Side};
 use crate::io::sockets;
 use crate::listener::proxy_policy::ProxyPolicy;
@@ -18,7 +20,6 @@ use crate::listener::service::Service;
 use crate::tcp::preread::{Preread, refused};
 use crate::tcp::record::Record;
 use crate::tcp::transfer::{Pulled, SCARCE_BYTES, pull};
-use crate::telemetry::metrics::proxy::HeaderKind;
 
 /// Bytes taken at once while a header is read: what comes with it is kept until the endpoint has accepted.
 const TAKEN: usize = 16 << 10;
@@ -158,8 +159,7 @@ impl Preread<'_> {
         let record = &mut *self.record;
         let entrance = record.entrance.as_mut()?;
         let Passing { service, .. } = entrance.reading.take()?;
-        self.ledger
-            .header_read(&record.account, HeaderKind::of(header.as_ref()));
+        self.ledger.header_read(&record.account, header_kind(header.as_ref()));
         if let Some(header) = header
             && let Some(addresses) = header.addresses
         {
@@ -197,5 +197,16 @@ impl Preread<'_> {
                 self.greet_after_header(&first)
             }
         }
+    }
+}
+
+fn header_kind(header: Option<&Header>) -> HeaderKind {
+    match header {
+        None => HeaderKind::None,
+        Some(Header { addresses: None, .. }) => HeaderKind::Local,
+        Some(Header { version, .. }) => match version {
+            Version::V1 => HeaderKind::V1,
+            Version::V2 => HeaderKind::V2,
+        },
     }
 }

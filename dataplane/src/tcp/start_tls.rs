@@ -1,5 +1,7 @@
 //! PostgreSQL's SSLRequest on a TLS port: answers the client's before its ClientHello, and sends one to an endpoint that gets TLS.
 
+use guideway_accounting::Outcome;
+
 use crate::core::close_reason::CloseReason;
 use crate::core::postgres::{self, Negotiation, Step};
 use crate::core::session::{Event, Side};
@@ -7,7 +9,6 @@ use crate::tcp::preread::refused;
 use crate::tcp::record::{Port, Record};
 use crate::tcp::transfer::{Pulled, pull, push};
 use crate::tcp::upstream::{CLOSED, Handshake, Upstream};
-use crate::tls::outcome::Outcome;
 
 const DECLINED: &str = "the endpoint declined PostgreSQL's SSLRequest; set ssl = on there";
 const NOT_POSTGRES: &str = "the endpoint's response to the SSLRequest is not PostgreSQL's";

@@ -8,8 +8,9 @@ use std::num::{NonZeroU16, NonZeroU64};
 use std::os::fd::OwnedFd;
 use std::rc::Rc;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
+use guideway_accounting::{Batch, ClosedRecord, Closing, HeaderKind, Line, ListenerCounters, Outcome, TlsInfo};
 use guideway_model::certificate::ClientIdentity;
 use guideway_model::diagnosis::{Basis, Cause};
 use guideway_model::node::Protocol;
@@ -26,16 +27,10 @@ use crate::core::selection::{Attempt, ConnectFailure};
 use crate::core::session::Side;
 use crate::core::time::Micros;
 use crate::io::clock::CachedClock;
-use crate::io::clock::Clock;
 use crate::io::sockets;
 use crate::state::Shared;
-use crate::telemetry::access_log::Batch;
-use crate::telemetry::access_log::line::{Closing, Line};
 use crate::telemetry::ejections::Ejections;
-use crate::telemetry::metrics::counters::{Counters, EndpointCounters, ListenerCounters};
-use crate::telemetry::metrics::proxy::HeaderKind;
-use crate::telemetry::traffic::closed::ClosedRecord;
-use crate::tls::outcome::Outcome;
+use crate::telemetry::{Counters, EndpointCounters};
 
 /// Counters and log lines are handed on this often.
 const FLUSH_INTERVAL: Duration = Duration::from_millis(250);
@@ -174,11 +169,8 @@ impl TcpStats {
         TcpStats {
             clock,
             generation: 0,
-            tallies: Counters::new(&shared.symptoms, &shared.guards.fair_share, &shared.traffic),
-            log: shared
-                .log
-                .as_ref()
-                .map(|log| log.batch(shared.metrics.lines_dropped.clone())),
+            tallies: shared.accounting.counters(&shared.guards.fair_share),
+            log: shared.accounting.log_batch(),
             open_lines: shared.config.access_log.open_lines,
             data_address: shared.config.data_address,
             flushed: Micros(0),
@@ -447,7 +439,7 @@ impl TcpStats {
     fn write(&mut self, account: &SessionStats, sockets: Sockets<'_>, closing: Option<Closing>) {
         let Some(log) = &mut self.log else { return };
         log.push(Line {
-            time: Clock::time_of_day(),
+            time: SystemTime::now(),
             protocol: Protocol::Tcp,
             names: Arc::clone(&account.listener.names),
             client: account.client,
@@ -457,7 +449,11 @@ impl TcpStats {
             endpoint: account.endpoint.as_ref().map(|endpoint| endpoint.address),
             tries: account.tries,
             connect_errno: account.connect_errno.map(NonZeroU16::get),
-            hello: sockets.hello.cloned(),
+            hello: sockets.hello.map(|hello| TlsInfo {
+                name: hello.name.clone(),
+                protocols: hello.protocols.clone(),
+                version: hello.version.word(),
+            }),
             identity: sockets.identity.cloned(),
             closing,
         });

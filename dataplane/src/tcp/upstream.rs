@@ -1,5 +1,6 @@
 //! TLS toward an endpoint under a BackendTLSPolicy, for clients of TCP listeners and of listeners that terminate TLS.
 
+use guideway_accounting::Outcome;
 use guideway_x509::Violation;
 use rustls::{AlertDescription, ClientConnection, Error};
 
@@ -14,7 +15,7 @@ use crate::tcp::tls_state::{Stage, Tls};
 use crate::tcp::tls_transfer::{Flushed, flush};
 use crate::tcp::transfer::{Pulled, Transfer, pull};
 use crate::tls::credentials::Trust;
-use crate::tls::outcome::Outcome;
+use crate::tls::outcome::classify_error;
 use crate::tls::stream::Stream;
 
 pub(super) const CLOSED: &str = "the endpoint closed the connection";
@@ -92,7 +93,7 @@ impl Upstream<'_> {
                     if let Err(error) = stream.take(&scratch[..bytes]) {
                         tracing::debug!(%error, "TLS handshake with an endpoint failed");
                         flush(stream, port);
-                        return self.secure_failed(Outcome::from(&error), explained(&error));
+                        return self.secure_failed(classify_error(&error), explained(&error));
                     }
                 }
                 Pulled::Nothing => return None,
@@ -103,7 +104,7 @@ impl Upstream<'_> {
 
     pub(super) fn secure_failed(&mut self, outcome: Outcome, error: &'static str) -> Option<Handshake> {
         let record = &mut *self.record;
-        record.account.listener.symptoms.tls_failed(Side::Endpoint, error);
+        record.account.listener.tls_failed(Side::Endpoint, error);
         let since = record.tls.as_ref()?.since;
         self.ledger.handshaken(&record.account, Side::Endpoint, outcome, since);
         Some(Handshake::Failed)

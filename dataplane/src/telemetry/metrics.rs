@@ -5,139 +5,19 @@
 //! `connect_failed`, `no_endpoint`, `no_route`, `rejected_share` or `overload`; names that lead nowhere are those with
 //! `no_sni` or `no_sni_match`. A session of a TLS port counts as accepted when its listener is known. Where several
 //! listeners share the port, sessions that never tell count under the listener `*:` and the port.
-//!
-//! Longer than 600 lines because it is the one list of these metrics.
 
-pub(crate) mod active;
-pub(crate) mod counters;
-pub(crate) mod datagrams;
-pub(crate) mod handshakes;
 pub(crate) mod node;
-pub(crate) mod proxy;
 
+use guideway_accounting::metric;
 use metrics::Unit;
 
-/// What a metric is.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum MetricKind {
-    /// Only rises.
-    Counter,
-    /// Rises and falls.
-    Gauge,
-    /// Distribution.
-    Histogram,
-}
+pub use guideway_accounting::metrics::{
+    ACCESS_LOG_LINES_DROPPED, CONNECT_ATTEMPTS, CONNECT_DURATION, CONNECT_FAILURES, DATAGRAMS, DATAGRAMS_DROPPED,
+    DATAGRAMS_HANDED_OVER, ICMP_ERRORS, IDLE_CLOSES_ALIVE, LOCAL_PORTS_USED, Metric, MetricKind, PROXY_HEADERS,
+    PROXY_HEADERS_REJECTED, REDISPATCHES, RELAYED_BYTES, SESSION_DURATION, SESSION_EVENTS_MISSED, SESSIONS_ACCEPTED,
+    SESSIONS_ACTIVE, SESSIONS_CLOSED, STATS_UNTRACKED, SUBJECTS_UNWATCHED, TLS_HANDSHAKE_DURATION, TLS_HANDSHAKES,
+};
 
-/// One metric: what it is called, counts and is told apart by.
-#[derive(Clone, Copy, Debug)]
-pub struct Metric {
-    /// Full name.
-    pub name: &'static str,
-    /// Counter, gauge or histogram.
-    pub kind: MetricKind,
-    /// Base unit.
-    pub unit: Unit,
-    /// Label names.
-    pub labels: &'static [&'static str],
-    /// One sentence.
-    pub help: &'static str,
-}
-
-const LISTENER: &[&str] = &["namespace", "gateway", "listener", "route"];
-
-macro_rules! metric {
-    ($ident:ident, $name:literal, $kind:ident, $unit:ident, $labels:expr, $help:literal) => {
-        #[doc = $help]
-        pub const $ident: Metric = Metric {
-            name: concat!("guideway_dataplane_", $name),
-            kind: MetricKind::$kind,
-            unit: Unit::$unit,
-            labels: $labels,
-            help: $help,
-        };
-    };
-}
-
-metric!(
-    SESSIONS_ACCEPTED,
-    "sessions_accepted_total",
-    Counter,
-    Count,
-    LISTENER,
-    "Connections accepted from clients, and UDP flows opened."
-);
-metric!(
-    SESSIONS_ACTIVE,
-    "sessions_active",
-    Gauge,
-    Count,
-    LISTENER,
-    "Active sessions, including those still connecting to an endpoint."
-);
-metric!(
-    SESSIONS_CLOSED,
-    "sessions_closed_total",
-    Counter,
-    Count,
-    &["namespace", "gateway", "listener", "route", "reason"],
-    "Sessions closed, including UDP flows, by close reason."
-);
-metric!(
-    SESSION_DURATION,
-    "session_duration_seconds",
-    Histogram,
-    Seconds,
-    LISTENER,
-    "Session duration from accept to close; for a UDP flow, from its first datagram."
-);
-metric!(
-    CONNECT_DURATION,
-    "connect_duration_seconds",
-    Histogram,
-    Seconds,
-    LISTENER,
-    "Time to connect to an endpoint, from the first attempt and including redispatches."
-);
-metric!(
-    RELAYED_BYTES,
-    "relayed_bytes_total",
-    Counter,
-    Bytes,
-    &["namespace", "gateway", "listener", "route", "direction"],
-    "Bytes forwarded; direction is to_endpoint or to_client."
-);
-metric!(
-    REDISPATCHES,
-    "redispatches_total",
-    Counter,
-    Count,
-    LISTENER,
-    "Retries on another endpoint after a failed connection attempt."
-);
-metric!(
-    IDLE_CLOSES_ALIVE,
-    "idle_closes_alive_total",
-    Counter,
-    Count,
-    LISTENER,
-    "Sessions closed with idle_timeout while the client was sending TCP keepalive probes, a sign that the idle timeout is too short."
-);
-metric!(
-    CONNECT_ATTEMPTS,
-    "connect_attempts_total",
-    Counter,
-    Count,
-    &["route", "endpoint"],
-    "Connection attempts to endpoints."
-);
-metric!(
-    CONNECT_FAILURES,
-    "connect_failures_total",
-    Counter,
-    Count,
-    &["route", "endpoint", "cause"],
-    "Failed connection attempts to endpoints; cause is refused, timeout, unreachable, no_local_port, no_resource, handshake_failed, full (the endpoint is at its connection limit) or other."
-);
 metric!(
     EJECTIONS,
     "ejections_total",
@@ -161,46 +41,6 @@ metric!(
     Count,
     &[],
     "Endpoints currently ejected on this node by passive health checks, counted once per route."
-);
-metric!(
-    PROXY_HEADERS,
-    "proxy_headers_total",
-    Counter,
-    Count,
-    &["namespace", "gateway", "listener", "route", "kind"],
-    "Connections accepted where a PROXY protocol header is expected, by header; kind is v1, v2, local (a header without a client address) or none. Rejected connections are in sessions_closed_total with the reasons proxy_untrusted, proxy_missing, proxy_tls_instead, bad_proxy_header and proxy_timeout."
-);
-metric!(
-    PROXY_HEADERS_REJECTED,
-    "proxy_headers_rejected_total",
-    Counter,
-    Count,
-    &["route", "endpoint"],
-    "Sessions whose endpoint closed the connection within 10 ms of the PROXY protocol header without sending data; it probably expects no header, or another version."
-);
-metric!(
-    LOCAL_PORTS_USED,
-    "local_ports_used",
-    Gauge,
-    Count,
-    &["route", "endpoint"],
-    "Ephemeral ports in use by active sessions to an endpoint."
-);
-metric!(
-    TLS_HANDSHAKES,
-    "tls_handshakes_total",
-    Counter,
-    Count,
-    &["namespace", "gateway", "listener", "route", "side", "outcome"],
-    "TLS handshakes on this node; side is client (Terminate) or endpoint (BackendTLSPolicy); outcome is ok, no_certificate, certificate, alert, incompatible, protocol, closed or timeout."
-);
-metric!(
-    TLS_HANDSHAKE_DURATION,
-    "tls_handshake_duration_seconds",
-    Histogram,
-    Seconds,
-    &["namespace", "gateway", "listener", "route", "side"],
-    "Duration of successful TLS handshakes, from the client's ClientHello or from the established endpoint connection."
 );
 metric!(
     ACCEPT_ERRORS,
@@ -298,47 +138,7 @@ metric!(
     &[],
     "Maximum bytes buffered for slow receivers; not configurable."
 );
-metric!(
-    ACCESS_LOG_LINES_DROPPED,
-    "access_log_lines_dropped_total",
-    Counter,
-    Count,
-    &[],
-    "Access log lines dropped because the writer fell behind or a write failed."
-);
 
-metric!(
-    DATAGRAMS,
-    "datagrams_total",
-    Counter,
-    Count,
-    &["namespace", "gateway", "listener", "route", "direction"],
-    "UDP datagrams forwarded; direction is to_endpoint or to_client."
-);
-metric!(
-    DATAGRAMS_DROPPED,
-    "datagrams_dropped_total",
-    Counter,
-    Count,
-    &["namespace", "gateway", "listener", "route", "reason"],
-    "UDP datagrams dropped. When no flow could be opened, reason is no_route, no_endpoint, rejected_share, acl_denied, rate_limited, flow_limit, ports_exhausted, overload, connect_failed or node_shutdown. On an existing flow it is rate_limited (from the client), amplification (to the client), no_room, too_long, unsendable, handover_full, handover_lost or refused (ICMP error, and no other endpoint accepted the datagram)."
-);
-metric!(
-    DATAGRAMS_HANDED_OVER,
-    "datagrams_handed_over_total",
-    Counter,
-    Count,
-    LISTENER,
-    "Datagrams received by a worker thread other than the one that owns their flow."
-);
-metric!(
-    ICMP_ERRORS,
-    "icmp_errors_total",
-    Counter,
-    Count,
-    &["route", "endpoint"],
-    "ICMP errors received for datagrams sent to an endpoint."
-);
 metric!(FLOW_TABLE_USED, "flow_table_used", Gauge, Count, &[], "Open UDP flows.");
 metric!(
     FLOW_TABLE_CAPACITY,
@@ -483,32 +283,6 @@ metric!(
     Count,
     &[],
     "Flow keys whose pin is still waiting to be proposed to the cluster, for creation or release."
-);
-metric!(
-    SESSION_EVENTS_MISSED,
-    "session_events_missed_total",
-    Counter,
-    Count,
-    &[],
-    "Session open and close events dropped because a watcher fell behind."
-);
-
-metric!(
-    SUBJECTS_UNWATCHED,
-    "subjects_unwatched_total",
-    Counter,
-    Count,
-    &[],
-    "Listener and route pairs left out of diagnosis because the tracking table was full; counted per thread."
-);
-
-metric!(
-    STATS_UNTRACKED,
-    "stats_untracked_total",
-    Counter,
-    Count,
-    &[],
-    "Listeners, routes and endpoints that got no TrafficStats because the table was full; counted per thread."
 );
 
 /// Every metric of the data plane.

@@ -32,7 +32,7 @@ use crate::state::Admission;
 use crate::state::flows::directory::Owner;
 use crate::state::flows::handover::Handed;
 use crate::state::flows::ports::Lease;
-use crate::telemetry::metrics::counters::EndpointCounters;
+use crate::telemetry::EndpointCounters;
 use crate::udp::listener_socket::UdpListenerState;
 use crate::udp::record::{Pin, Record};
 

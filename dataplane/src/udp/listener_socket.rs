@@ -5,6 +5,7 @@ use std::os::fd::OwnedFd;
 use std::rc::Rc;
 use std::sync::Arc;
 
+use guideway_accounting::DatagramCounters;
 use guideway_maglev::Seed;
 use guideway_model::node::SocketKey;
 use guideway_model::plan::{Entry, OpaqueListener};
@@ -13,7 +14,6 @@ use crate::core::flow::Terms;
 use crate::listener::ListenerState;
 use crate::state::Shared;
 use crate::state::flows::counts::{FlowCounts, Limits};
-use crate::telemetry::metrics::datagrams::DatagramCounters;
 use crate::udp::send_queue::SendQueue;
 
 /// A socket that clients send datagrams to, and that replies leave from.

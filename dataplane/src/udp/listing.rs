@@ -11,7 +11,6 @@ use crate::core::close_reason::CloseReason;
 use crate::core::slab::Key;
 use crate::io::sockets;
 use crate::listener::session_ids::local_id;
-use crate::state::watch::SessionEvent;
 
 impl Flows {
     /// Places there are.
@@ -53,20 +52,12 @@ impl Flows {
 
     /// Tells those who watch that a flow has begun.
     pub(super) fn tell_opened(&self, key: Key) {
-        if self.shared.watch.is_on()
-            && let Some(row) = self.row(key)
-        {
-            self.shared.watch.tell(SessionEvent::Opened(row));
-        }
+        self.shared.accounting.publish(None, || self.row(key));
     }
 
     /// Tells those who watch that a flow is about to be closed.
     pub(super) fn tell_closed(&self, key: Key, reason: CloseReason) {
-        if self.shared.watch.is_on()
-            && let Some(row) = self.row(key)
-        {
-            self.shared.watch.tell(SessionEvent::Closed(row, reason));
-        }
+        self.shared.accounting.publish(Some(reason), || self.row(key));
     }
 
     /// Where the flow at a place goes.

@@ -16,7 +16,7 @@ use crate::core::time::Micros;
 use crate::core::wheel::{Link, Links};
 use crate::state::affinity::Held;
 use crate::state::flows::ports::Lease;
-use crate::telemetry::metrics::counters::EndpointCounters;
+use crate::telemetry::EndpointCounters;
 use crate::udp::listener_socket::UdpListenerState;
 use crate::udp::proxy_outbound::Heading;
 

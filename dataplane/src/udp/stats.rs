@@ -2,8 +2,9 @@
 
 use std::rc::Rc;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
+use guideway_accounting::{Batch, ClosedRecord, Closing, Line, UdpCounters};
 use guideway_model::diagnosis::{Basis, Cause};
 use guideway_model::node::Protocol;
 use rustix::io::Errno;
@@ -17,15 +18,11 @@ use crate::core::flow_id::FlowId;
 use crate::core::selection::ConnectFailure;
 use crate::core::session::Side;
 use crate::core::time::Micros;
-use crate::io::clock::{CachedClock, Clock};
+use crate::io::clock::CachedClock;
 use crate::io::sockets;
 use crate::state::Shared;
-use crate::telemetry::access_log::Batch;
-use crate::telemetry::access_log::line::{Closing, Line};
 use crate::telemetry::ejections::Ejections;
-use crate::telemetry::metrics::counters::{Counters, EndpointCounters};
-use crate::telemetry::metrics::datagrams::UdpCounters;
-use crate::telemetry::traffic::closed::ClosedRecord;
+use crate::telemetry::{Counters, EndpointCounters};
 use crate::udp::Arrival;
 use crate::udp::listener_socket::UdpListenerState;
 use crate::udp::record::Record;
@@ -52,12 +49,9 @@ impl UdpStats {
         UdpStats {
             clock,
             generation: 0,
-            tallies: Counters::new(&shared.symptoms, &shared.guards.fair_share, &shared.traffic),
-            datagrams: UdpCounters::new(&shared.symptoms),
-            log: shared
-                .log
-                .as_ref()
-                .map(|log| log.batch(shared.metrics.lines_dropped.clone())),
+            tallies: shared.accounting.counters(&shared.guards.fair_share),
+            datagrams: shared.accounting.udp_counters(),
+            log: shared.accounting.log_batch(),
             open_lines: shared.config.access_log.open_lines,
             flushed: Micros(0),
             ejections: Arc::clone(&shared.ejections),
@@ -115,7 +109,7 @@ impl UdpStats {
         self.tallies.of(&lane.lane.tally, Basis::Sessions);
         if let Some(log) = &mut self.log {
             log.push(Line {
-                time: Clock::time_of_day(),
+                time: SystemTime::now(),
                 protocol: Protocol::Udp,
                 names: Arc::clone(&lane.lane.tally.names),
                 client: id.client(),
@@ -256,7 +250,7 @@ impl UdpStats {
     fn write(&mut self, record: &Record, closing: Option<Closing>) {
         let Some(log) = &mut self.log else { return };
         log.push(Line {
-            time: Clock::time_of_day(),
+            time: SystemTime::now(),
             protocol: Protocol::Udp,
             names: Arc::clone(&record.lane.lane.tally.names),
             client: record.id.client(),

@@ -4,6 +4,7 @@
 use std::net::SocketAddr;
 use std::sync::{Arc, Weak};
 
+use guideway_accounting::{Accounting, ExternalEvent, ExternalSession, ExternalSessions};
 use guideway_model::health::Watched;
 use guideway_model::plan::{Entry, Pool};
 use guideway_model::session::SessionRow;
@@ -12,10 +13,6 @@ use super::DataPlane;
 use crate::core::close_reason::CloseReason;
 use crate::core::ejection;
 use crate::state::Shared;
-use crate::state::inspect::ExternalSessions;
-use crate::state::watch::SessionEvent;
-use crate::telemetry::metrics::counters::Counters;
-use crate::telemetry::traffic::external::{ExternalBatch, ExternalEvent, ExternalSession};
 
 /// Reports external sessions to the data plane. Any thread may use it, and it never waits for a worker or for I/O.
 #[derive(Clone, Debug)]
@@ -27,6 +24,11 @@ impl DataPlane {
     /// Includes these sessions in listings and counts by endpoint, and passes requests to close them on. Only the first call counts.
     pub fn include_sessions(&self, sessions: Weak<dyn ExternalSessions>) {
         self.shared.external.get_or_init(|| sessions);
+    }
+
+    /// The node's session accounting, to which other data paths report directly.
+    pub fn accounting(&self) -> Arc<Accounting> {
+        Arc::clone(&self.shared.accounting)
     }
 
     /// A handle that does not keep the data plane from shutting down.
@@ -46,26 +48,12 @@ impl ExternalReporter {
     ///
     /// Each call resolves the metric handles of its listeners and endpoints, so report in batches, a few times a second.
     pub fn count(&self, events: &[(ExternalSession, ExternalEvent)]) {
-        let shared = &self.shared;
-        // These sessions take no file descriptors, so they do not count toward the workers' fair share.
-        let counters = Counters::new(&shared.symptoms, &Arc::default(), &shared.traffic);
-        let log = shared
-            .log
-            .as_ref()
-            .map(|log| log.batch(shared.metrics.lines_dropped.clone()));
-        let mut batch = ExternalBatch::new(counters, log, shared.config.access_log.open_lines);
-        batch.count(events);
-        batch.finish();
+        self.shared.accounting.report(events);
     }
 
     /// Tells the watchers of sessions that one has opened, or has closed for a reason.
     pub fn tell_watchers(&self, row: &SessionRow, reason: Option<CloseReason>) {
-        if self.shared.watch.is_on() {
-            self.shared.watch.tell(match reason {
-                Some(reason) => SessionEvent::Closed(row.clone(), reason),
-                None => SessionEvent::Opened(row.clone()),
-            });
-        }
+        self.shared.accounting.publish(reason, || Some(row.clone()));
     }
 
     /// Feeds the outcome of a connection attempt to the endpoint's health checks.

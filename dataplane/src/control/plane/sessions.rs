@@ -5,13 +5,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
+use guideway_accounting::SessionWatch;
 use guideway_model::resource::ForwardingMode;
 use guideway_model::session::{LocalSessionId, SessionDetail, SessionRow};
 
 use super::DataPlane;
 use crate::core::close_reason::CloseReason;
 use crate::state::inspect::{self, Piece, Question};
-use crate::state::watch::SessionWatch;
 
 /// What was found, and whether that is all.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -127,7 +127,7 @@ impl DataPlane {
 
     /// Watches sessions open and close from here on. Costs each of them a row while someone watches, and nothing else.
     pub fn watch_sessions(&self) -> SessionWatch {
-        SessionWatch::new(&self.shared)
+        self.shared.accounting.watch_sessions()
     }
 
     fn ask_all(&self, question: Question, take: impl FnMut(Piece)) -> usize {

@@ -5,6 +5,7 @@ use std::os::fd::OwnedFd;
 use std::rc::Rc;
 use std::sync::Arc;
 
+use guideway_accounting::{ListenerCounters, Names};
 use guideway_model::node::SocketKey;
 use guideway_model::plan::{BackendSettings, Choice, ClientSettings, Why};
 
@@ -30,7 +31,7 @@ use crate::tcp::record::{Dial, Kept, Pending, Port, Ready, Record};
 use crate::tcp::sessions::Sessions;
 use crate::tcp::start_tls::{ClientStart, SslRequest};
 use crate::tcp::tls_state::{Stage, Tls};
-use crate::telemetry::metrics::counters::{EndpointCounters, ListenerCounters, Names};
+use crate::telemetry::EndpointCounters;
 
 /// A [`Profile`] under this process's plan. A session outlives its listener, route and endpoint, so each may be missing there.
 struct Route {

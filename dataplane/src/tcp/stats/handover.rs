@@ -2,11 +2,12 @@
 
 use std::rc::Rc;
 
+use guideway_accounting::ListenerCounters;
+
 use super::{SessionStats, TcpStats};
 use crate::core::failure_patterns::Marks;
 use crate::core::time::Micros;
 use crate::state::handover::format::Stats;
-use crate::telemetry::metrics::counters::ListenerCounters;
 
 impl SessionStats {
     pub(in crate::tcp) fn export(&self) -> Stats {

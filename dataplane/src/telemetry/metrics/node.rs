@@ -18,7 +18,6 @@ pub(crate) struct NodeMetrics {
     pub(crate) buffer_bytes_used: Gauge,
     pub(crate) buffer_bytes_capacity: Gauge,
     pub(crate) record_bytes: Gauge,
-    pub(crate) lines_dropped: Counter,
     pub(crate) flows_used: Gauge,
     pub(crate) flows_capacity: Gauge,
     pub(crate) affinity_used: Gauge,
@@ -37,7 +36,6 @@ pub(crate) struct NodeMetrics {
     pub(crate) ring_sessions: Gauge,
     pub(crate) pins_needed: Gauge,
     pub(crate) pins_untold: Gauge,
-    pub(crate) events_missed: Counter,
 }
 
 impl NodeMetrics {
@@ -54,7 +52,6 @@ impl NodeMetrics {
             buffer_bytes_used: metrics::gauge!(list::BUFFER_BYTES_USED.name),
             buffer_bytes_capacity: metrics::gauge!(list::BUFFER_BYTES_CAPACITY.name),
             record_bytes: metrics::gauge!(list::SESSION_RECORD_BYTES.name),
-            lines_dropped: metrics::counter!(list::ACCESS_LOG_LINES_DROPPED.name),
             flows_used: metrics::gauge!(list::FLOW_TABLE_USED.name),
             flows_capacity: metrics::gauge!(list::FLOW_TABLE_CAPACITY.name),
             affinity_used: metrics::gauge!(list::AFFINITY_ENTRIES_USED.name),
@@ -73,7 +70,6 @@ impl NodeMetrics {
             ring_sessions: metrics::gauge!(list::RING_SESSIONS.name),
             pins_needed: metrics::gauge!(list::PINS_NEEDED.name),
             pins_untold: metrics::gauge!(list::PIN_CHANGES_WAITING.name),
-            events_missed: metrics::counter!(list::SESSION_EVENTS_MISSED.name),
         }
     }
 

@@ -24,7 +24,7 @@ use crate::state::flows::directory::Owner;
 use crate::state::flows::ports::Lease;
 use crate::state::handover::format::{self, Descriptor, WorkerState};
 use crate::state::handover::{Incoming, Outgoing};
-use crate::telemetry::metrics::counters::EndpointCounters;
+use crate::telemetry::EndpointCounters;
 use crate::udp::Flows;
 use crate::udp::listener_socket::UdpListenerState;
 use crate::udp::record::{Pin, Record};

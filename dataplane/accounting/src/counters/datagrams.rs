@@ -7,11 +7,11 @@ use std::sync::Arc;
 use guideway_model::diagnosis::{Basis, Cause};
 use metrics::{Counter, Label};
 
-use crate::core::drops::DropReason;
-use crate::core::session::Side;
-use crate::telemetry::failure_counters::{FailureBoard, Symptoms};
-use crate::telemetry::metrics as list;
-use crate::telemetry::metrics::counters::{Names, add, count, listener_labels};
+use crate::counters::{Names, add, count, listener_labels};
+use crate::drops::DropReason;
+use crate::failure_counters::{FailureBoard, Symptoms};
+use crate::metrics as list;
+use crate::side::Side;
 
 const REASONS: usize = DropReason::ALL.len();
 
@@ -28,7 +28,7 @@ const CAUSES: [(DropReason, Cause); 7] = [
 
 /// Datagrams of one listener with its route.
 #[derive(Debug)]
-pub(crate) struct DatagramCounters {
+pub struct DatagramCounters {
     names: Arc<Names>,
     taken: [Cell<u64>; 2],
     /// Of those from clients, how many came before any answer.
@@ -44,7 +44,7 @@ pub(crate) struct DatagramCounters {
 
 /// The thread's tallies that have changed since the last flush.
 #[derive(Debug)]
-pub(crate) struct UdpCounters {
+pub struct UdpCounters {
     dirty: Vec<Rc<DatagramCounters>>,
     board: Arc<FailureBoard>,
 }
@@ -58,39 +58,47 @@ impl UdpCounters {
         }
     }
 
-    pub(crate) fn taken(&mut self, tally: &Rc<DatagramCounters>, from: Side, datagrams: u64) {
+    /// Counts datagrams received from one side.
+    #[inline]
+    pub fn taken(&mut self, tally: &Rc<DatagramCounters>, from: Side, datagrams: u64) {
         add(&tally.taken[from.index()], datagrams);
         self.mark(tally);
     }
 
     /// So many of the datagrams that were taken from a client came before any answer.
-    pub(crate) fn unanswered(&mut self, tally: &Rc<DatagramCounters>, datagrams: u64) {
+    #[inline]
+    pub fn unanswered(&mut self, tally: &Rc<DatagramCounters>, datagrams: u64) {
         add(&tally.unanswered, datagrams);
         self.mark(tally);
     }
 
-    pub(crate) fn handed_over(&mut self, tally: &Rc<DatagramCounters>, datagrams: u64) {
+    /// Counts datagrams passed to the worker that owns their flow.
+    pub fn handed_over(&mut self, tally: &Rc<DatagramCounters>, datagrams: u64) {
         add(&tally.handed_over, datagrams);
         self.mark(tally);
     }
 
-    pub(crate) fn dropped(&mut self, tally: &Rc<DatagramCounters>, reason: DropReason, datagrams: u64) {
+    /// Counts dropped datagrams.
+    #[inline]
+    pub fn dropped(&mut self, tally: &Rc<DatagramCounters>, reason: DropReason, datagrams: u64) {
         add(&tally.dropped[reason.index()], datagrams);
         self.mark(tally);
     }
 
     /// Whether there is anything to flush.
-    pub(crate) fn is_dirty(&self) -> bool {
+    #[inline]
+    pub fn is_dirty(&self) -> bool {
         !self.dirty.is_empty()
     }
 
     /// Hands every change to the recorder.
-    pub(crate) fn flush(&mut self) {
+    pub fn flush(&mut self) {
         for tally in self.dirty.drain(..) {
             tally.flush(&self.board);
         }
     }
 
+    #[inline]
     fn mark(&mut self, tally: &Rc<DatagramCounters>) {
         if !tally.dirty.replace(true) {
             self.dirty.push(Rc::clone(tally));
@@ -99,7 +107,8 @@ impl UdpCounters {
 }
 
 impl DatagramCounters {
-    pub(crate) fn new(names: Arc<Names>, two_way: bool) -> DatagramCounters {
+    /// Creates counters that start at zero.
+    pub fn new(names: Arc<Names>, two_way: bool) -> DatagramCounters {
         DatagramCounters {
             names,
             taken: Default::default(),
@@ -113,7 +122,8 @@ impl DatagramCounters {
         }
     }
 
-    pub(crate) fn is_two_way(&self) -> bool {
+    /// Whether endpoints are expected to reply.
+    pub fn is_two_way(&self) -> bool {
         self.two_way
     }
 

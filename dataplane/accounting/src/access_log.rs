@@ -5,22 +5,22 @@
 //! output cannot be written, lines are dropped and counted; a relay thread never waits. A file that was moved away is
 //! opened anew within a second.
 
+pub(crate) mod config;
 pub(crate) mod line;
 mod output;
 
 use std::io;
+use std::path::PathBuf;
 use std::sync::Mutex;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, sync_channel};
 use std::thread::JoinHandle;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use metrics::Counter;
 
-use crate::config::error::StartError;
-use crate::config::{AccessLogConfig, AccessLogTarget};
-use crate::io::clock::Clock;
-use crate::telemetry::access_log::line::Line;
-use crate::telemetry::access_log::output::{LogFile, Output};
+use crate::access_log::config::{AccessLogConfig, AccessLogTarget};
+use crate::access_log::line::Line;
+use crate::access_log::output::{LogFile, Output};
 
 /// Lines in a batch; a full one is handed over at once, others a few times a second.
 const BATCH: usize = 64;
@@ -29,7 +29,23 @@ const QUEUE: usize = 256;
 /// How often the writer looks whether its file was moved away.
 const FOLLOW_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The way to the writer.
+/// Why the access log could not be started.
+#[derive(Debug, thiserror::Error)]
+pub enum AccessLogError {
+    /// The file could not be opened.
+    #[error("failed to open the access log {}: {source}", path.display())]
+    Open {
+        /// The configured path.
+        path: PathBuf,
+        /// The OS error.
+        source: io::Error,
+    },
+    /// The writer thread could not be spawned.
+    #[error("failed to create the access log thread: {0}")]
+    Spawn(io::Error),
+}
+
+/// The handle of the writer thread.
 #[derive(Debug)]
 pub(crate) struct AccessLog {
     queue: Mutex<Option<SyncSender<Vec<Line>>>>,
@@ -38,16 +54,12 @@ pub(crate) struct AccessLog {
 
 impl AccessLog {
     /// Opens the output and starts the writer; `None` if the log is off.
-    pub(crate) fn open(
-        config: &AccessLogConfig,
-        clock: Clock,
-        dropped: Counter,
-    ) -> Result<Option<AccessLog>, StartError> {
+    pub(crate) fn open(config: &AccessLogConfig, dropped: Counter) -> Result<Option<AccessLog>, AccessLogError> {
         let output = match &config.target {
             AccessLogTarget::Off => return Ok(None),
             AccessLogTarget::Stdout => Output::Stdout(io::stdout()),
             AccessLogTarget::File(path) => {
-                Output::File(LogFile::open(path).map_err(|source| StartError::AccessLog {
+                Output::File(LogFile::open(path).map_err(|source| AccessLogError::Open {
                     path: path.clone(),
                     source,
                 })?)
@@ -56,11 +68,8 @@ impl AccessLog {
         let (sender, receiver) = sync_channel(QUEUE);
         let writer = std::thread::Builder::new()
             .name("access-log".into())
-            .spawn(move || write_lines(&receiver, output, clock, &dropped))
-            .map_err(|source| StartError::Resource {
-                what: "the access log thread",
-                source,
-            })?;
+            .spawn(move || write_lines(&receiver, output, &dropped))
+            .map_err(AccessLogError::Spawn)?;
         Ok(Some(AccessLog {
             queue: Mutex::new(Some(sender)),
             writer: Mutex::new(Some(writer)),
@@ -90,25 +99,29 @@ impl AccessLog {
 
 /// Lines of one relay thread that were not handed over yet.
 #[derive(Debug)]
-pub(crate) struct Batch {
+pub struct Batch {
     queue: Option<SyncSender<Vec<Line>>>,
     lines: Vec<Line>,
     dropped: Counter,
 }
 
 impl Batch {
-    pub(crate) fn push(&mut self, line: Line) {
+    /// Buffers a line, and flushes the batch when it is full.
+    pub fn push(&mut self, line: Line) {
         self.lines.push(line);
         if self.lines.len() >= BATCH {
             self.flush();
         }
     }
 
-    pub(crate) fn is_empty(&self) -> bool {
+    /// Whether no line is buffered.
+    #[inline]
+    pub fn is_empty(&self) -> bool {
         self.lines.is_empty()
     }
 
-    pub(crate) fn flush(&mut self) {
+    /// Passes the lines to the writer, or drops and counts them if its queue is full.
+    pub fn flush(&mut self) {
         if self.lines.is_empty() {
             return;
         }
@@ -120,19 +133,19 @@ impl Batch {
     }
 }
 
-fn write_lines(queue: &Receiver<Vec<Line>>, mut output: Output, clock: Clock, dropped: &Counter) {
+fn write_lines(queue: &Receiver<Vec<Line>>, mut output: Output, dropped: &Counter) {
     let mut text = Vec::new();
     let mut failing = false;
-    let mut follow_at = clock.now().after(FOLLOW_INTERVAL);
+    let mut follow_at = Instant::now() + FOLLOW_INTERVAL;
     loop {
-        let lines = match queue.recv_timeout(follow_at.since(clock.now())) {
+        let lines = match queue.recv_timeout(follow_at.saturating_duration_since(Instant::now())) {
             Ok(lines) => lines,
             Err(RecvTimeoutError::Timeout) => Vec::new(),
             Err(RecvTimeoutError::Disconnected) => return,
         };
-        if clock.now() >= follow_at {
+        if Instant::now() >= follow_at {
             output.follow();
-            follow_at = clock.now().after(FOLLOW_INTERVAL);
+            follow_at = Instant::now() + FOLLOW_INTERVAL;
         }
         text.clear();
         for line in &lines {

@@ -17,8 +17,8 @@ use guideway_model::traffic::{ClosedId, ClosedSession, Outcome};
 
 use super::outcome::{is_error, outcome};
 use super::{lock, now};
-use crate::core::close_reason::CloseReason;
-use crate::telemetry::metrics::counters::Names;
+use crate::close_reason::CloseReason;
+use crate::counters::Names;
 
 /// Records per class. Beyond it, records are evicted until three quarters remain.
 pub(super) const CAPACITY: usize = 4096;
@@ -40,22 +40,33 @@ enum Class {
 
 /// A closed session, without the names that its queue holds.
 #[derive(Clone, Debug)]
-pub(crate) struct ClosedRecord {
-    pub(crate) closed: UnixMillis,
-    pub(crate) protocol: Protocol,
-    pub(crate) reason: CloseReason,
-    pub(crate) client: SocketAddr,
-    pub(crate) endpoint: Option<SocketAddr>,
+pub struct ClosedRecord {
+    /// When the session closed.
+    pub closed: UnixMillis,
+    /// TCP or UDP.
+    pub protocol: Protocol,
+    /// The close reason.
+    pub reason: CloseReason,
+    /// The client's address.
+    pub client: SocketAddr,
+    /// The last endpoint that was tried.
+    pub endpoint: Option<SocketAddr>,
     /// Whether `endpoint` accepted the session.
-    pub(crate) connected: bool,
+    pub connected: bool,
     /// The endpoints of the attempts that failed.
-    pub(crate) failed_attempts: Vec<SocketAddr>,
-    pub(crate) tries: u8,
-    pub(crate) connect_errno: Option<u16>,
-    pub(crate) sni: Option<Arc<str>>,
-    pub(crate) bytes_from_client: u64,
-    pub(crate) bytes_from_endpoint: Option<u64>,
-    pub(crate) duration: Duration,
+    pub failed_attempts: Vec<SocketAddr>,
+    /// The number of endpoints tried.
+    pub tries: u8,
+    /// The errno of the last failed attempt.
+    pub connect_errno: Option<u16>,
+    /// The server name in the ClientHello.
+    pub sni: Option<Arc<str>>,
+    /// Bytes from the client.
+    pub bytes_from_client: u64,
+    /// Bytes from the endpoint; `None` if replies bypass the node.
+    pub bytes_from_endpoint: Option<u64>,
+    /// The session's duration.
+    pub duration: Duration,
 }
 
 /// One worker's records of a listener and route that are not flushed yet. The buffers are reused.
@@ -81,7 +92,7 @@ struct Queues {
 
 impl ClosedRecord {
     /// A session that ends now, without having tried an endpoint.
-    pub(crate) fn new(protocol: Protocol, client: SocketAddr, reason: CloseReason) -> ClosedRecord {
+    pub fn new(protocol: Protocol, client: SocketAddr, reason: CloseReason) -> ClosedRecord {
         ClosedRecord {
             closed: now(),
             protocol,

@@ -3,6 +3,10 @@
 //! Counting is an addition to a field of the thread's own; the recorder's atomics are touched only by [`Counters::flush`].
 //! A tally joins the dirty list with its first change, so a flush costs what has changed and not what there is.
 
+pub(crate) mod active;
+pub(crate) mod datagrams;
+pub(crate) mod handshakes;
+pub(crate) mod proxy;
 mod traffic;
 
 use std::cell::{Cell, OnceCell, RefCell};
@@ -17,17 +21,15 @@ use guideway_model::node::SocketKey;
 use guideway_model::plan::ListenerName;
 use metrics::{Counter, Gauge, Histogram};
 
-use crate::core::close_reason::CloseReason;
-use crate::core::selection::ConnectFailure;
-use crate::core::session::Side;
-use crate::telemetry::ejections::Conduct;
-use crate::telemetry::failure_counters::{FailureBoard, Symptoms};
-use crate::telemetry::metrics as list;
-use crate::telemetry::metrics::active::FairShare;
-use crate::telemetry::metrics::handshakes::Handshakes;
-use crate::telemetry::metrics::proxy::{HeaderKind, Headers};
-use crate::telemetry::traffic::{TrafficBoard, TrafficCounters, now};
-use crate::tls::outcome::Outcome;
+use crate::close_reason::CloseReason;
+use crate::connect_failure::ConnectFailure;
+use crate::counters::active::FairShare;
+use crate::counters::handshakes::{Handshakes, Outcome};
+use crate::counters::proxy::{HeaderKind, Headers};
+use crate::failure_counters::{FailureBoard, Symptoms};
+use crate::metrics as list;
+use crate::side::Side;
+use crate::traffic::{TrafficBoard, TrafficCounters, now};
 
 /// Samples kept for a histogram between two flushes; a full one is flushed at once.
 const SAMPLES: usize = 128;
@@ -37,20 +39,20 @@ const FAILURES: usize = ConnectFailure::ALL.len();
 
 /// Who carries a session: what the labels and the access log say of it.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Names {
+pub struct Names {
     /// Where the listener listens.
-    pub(crate) socket: SocketKey,
+    pub socket: SocketKey,
     /// The first port of the listener's range, if `socket` is part of one.
-    pub(crate) first_port: Option<u16>,
+    pub first_port: Option<u16>,
     /// The listener.
-    pub(crate) listener: Arc<ListenerName>,
+    pub listener: Arc<ListenerName>,
     /// `namespace/name` of the route; empty without one.
-    pub(crate) route: Arc<str>,
+    pub route: Arc<str>,
 }
 
 impl Names {
     /// The socket by which the listener's limits are counted: the same for every port of a range.
-    pub(crate) fn listener_socket(&self) -> SocketKey {
+    pub fn listener_socket(&self) -> SocketKey {
         SocketKey {
             port: self.first_port.unwrap_or(self.socket.port),
             ..self.socket
@@ -60,8 +62,9 @@ impl Names {
 
 /// Counters of one listener with its route.
 #[derive(Debug)]
-pub(crate) struct ListenerCounters {
-    pub(crate) names: Arc<Names>,
+pub struct ListenerCounters {
+    /// The listener and route.
+    pub names: Arc<Names>,
     accepted: Cell<u64>,
     active: Cell<i64>,
     /// The same over all threads, and without delay.
@@ -73,19 +76,20 @@ pub(crate) struct ListenerCounters {
     durations: Samples,
     connects: Samples,
     handshakes: Handshakes,
-    pub(crate) symptoms: Symptoms,
+    symptoms: Symptoms,
     headers: Headers,
     traffic: TrafficCounters,
     dirty: Cell<bool>,
     handles: OnceCell<ListenerHandles>,
 }
 
-/// Counters of one endpoint under one route.
+/// Counters of one endpoint under one route. `H` is the caller's passive health check state.
 #[derive(Debug)]
-pub(crate) struct EndpointCounters {
-    pub(crate) address: SocketAddr,
+pub struct EndpointCounters<H = ()> {
+    /// The endpoint's address in its pool.
+    pub address: SocketAddr,
     /// Where is counted what sessions meet there, if that has it left out.
-    pub(crate) conduct: Option<Arc<Conduct>>,
+    pub conduct: Option<H>,
     names: Arc<Names>,
     attempts: Cell<u64>,
     ports: Cell<i64>,
@@ -99,17 +103,17 @@ pub(crate) struct EndpointCounters {
 
 /// The thread's tallies that have changed since the last flush.
 #[derive(Debug)]
-pub(crate) struct Counters {
+pub struct Counters<H = ()> {
     listeners: Vec<Rc<ListenerCounters>>,
-    endpoints: Vec<Rc<EndpointCounters>>,
+    endpoints: Vec<Rc<EndpointCounters<H>>>,
     board: Arc<FailureBoard>,
     fair_share: Arc<FairShare>,
     traffic: Arc<TrafficBoard>,
 }
 
-impl Counters {
+impl<H> Counters<H> {
     /// Nothing has changed yet.
-    pub(crate) fn new(board: &Arc<FailureBoard>, fair_share: &Arc<FairShare>, traffic: &Arc<TrafficBoard>) -> Counters {
+    pub(crate) fn new(board: &Arc<FailureBoard>, fair_share: &Arc<FairShare>, traffic: &Arc<TrafficBoard>) -> Self {
         Counters {
             listeners: Vec::new(),
             endpoints: Vec::new(),
@@ -120,36 +124,37 @@ impl Counters {
     }
 
     /// A cause of trouble was seen, at an endpoint where it is one's.
-    pub(crate) fn saw(&mut self, listener: &Rc<ListenerCounters>, cause: Cause, endpoint: Option<SocketAddr>) {
+    pub fn saw(&mut self, listener: &Rc<ListenerCounters>, cause: Cause, endpoint: Option<SocketAddr>) {
         listener.symptoms.saw(cause, endpoint);
         self.mark(listener);
     }
 
     /// A datagram that was seen as [`Cause::DatagramsRefused`] belonged to a one-way flow.
-    pub(crate) fn one_way_refused(&mut self, listener: &Rc<ListenerCounters>) {
+    pub fn one_way_refused(&mut self, listener: &Rc<ListenerCounters>) {
         listener.symptoms.one_way_refused();
         self.mark(listener);
     }
 
     /// One of those times it has turned out to be well.
-    pub(crate) fn take_back(&mut self, listener: &Rc<ListenerCounters>, cause: Cause) {
+    pub fn take_back(&mut self, listener: &Rc<ListenerCounters>, cause: Cause) {
         listener.symptoms.take_back(cause);
         self.mark(listener);
     }
 
     /// One more of what causes may be out of.
-    pub(crate) fn of(&mut self, listener: &Rc<ListenerCounters>, basis: Basis) {
+    pub fn of(&mut self, listener: &Rc<ListenerCounters>, basis: Basis) {
         listener.symptoms.of(basis, 1);
         self.mark(listener);
     }
 
     /// A session has reached an endpoint (1), or has left it (-1).
-    pub(crate) fn served(&mut self, listener: &Rc<ListenerCounters>, change: i64) {
+    pub fn served(&mut self, listener: &Rc<ListenerCounters>, change: i64) {
         listener.symptoms.served(change);
         self.mark(listener);
     }
 
-    pub(crate) fn accepted(&mut self, listener: &Rc<ListenerCounters>) {
+    /// Counts a new session as accepted and active.
+    pub fn accepted(&mut self, listener: &Rc<ListenerCounters>) {
         add(&listener.accepted, 1);
         listener.traffic.count(|delta| delta.totals.sessions += 1);
         self.shift_active(listener, 1);
@@ -157,7 +162,7 @@ impl Counters {
     }
 
     /// A session lives of which it is not known yet who accepts it.
-    pub(crate) fn awaited(&mut self, listener: &Rc<ListenerCounters>) {
+    pub fn awaited(&mut self, listener: &Rc<ListenerCounters>) {
         self.shift_active(listener, 1);
         self.mark(listener);
     }
@@ -169,7 +174,7 @@ impl Counters {
     }
 
     /// An awaited session is known to be accepted by `to`.
-    pub(crate) fn routed(&mut self, from: &Rc<ListenerCounters>, to: &Rc<ListenerCounters>) {
+    pub fn routed(&mut self, from: &Rc<ListenerCounters>, to: &Rc<ListenerCounters>) {
         self.shift_active(from, -1);
         if !to.names.route.is_empty() {
             // Those that the port refused are out of these, too.
@@ -180,28 +185,32 @@ impl Counters {
     }
 
     /// Such a session ends without having told.
-    pub(crate) fn unrouted(&mut self, listener: &Rc<ListenerCounters>) {
+    pub fn unrouted(&mut self, listener: &Rc<ListenerCounters>) {
         add(&listener.accepted, 1);
         listener.traffic.count(|delta| delta.totals.sessions += 1);
         self.mark(listener);
     }
 
-    pub(crate) fn handshaken(&mut self, listener: &Rc<ListenerCounters>, side: Side, outcome: Outcome, took: Duration) {
+    /// Counts a finished TLS handshake.
+    pub fn handshaken(&mut self, listener: &Rc<ListenerCounters>, side: Side, outcome: Outcome, took: Duration) {
         listener.handshakes.count(side, outcome, took);
         self.mark(listener);
     }
 
-    pub(crate) fn header_read(&mut self, listener: &Rc<ListenerCounters>, kind: HeaderKind) {
+    /// Counts an inbound PROXY header.
+    pub fn header_read(&mut self, listener: &Rc<ListenerCounters>, kind: HeaderKind) {
         listener.headers.count(kind);
         self.mark(listener);
     }
 
-    pub(crate) fn header_rejected(&mut self, endpoint: &Rc<EndpointCounters>) {
+    /// Counts an outbound PROXY header that the endpoint rejected.
+    pub fn header_rejected(&mut self, endpoint: &Rc<EndpointCounters<H>>) {
         add(&endpoint.headers_rejected, 1);
         self.mark_endpoint(endpoint);
     }
 
-    pub(crate) fn closed(&mut self, listener: &Rc<ListenerCounters>, reason: CloseReason, lasted: Duration) {
+    /// Counts a closed session and records its duration.
+    pub fn closed(&mut self, listener: &Rc<ListenerCounters>, reason: CloseReason, lasted: Duration) {
         add(&listener.closed[reason.index()], 1);
         self.shift_active(listener, -1);
         listener.durations.push(lasted);
@@ -209,30 +218,34 @@ impl Counters {
     }
 
     /// A UDP flow reached no endpoint. Its traffic statistics come from [`Counters::rejected`].
-    pub(crate) fn unopened(&mut self, listener: &Rc<ListenerCounters>, reason: CloseReason) {
+    pub fn unopened(&mut self, listener: &Rc<ListenerCounters>, reason: CloseReason) {
         add(&listener.accepted, 1);
         add(&listener.closed[reason.index()], 1);
         listener.durations.push(Duration::ZERO);
         self.mark(listener);
     }
 
-    pub(crate) fn connected(&mut self, listener: &Rc<ListenerCounters>, took: Duration) {
+    /// Records the connect time, including redispatches.
+    pub fn connected(&mut self, listener: &Rc<ListenerCounters>, took: Duration) {
         listener.connects.push(took);
         self.mark(listener);
     }
 
-    pub(crate) fn redispatched(&mut self, listener: &Rc<ListenerCounters>) {
+    /// Counts a retry on another endpoint.
+    pub fn redispatched(&mut self, listener: &Rc<ListenerCounters>) {
         add(&listener.redispatches, 1);
         listener.traffic.count(|delta| delta.totals.retries += 1);
         self.mark(listener);
     }
 
-    pub(crate) fn idle_but_alive(&mut self, listener: &Rc<ListenerCounters>) {
+    /// Counts an idle timeout of a client that was sending keepalive probes.
+    pub fn idle_but_alive(&mut self, listener: &Rc<ListenerCounters>) {
         add(&listener.idle_alive, 1);
         self.mark(listener);
     }
 
-    pub(crate) fn relayed(&mut self, listener: &Rc<ListenerCounters>, from: Side, bytes: u64) {
+    /// Counts bytes received from one side.
+    pub fn relayed(&mut self, listener: &Rc<ListenerCounters>, from: Side, bytes: u64) {
         add(&listener.bytes[from.index()], bytes);
         listener
             .traffic
@@ -240,23 +253,27 @@ impl Counters {
         self.mark(listener);
     }
 
-    pub(crate) fn attempted(&mut self, endpoint: &Rc<EndpointCounters>) {
+    /// Counts a connection attempt.
+    pub fn attempted(&mut self, endpoint: &Rc<EndpointCounters<H>>) {
         add(&endpoint.attempts, 1);
         endpoint.traffic.count(|delta| delta.totals.sessions += 1);
         self.mark_endpoint(endpoint);
     }
 
-    pub(crate) fn port_taken(&mut self, endpoint: &Rc<EndpointCounters>) {
+    /// Counts an ephemeral port as in use, and its session as active.
+    pub fn port_taken(&mut self, endpoint: &Rc<EndpointCounters<H>>) {
         endpoint.ports.set(endpoint.ports.get() + 1);
         self.shift_active_at(endpoint, 1);
     }
 
-    pub(crate) fn port_freed(&mut self, endpoint: &Rc<EndpointCounters>) {
+    /// Reverses [`Counters::port_taken`].
+    pub fn port_freed(&mut self, endpoint: &Rc<EndpointCounters<H>>) {
         endpoint.ports.set(endpoint.ports.get() - 1);
         self.shift_active_at(endpoint, -1);
     }
 
-    pub(crate) fn connect_failed(&mut self, endpoint: &Rc<EndpointCounters>, failure: ConnectFailure) {
+    /// Counts a failed connection attempt.
+    pub fn connect_failed(&mut self, endpoint: &Rc<EndpointCounters<H>>, failure: ConnectFailure) {
         add(&endpoint.failures[failure as usize], 1);
         endpoint.traffic.count(|delta| {
             delta.totals.connect_failures += 1;
@@ -265,18 +282,19 @@ impl Counters {
         self.mark_endpoint(endpoint);
     }
 
-    pub(crate) fn icmp(&mut self, endpoint: &Rc<EndpointCounters>) {
+    /// Counts an ICMP error.
+    pub fn icmp(&mut self, endpoint: &Rc<EndpointCounters<H>>) {
         add(&endpoint.icmp, 1);
         self.mark_endpoint(endpoint);
     }
 
     /// Whether there is anything to flush.
-    pub(crate) fn is_dirty(&self) -> bool {
+    pub fn is_dirty(&self) -> bool {
         !self.listeners.is_empty() || !self.endpoints.is_empty()
     }
 
     /// Hands every change to the recorder and to the traffic statistics.
-    pub(crate) fn flush(&mut self) {
+    pub fn flush(&mut self) {
         let now = now();
         for tally in self.listeners.drain(..) {
             tally.traffic.flush(&tally.names, None, &self.traffic, now);
@@ -306,7 +324,7 @@ impl Counters {
         }
     }
 
-    fn mark_endpoint(&mut self, tally: &Rc<EndpointCounters>) {
+    fn mark_endpoint(&mut self, tally: &Rc<EndpointCounters<H>>) {
         if !tally.dirty.replace(true) {
             self.endpoints.push(Rc::clone(tally));
         }
@@ -314,7 +332,8 @@ impl Counters {
 }
 
 impl ListenerCounters {
-    pub(crate) fn new(names: Names) -> ListenerCounters {
+    /// Creates counters that start at zero.
+    pub fn new(names: Names) -> ListenerCounters {
         ListenerCounters {
             names: Arc::new(names),
             accepted: Cell::default(),
@@ -336,8 +355,14 @@ impl ListenerCounters {
     }
 
     /// Sessions that the listener has on this node.
-    pub(crate) fn active_on_node(&self, shares: &FairShare) -> &AtomicI64 {
+    #[inline]
+    pub fn active_on_node(&self, shares: &FairShare) -> &AtomicI64 {
         self.active_on_node.get_or_init(|| shares.counter(&self.names))
+    }
+
+    /// Records the error of a failed TLS handshake for diagnosis.
+    pub fn tls_failed(&self, side: Side, error: &'static str) {
+        self.symptoms.tls_failed(side, error);
     }
 
     fn handles(&self) -> &ListenerHandles {
@@ -379,9 +404,9 @@ impl ListenerCounters {
     }
 }
 
-impl EndpointCounters {
+impl<H> EndpointCounters<H> {
     /// Where sessions connect to: on a port range, the endpoint's address with the port that the client has dialed.
-    pub(crate) fn target(&self) -> SocketAddr {
+    pub fn target(&self) -> SocketAddr {
         let mut target = self.address;
         if self.names.first_port.is_some() {
             target.set_port(self.names.socket.port);
@@ -389,7 +414,8 @@ impl EndpointCounters {
         target
     }
 
-    pub(crate) fn new(names: Arc<Names>, address: SocketAddr, conduct: Option<Arc<Conduct>>) -> EndpointCounters {
+    /// Creates counters that start at zero.
+    pub fn new(names: Arc<Names>, address: SocketAddr, conduct: Option<H>) -> Self {
         EndpointCounters {
             address,
             conduct,
@@ -504,6 +530,7 @@ impl Samples {
         self.0.borrow_mut().push(value.as_secs_f32());
     }
 
+    #[inline]
     pub(crate) fn is_full(&self) -> bool {
         self.0.borrow().len() >= SAMPLES
     }
@@ -524,6 +551,7 @@ pub(super) fn listener_labels(names: &Names) -> Vec<metrics::Label> {
     ]
 }
 
+#[inline]
 pub(super) fn add(cell: &Cell<u64>, value: u64) {
     cell.set(cell.get() + value);
 }

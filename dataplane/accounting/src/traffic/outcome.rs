@@ -3,7 +3,7 @@
 use guideway_model::node::Protocol;
 use guideway_model::traffic::Outcome;
 
-use crate::core::close_reason::CloseReason;
+use crate::close_reason::CloseReason;
 
 /// The class of a close reason. A reason that is not listed is a failure.
 pub(super) fn outcome(reason: CloseReason, protocol: Protocol) -> Outcome {

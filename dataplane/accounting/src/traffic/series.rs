@@ -5,7 +5,7 @@ use guideway_model::traffic::{Latencies, Resolution, Stats, Window};
 
 use super::delta::{Delta, Totals};
 use super::history::{Ring, step_of};
-use crate::core::close_reason::CloseReason;
+use crate::close_reason::CloseReason;
 
 #[derive(Debug)]
 pub(super) struct Series {

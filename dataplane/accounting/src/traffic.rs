@@ -6,7 +6,6 @@
 
 pub(crate) mod closed;
 pub(crate) mod delta;
-pub(crate) mod external;
 mod history;
 mod outcome;
 mod series;
@@ -15,7 +14,7 @@ use std::cell::{OnceCell, RefCell};
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::UNIX_EPOCH;
+use std::time::{SystemTime, UNIX_EPOCH};
 
 use guideway_model::NodeId;
 use guideway_model::meta::UnixMillis;
@@ -25,9 +24,8 @@ use metrics::Counter;
 use self::closed::{ClosedLog, ClosedRecord, PendingRecords};
 use self::delta::Delta;
 use self::series::Series;
-use crate::io::clock::Clock;
-use crate::telemetry::metrics as list;
-use crate::telemetry::metrics::counters::Names;
+use crate::counters::Names;
+use crate::metrics as list;
 
 /// Keys that a node keeps statistics for. When the table is full, keys that no worker uses are evicted; if there are none, a
 /// new key gets no statistics, which is counted.
@@ -72,7 +70,7 @@ struct Pending {
 
 /// The wall clock, which aligns the steps of different nodes.
 pub(crate) fn now() -> UnixMillis {
-    let elapsed = Clock::time_of_day().duration_since(UNIX_EPOCH).unwrap_or_default();
+    let elapsed = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     UnixMillis(u64::try_from(elapsed.as_millis()).unwrap_or(u64::MAX))
 }
 
@@ -172,6 +170,7 @@ impl TrafficCounters {
         board.closed.append(names, &mut pending.closed);
     }
 
+    #[inline]
     fn pending(&self) -> &RefCell<Pending> {
         self.0.get_or_init(Box::default)
     }

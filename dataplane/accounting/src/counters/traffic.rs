@@ -4,15 +4,15 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use super::{Counters, EndpointCounters, ListenerCounters};
-use crate::core::session::Side;
-use crate::telemetry::traffic::closed::ClosedRecord;
+use crate::side::Side;
+use crate::traffic::closed::ClosedRecord;
 
-impl Counters {
+impl<H> Counters<H> {
     /// A session of the listener has ended; `endpoint` is the last one that it tried.
-    pub(crate) fn record(
+    pub fn record(
         &mut self,
         listener: &Rc<ListenerCounters>,
-        endpoint: Option<&Rc<EndpointCounters>>,
+        endpoint: Option<&Rc<EndpointCounters<H>>>,
         record: ClosedRecord,
     ) {
         let (reason, protocol) = (record.reason, record.protocol);
@@ -29,16 +29,16 @@ impl Counters {
     }
 
     /// A datagram could not open a flow.
-    pub(crate) fn rejected(&mut self, listener: &Rc<ListenerCounters>, record: ClosedRecord) {
+    pub fn rejected(&mut self, listener: &Rc<ListenerCounters>, record: ClosedRecord) {
         listener.traffic.count(|delta| delta.totals.sessions += 1);
         self.record(listener, None, record);
     }
 
     /// An endpoint has accepted a connection `took` after the attempt began.
-    pub(crate) fn attempt_succeeded(
+    pub fn attempt_succeeded(
         &mut self,
         listener: &Rc<ListenerCounters>,
-        endpoint: &Rc<EndpointCounters>,
+        endpoint: &Rc<EndpointCounters<H>>,
         took: Duration,
     ) {
         listener.traffic.count(|delta| delta.connected(took));
@@ -48,19 +48,19 @@ impl Counters {
     }
 
     /// The listener's side of [`Counters::connect_failed`].
-    pub(crate) fn attempt_failed(&mut self, listener: &Rc<ListenerCounters>) {
+    pub fn attempt_failed(&mut self, listener: &Rc<ListenerCounters>) {
         listener.traffic.count(|delta| delta.totals.connect_failures += 1);
         self.mark(listener);
     }
 
     /// A session gives up on this endpoint and tries another.
-    pub(crate) fn redispatched_from(&mut self, endpoint: &Rc<EndpointCounters>) {
+    pub fn redispatched_from(&mut self, endpoint: &Rc<EndpointCounters<H>>) {
         endpoint.traffic.count(|delta| delta.totals.retries += 1);
         self.mark_endpoint(endpoint);
     }
 
     /// The endpoint's side of [`Counters::relayed`].
-    pub(crate) fn relayed_at(&mut self, endpoint: &Rc<EndpointCounters>, from: Side, bytes: u64) {
+    pub fn relayed_at(&mut self, endpoint: &Rc<EndpointCounters<H>>, from: Side, bytes: u64) {
         endpoint
             .traffic
             .count(|delta| delta.totals.bytes[from.index()] += bytes);
@@ -68,7 +68,7 @@ impl Counters {
     }
 
     /// The endpoint has more open sessions, or fewer.
-    pub(crate) fn shift_active_at(&mut self, endpoint: &Rc<EndpointCounters>, change: i64) {
+    pub(crate) fn shift_active_at(&mut self, endpoint: &Rc<EndpointCounters<H>>, change: i64) {
         endpoint.traffic.count(|delta| delta.totals.active += change);
         self.mark_endpoint(endpoint);
     }

@@ -5,10 +5,9 @@ use std::time::Duration;
 
 use metrics::Label;
 
-use crate::core::session::Side;
-use crate::telemetry::metrics as list;
-use crate::telemetry::metrics::counters::Samples;
-use crate::tls::outcome::Outcome;
+use crate::counters::Samples;
+use crate::metrics as list;
+use crate::side::Side;
 
 const OUTCOMES: usize = Outcome::ALL.len();
 
@@ -34,6 +33,7 @@ impl Handshakes {
     }
 
     /// Whether they should be handed on before the flush that is due.
+    #[inline]
     pub(crate) fn is_full(&self) -> bool {
         self.0.iter().any(|counts| counts.durations.is_full())
     }
@@ -58,6 +58,69 @@ impl Handshakes {
                 let handle = metrics::histogram!(list::TLS_HANDSHAKE_DURATION.name, labels());
                 counts.durations.flush(&handle);
             }
+        }
+    }
+}
+
+/// How a handshake came out: `ok`, or what it failed for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Outcome {
+    /// Done.
+    Ok,
+    /// This node has no certificate that is fit for use.
+    NoCertificate,
+    /// The endpoint's certificate did not verify, or it showed none.
+    Certificate,
+    /// The peer sent an alert.
+    Alert,
+    /// The two sides have no version, cipher or group in common.
+    Incompatible,
+    /// What the peer sent is no handshake.
+    Protocol,
+    /// The peer ended or reset the connection.
+    Closed,
+    /// It took too long.
+    Timeout,
+}
+
+impl Outcome {
+    /// Every outcome, in the order of the documents.
+    pub(crate) const ALL: [Outcome; 8] = [
+        Outcome::Ok,
+        Outcome::NoCertificate,
+        Outcome::Certificate,
+        Outcome::Alert,
+        Outcome::Incompatible,
+        Outcome::Protocol,
+        Outcome::Closed,
+        Outcome::Timeout,
+    ];
+
+    /// The word in metrics.
+    pub(crate) const fn word(self) -> &'static str {
+        match self {
+            Outcome::Ok => "ok",
+            Outcome::NoCertificate => "no_certificate",
+            Outcome::Certificate => "certificate",
+            Outcome::Alert => "alert",
+            Outcome::Incompatible => "incompatible",
+            Outcome::Protocol => "protocol",
+            Outcome::Closed => "closed",
+            Outcome::Timeout => "timeout",
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_outcome_has_its_place_and_its_own_word() {
+        let words: std::collections::BTreeSet<_> = Outcome::ALL.iter().map(|outcome| outcome.word()).collect();
+        assert_eq!(words.len(), Outcome::ALL.len());
+        for (index, outcome) in Outcome::ALL.into_iter().enumerate() {
+            assert_eq!(outcome as usize, index);
         }
     }
 }

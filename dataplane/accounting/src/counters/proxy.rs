@@ -4,12 +4,11 @@ use std::cell::Cell;
 
 use metrics::Label;
 
-use crate::core::proxy_protocol::{Header, Version};
-use crate::telemetry::metrics as list;
+use crate::metrics as list;
 
 /// What a connection began with where a PROXY header is expected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum HeaderKind {
+pub enum HeaderKind {
     /// A header of version 1 that names the client.
     V1,
     /// A header of version 2 that names the client.
@@ -22,18 +21,6 @@ pub(crate) enum HeaderKind {
 
 impl HeaderKind {
     const ALL: [HeaderKind; 4] = [HeaderKind::V1, HeaderKind::V2, HeaderKind::Local, HeaderKind::None];
-
-    /// What a header is.
-    pub(crate) fn of(header: Option<&Header>) -> HeaderKind {
-        match header {
-            None => HeaderKind::None,
-            Some(Header { addresses: None, .. }) => HeaderKind::Local,
-            Some(Header { version, .. }) => match version {
-                Version::V1 => HeaderKind::V1,
-                Version::V2 => HeaderKind::V2,
-            },
-        }
-    }
 
     const fn word(self) -> &'static str {
         match self {

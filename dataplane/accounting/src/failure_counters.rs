@@ -11,9 +11,9 @@ use guideway_model::diagnosis::{Basis, Cause, Counts, Subject};
 use guideway_model::node::Protocol;
 use metrics::Counter;
 
-use crate::core::session::Side;
-use crate::telemetry::metrics as list;
-use crate::telemetry::metrics::counters::Names;
+use crate::counters::Names;
+use crate::metrics as list;
+use crate::side::Side;
 
 /// The sums of all threads.
 #[derive(Debug)]
@@ -158,12 +158,14 @@ impl Symptoms {
     }
 
     /// A session has reached an endpoint, or has left it.
+    #[inline]
     pub(crate) fn served(&self, change: i64) {
         self.served.set(self.served.get() + change);
         self.dirty.set(true);
     }
 
     /// There is more that causes may be out of.
+    #[inline]
     pub(crate) fn of(&self, basis: Basis, more: u64) {
         let of = &self.of[basis as usize];
         of.set(of.get() + more);

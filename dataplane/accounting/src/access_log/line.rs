@@ -8,44 +8,64 @@ use guideway_model::certificate::ClientIdentity;
 use guideway_model::node::Protocol;
 use serde::{Serialize, Serializer};
 
-use crate::core::client_hello::Hello;
-use crate::core::close_reason::CloseReason;
-use crate::telemetry::metrics::counters::Names;
+use crate::close_reason::CloseReason;
+use crate::counters::Names;
 
 /// What a line says, before it is text.
 #[derive(Debug)]
-pub(crate) struct Line {
-    pub(crate) time: SystemTime,
-    pub(crate) protocol: Protocol,
-    pub(crate) names: Arc<Names>,
+pub struct Line {
+    /// When the event happened.
+    pub time: SystemTime,
+    /// TCP or UDP.
+    pub protocol: Protocol,
+    /// The listener and route.
+    pub names: Arc<Names>,
     /// The client, and the address it dialed.
-    pub(crate) client: SocketAddr,
+    pub client: SocketAddr,
     /// The other end of the client's connection, where a PROXY header says who the client is.
-    pub(crate) peer: Option<SocketAddr>,
-    pub(crate) local: SocketAddr,
+    pub peer: Option<SocketAddr>,
+    /// The address that the client connected to.
+    pub local: SocketAddr,
     /// This node's address toward the endpoint, and the endpoint.
-    pub(crate) source: Option<SocketAddr>,
-    pub(crate) endpoint: Option<SocketAddr>,
-    pub(crate) tries: u8,
-    pub(crate) connect_errno: Option<u16>,
+    pub source: Option<SocketAddr>,
+    /// The last endpoint that was tried.
+    pub endpoint: Option<SocketAddr>,
+    /// The number of endpoints tried.
+    pub tries: u8,
+    /// The errno of the last failed attempt.
+    pub connect_errno: Option<u16>,
     /// What the client asked for; `None` on ports of other protocols, and if it never told.
-    pub(crate) hello: Option<Arc<Hello>>,
+    pub hello: Option<TlsInfo>,
     /// Whom the certificate is for that the client has shown.
-    pub(crate) identity: Option<Arc<ClientIdentity>>,
+    pub identity: Option<Arc<ClientIdentity>>,
     /// `None` in an open line.
-    pub(crate) closing: Option<Closing>,
+    pub closing: Option<Closing>,
 }
 
-/// What is known only at the end.
+/// The logged fields of a ClientHello.
+#[derive(Clone, Debug)]
+pub struct TlsInfo {
+    /// The server name (SNI).
+    pub name: Option<Arc<str>>,
+    /// The ALPN protocols, separated by commas.
+    pub protocols: Option<Arc<str>>,
+    /// The TLS version, such as `1.3`.
+    pub version: &'static str,
+}
+
+/// The additional fields of a close line.
 #[derive(Debug)]
-pub(crate) struct Closing {
-    pub(crate) to_endpoint: u64,
+pub struct Closing {
+    /// Bytes from the client.
+    pub to_endpoint: u64,
     /// `None` if replies bypass the node.
-    pub(crate) to_client: Option<u64>,
+    pub to_client: Option<u64>,
     /// Of a UDP flow: to the endpoint, to the client.
-    pub(crate) datagrams: Option<[u64; 2]>,
-    pub(crate) lasted: Duration,
-    pub(crate) reason: CloseReason,
+    pub datagrams: Option<[u64; 2]>,
+    /// The session's duration.
+    pub lasted: Duration,
+    /// The close reason.
+    pub reason: CloseReason,
 }
 
 /// The line as JSON has it; the order of the fields is the order in the file.
@@ -129,7 +149,7 @@ impl Line {
             hello: self.hello.as_ref().map(|hello| JsonHello {
                 sni: hello.name.as_deref(),
                 alpn: hello.protocols.as_deref(),
-                tls_version: hello.version.word(),
+                tls_version: hello.version,
             }),
             identity: self.identity.as_ref().map(|identity| JsonIdentity {
                 client_subject: &identity.subject,
@@ -171,7 +191,6 @@ mod tests {
     use guideway_model::plan::ListenerName;
 
     use super::*;
-    use crate::core::client_hello::Version;
 
     #[test]
     fn a_close_line_has_every_field_in_order() {
@@ -199,11 +218,11 @@ mod tests {
             endpoint: Some("198.51.100.7:5432".parse().expect("address")),
             tries: 3,
             connect_errno: Some(111),
-            hello: Some(Arc::new(Hello {
+            hello: Some(TlsInfo {
                 name: Some("shop.test".into()),
                 protocols: None,
-                version: Version::Tls13,
-            })),
+                version: "1.3",
+            }),
             identity: Some(Arc::new(ClientIdentity {
                 subject: "CN=alice".into(),
                 common_name: None,

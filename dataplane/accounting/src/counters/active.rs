@@ -8,16 +8,16 @@ use guideway_model::Plan;
 use guideway_model::node::SocketKey;
 use guideway_model::plan::{ListenerName, ListenerService};
 
-use crate::telemetry::metrics::counters::Names;
+use crate::counters::Names;
 
 type Counters = BTreeMap<(SocketKey, Arc<ListenerName>), Weak<AtomicI64>>;
 
 /// The active sessions of each listener, over all threads.
 #[derive(Debug, Default)]
-pub(crate) struct FairShare {
+pub struct FairShare {
     counters: Mutex<Counters>,
     /// The plan has more than one listener. A single one may have everything.
-    pub(crate) is_enforced: AtomicBool,
+    pub is_enforced: AtomicBool,
 }
 
 impl FairShare {
@@ -32,7 +32,7 @@ impl FairShare {
     }
 
     /// Takes note of a new plan, and forgets the counters that nothing uses any more.
-    pub(crate) fn adopt(&self, plan: &Plan) {
+    pub fn adopt(&self, plan: &Plan) {
         let has_several = match plan.listeners.as_slice() {
             [only] => matches!(&only.service, ListenerService::Tls(port) if port.listeners.len() > 1),
             all => !all.is_empty(),

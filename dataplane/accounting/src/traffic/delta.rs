@@ -6,7 +6,7 @@ use guideway_model::node::Protocol;
 use guideway_model::traffic::{Latencies, Outcome};
 
 use super::outcome::{is_error, outcome};
-use crate::core::close_reason::CloseReason;
+use crate::close_reason::CloseReason;
 
 const REASONS: usize = CloseReason::ALL.len();
 

@@ -10,9 +10,9 @@ use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use guideway_model::session::SessionRow;
+use metrics::Counter;
 
-use crate::core::close_reason::CloseReason;
-use crate::state::Shared;
+use crate::close_reason::CloseReason;
 
 /// Events kept for watchers that fall behind.
 const ROOM: usize = 16_384;
@@ -40,7 +40,8 @@ pub struct Watched {
 /// Sees every session that opens or closes from here on, until it is dropped.
 #[derive(Debug)]
 pub struct SessionWatch {
-    shared: Arc<Shared>,
+    watch: Arc<Watch>,
+    missed: Counter,
     next: u64,
 }
 
@@ -61,6 +62,7 @@ struct Ring {
 
 impl Watch {
     /// Whether anyone watches.
+    #[inline]
     pub(crate) fn is_on(&self) -> bool {
         self.watchers.load(Ordering::Relaxed) > 0
     }
@@ -109,18 +111,19 @@ impl Ring {
 }
 
 impl SessionWatch {
-    pub(crate) fn new(shared: &Arc<Shared>) -> SessionWatch {
-        let ring = shared.watch.ring();
-        shared.watch.watchers.fetch_add(1, Ordering::Relaxed);
+    pub(crate) fn new(watch: &Arc<Watch>, missed: Counter) -> SessionWatch {
+        let ring = watch.ring();
+        watch.watchers.fetch_add(1, Ordering::Relaxed);
         SessionWatch {
-            shared: Arc::clone(shared),
+            watch: Arc::clone(watch),
+            missed,
             next: ring.end(),
         }
     }
 
     /// At most `most` events that have not been seen; waits for the first one, `patience` at most. Blocks.
     pub fn wait(&mut self, most: usize, patience: Duration) -> Watched {
-        let watch = &self.shared.watch;
+        let watch = &self.watch;
         let next = self.next;
         let waited = watch
             .changed
@@ -129,27 +132,27 @@ impl SessionWatch {
         let watched = ring.since(self.next, most);
         drop(ring);
         self.next = watched.next;
-        self.shared.metrics.events_missed.increment(watched.missed);
+        self.missed.increment(watched.missed);
         watched
     }
 
     /// The number of the next event that will happen.
     pub fn end(&self) -> u64 {
-        self.shared.watch.ring().end()
+        self.watch.ring().end()
     }
 
     /// At most `most` events from a number on, for those who count for themselves; a number that was not reached yet gives
     /// none.
     pub fn since(&self, from: u64, most: usize) -> Watched {
-        let watched = self.shared.watch.ring().since(from, most);
-        self.shared.metrics.events_missed.increment(watched.missed);
+        let watched = self.watch.ring().since(from, most);
+        self.missed.increment(watched.missed);
         watched
     }
 }
 
 impl Drop for SessionWatch {
     fn drop(&mut self) {
-        let watch = &self.shared.watch;
+        let watch = &self.watch;
         let mut ring = watch.ring();
         if watch.watchers.fetch_sub(1, Ordering::Relaxed) == 1 {
             ring.lapse();

@@ -4,19 +4,19 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::rc::Rc;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use guideway_model::node::SocketKey;
 use guideway_model::plan::ListenerName;
+use guideway_model::session::{LocalSessionId, SessionDetail, SessionRow};
 
-use super::closed::ClosedRecord;
-use crate::core::close_reason::CloseReason;
-use crate::core::selection::ConnectFailure;
-use crate::core::session::Side;
-use crate::io::clock::Clock;
-use crate::telemetry::access_log::Batch;
-use crate::telemetry::access_log::line::{Closing, Line};
-use crate::telemetry::metrics::counters::{Counters, EndpointCounters, ListenerCounters, Names};
+use crate::access_log::Batch;
+use crate::access_log::line::{Closing, Line};
+use crate::close_reason::CloseReason;
+use crate::connect_failure::ConnectFailure;
+use crate::counters::{Counters, EndpointCounters, ListenerCounters, Names};
+use crate::side::Side;
+use crate::traffic::closed::ClosedRecord;
 
 /// A session that lives outside the workers.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -186,7 +186,7 @@ impl ExternalBatch {
     fn write(&mut self, session: &ExternalSession, listener: &ListenerCounters, closing: Option<Closing>) {
         let Some(log) = &mut self.log else { return };
         log.push(Line {
-            time: Clock::time_of_day(),
+            time: SystemTime::now(),
             protocol: session.socket.protocol,
             names: Arc::clone(&listener.names),
             client: session.client,
@@ -277,4 +277,14 @@ fn record(session: &ExternalSession, closing: &Closing) -> ClosedRecord {
         duration: closing.lasted,
         ..ClosedRecord::new(session.socket.protocol, session.client, closing.reason)
     }
+}
+
+/// Sessions that no worker carries. Their IDs have a [`LocalSessionId::forwarding`] mode other than Proxy.
+pub trait ExternalSessions: Send + Sync {
+    /// Shows every live session to `visit`, in no order.
+    fn visit(&self, visit: &mut dyn FnMut(SessionRow));
+    /// One session; `None` if it has ended.
+    fn detail(&self, id: LocalSessionId) -> Option<SessionDetail>;
+    /// Closes a session, and returns whether it was alive.
+    fn close(&self, id: LocalSessionId, reason: CloseReason) -> bool;
 }

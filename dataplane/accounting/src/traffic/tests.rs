@@ -5,11 +5,11 @@ use guideway_model::plan::ListenerName;
 use guideway_model::traffic::{ClosedField, NameMatch};
 
 use super::closed::CAPACITY;
-use super::external::{ExternalBatch, ExternalEvent, ExternalSession};
 use super::*;
-use crate::core::close_reason::CloseReason;
-use crate::telemetry::failure_counters::FailureBoard;
-use crate::telemetry::metrics::counters::Counters;
+use crate::close_reason::CloseReason;
+use crate::counters::Counters;
+use crate::external::{ExternalBatch, ExternalEvent, ExternalSession};
+use crate::failure_counters::FailureBoard;
 
 fn names(route: &str) -> Arc<Names> {
     Arc::new(Names {

@@ -1,0 +1,37 @@
+//! Session accounting for every data path: metrics, traffic statistics, closed sessions, watch events and the access log.
+//!
+//! A node has one [`Accounting`]. Each proxy worker counts in its own [`Counters`] and buffers log lines in its own
+//! [`Batch`], and flushes both a few times a second. Other data paths, such as kernel forwarding, pass batches of events to
+//! [`Accounting::report`]. Reporting never waits for I/O.
+
+#![forbid(unsafe_code)]
+
+mod access_log;
+mod close_reason;
+mod connect_failure;
+mod counters;
+mod drops;
+mod external;
+mod failure_counters;
+pub mod metrics;
+mod registry;
+mod side;
+mod traffic;
+mod watch;
+
+pub use crate::access_log::config::{AccessLogConfig, AccessLogTarget};
+pub use crate::access_log::line::{Closing, Line, TlsInfo};
+pub use crate::access_log::{AccessLogError, Batch};
+pub use crate::close_reason::CloseReason;
+pub use crate::connect_failure::ConnectFailure;
+pub use crate::counters::active::FairShare;
+pub use crate::counters::datagrams::{DatagramCounters, UdpCounters};
+pub use crate::counters::handshakes::Outcome;
+pub use crate::counters::proxy::HeaderKind;
+pub use crate::counters::{Counters, EndpointCounters, ListenerCounters, Names};
+pub use crate::drops::DropReason;
+pub use crate::external::{ExternalEvent, ExternalSession, ExternalSessions};
+pub use crate::registry::Accounting;
+pub use crate::side::Side;
+pub use crate::traffic::closed::ClosedRecord;
+pub use crate::watch::{SessionEvent, SessionWatch, Watched};
