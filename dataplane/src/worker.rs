@@ -248,7 +248,7 @@ impl Worker {
                 longest
             },
         );
-        self.flows.settled(&mut self.ring, true);
+        self.flows.settled(&mut self.ring);
         self.ring.as_mut().is_none_or(Reactor::take_epoll_ready)
     }
 

@@ -9,7 +9,6 @@ use std::rc::Rc;
 use std::sync::atomic::Ordering;
 
 use guideway_model::plan::Why;
-use rustix::event::epoll::{self, EventData, EventFlags};
 
 use super::{Arrival, Flows};
 use crate::admission::flow::FlowGuard;
@@ -25,7 +24,6 @@ use crate::core::stale::QUIET;
 use crate::core::time::Micros;
 use crate::core::wheel::Link;
 use crate::io::sockets;
-use crate::io::token::Token;
 use crate::io::uring::reactor::Reactor;
 use crate::listener::First;
 use crate::state::Admission;
@@ -66,22 +64,22 @@ impl Record {
 impl Flows {
     /// The flow that datagrams belong to, found or opened; `None` if they went another way.
     pub(super) fn meet(&mut self, ring: &mut Option<Reactor>, arrival: &mut Arrival) -> Option<Key> {
-        let hash = arrival.id.hash(self.shared.udp.seed);
-        let Some(key) = self.find(arrival.id, hash) else {
+        let hash = arrival.id.hash(self.state.shared.udp.seed);
+        let Some(key) = self.state.records.find(arrival.id, hash) else {
             return self.meet_new(ring, arrival, hash, None);
         };
-        let record = self.records.get(key)?;
-        let current = record.door == arrival.door && self.is_current(record);
+        let record = self.state.records.get(key)?;
+        let current = record.door == arrival.door && self.state.is_current(record);
         if !current && !self.refresh(ring, key, arrival.door) {
             return self.meet_new(ring, arrival, hash, None);
         }
-        let now = self.clock.now();
-        if self.records.get(key)?.flow.quiet(now) >= QUIET {
-            self.retire_if_stale(key);
+        let now = self.state.clock.now();
+        let record = self.state.records.get_mut(key)?;
+        if record.flow.quiet(now) >= QUIET {
+            record.retire_and_unpin_if_stale(&self.state.shared, now);
         }
-        let record = self.records.get_mut(key)?;
         // What was refused has been let through before.
-        if !arrival.returned && !record.holds(arrival, &mut self.ledger, self.clock.now()) {
+        if !arrival.returned && !record.holds(arrival, &mut self.state.ledger, self.state.clock.now()) {
             return None;
         }
         match record.flow.on(Event::Datagrams(arrival.datagrams()), now) {
@@ -94,31 +92,34 @@ impl Flows {
 
     /// Counts datagrams that were let through into their flow.
     fn take(&mut self, arrival: &Arrival, key: Key) -> Option<Key> {
-        let record = self.records.get_mut(key)?;
-        record.pin_serial = self.shared.pin_serial.load(Ordering::Acquire);
+        let record = self.state.records.get_mut(key)?;
+        record.pin_serial = self.state.shared.pin_serial.load(Ordering::Acquire);
         record.bytes[Side::Client.index()] += arrival.place.len() as u64;
-        self.ledger
+        self.state
+            .ledger
             .relayed_at(&record.endpoint, Side::Client, arrival.place.len());
-        self.ledger.asked(&record.lane, !record.flow.is_unanswered(), arrival);
-        if record.pin == Pin::Later {
-            self.pin_proven(key);
-        }
+        self.state
+            .ledger
+            .asked(&record.lane, !record.flow.is_unanswered(), arrival);
+        record.pin_proven(&self.state.shared, self.state.clock.now());
         Some(key)
     }
 
     /// Ends a flow.
     pub(crate) fn close(&mut self, ring: &mut Option<Reactor>, key: Key, reason: CloseReason) {
-        self.tell_closed(key, reason);
-        self.wheel.disarm(&mut self.records, key.index);
-        let Some(record) = self.records.remove(key) else { return };
-        self.table.remove(record.hash, key.index);
-        self.ledger.closed(&record, reason);
+        self.listing().tell_closed(key, reason);
+
+        let Some(record) = self.state.records.remove(key) else {
+            return;
+        };
+
+        self.state.ledger.closed(&record, reason);
         // The flows of a node that stops go on through others, which find them by their pins.
         if reason != CloseReason::NodeShutdown {
-            self.unpin(&record);
+            record.unpin(&self.state.shared);
         }
         self.forget(&record);
-        self.part(ring, key, record);
+        self.driver.part(&mut self.state, ring, key, record);
     }
 
     /// Opens a flow for datagrams of which this thread knows none, unless another thread does.
@@ -129,15 +130,15 @@ impl Flows {
         hash: u64,
         chosen: Option<Chosen>,
     ) -> Option<Key> {
-        let lane = Rc::clone(&self.doors.get(arrival.door)?.lane);
-        if arrival.guard.is_none() && !self.serves(arrival, &lane) {
+        let lane = Rc::clone(&self.state.doors.get(arrival.door)?.lane);
+        if arrival.guard.is_none() && !lane.serves(arrival, &mut self.state) {
             return None;
         }
         if lane.lane.is_per_datagram() && !arrival.id.is_split() {
             self.split(ring, arrival, &lane);
             return None;
         }
-        match self.shared.udp.directory.claim(arrival.id, hash, self.seat) {
+        match self.state.shared.udp.directory.claim(arrival.id, hash, self.state.seat) {
             Owner::Asker => {}
             Owner::Other(seat) => {
                 self.hand_over(ring, arrival, &lane, seat);
@@ -148,17 +149,17 @@ impl Flows {
             let opened = self.open(ring, arrival, Rc::clone(&lane), hash, chosen, guard);
             if opened.is_err() {
                 lane.census.leave(arrival.id.client().ip(), lane.limits.client);
-                self.shared.flow_over();
+                self.state.shared.flow_over();
             }
             opened
         });
         match opened {
             Ok(key) => Some(key),
             Err(reason) => {
-                self.shared.udp.directory.release(arrival.id, hash);
+                self.state.shared.udp.directory.release(arrival.id, hash);
                 let datagrams = arrival.datagrams() as usize;
-                self.ledger.dropped(&lane, DropReason::refused(reason), datagrams);
-                self.ledger.rejected(&lane, arrival.id, reason);
+                self.state.ledger.dropped(&lane, DropReason::refused(reason), datagrams);
+                self.state.ledger.rejected(&lane, arrival.id, reason);
                 None
             }
         }
@@ -169,24 +170,31 @@ impl Flows {
         let datagrams = arrival.datagrams();
         // What was handed over is not handed on: two threads that each think the other has a flow would never end.
         if arrival.handed {
-            self.ledger.dropped(lane, DropReason::HandoverLost, datagrams as usize);
+            self.state
+                .ledger
+                .dropped(lane, DropReason::HandoverLost, datagrams as usize);
             return;
         }
-        let listener = self.doors.get(arrival.door).map(|door| door.listener);
+        let received = ring
+            .as_ref()
+            .map_or(self.intake.bytes(), |reactor| reactor.ring.bytes());
+        let listener = self.state.doors.get(arrival.door).map(|door| door.listener);
         let handed = listener.map(|listener| Handed {
             listener,
             id: arrival.id,
-            bytes: self.received(ring.as_ref())[arrival.place.clone()].into(),
+            bytes: received[arrival.place.clone()].into(),
             segment: arrival.segment,
         });
-        let ring = self.shared.udp.rings.get(seat);
+        let ring = self.state.shared.udp.rings.get(seat);
         if let (Some(handed), Some(ring)) = (handed, ring)
             && ring.push(handed)
         {
-            self.shared.seats[seat].rouse();
-            self.ledger.handed_over(lane, datagrams);
+            self.state.shared.seats[seat].rouse();
+            self.state.ledger.handed_over(lane, datagrams);
         } else {
-            self.ledger.dropped(lane, DropReason::HandoverFull, datagrams as usize);
+            self.state
+                .ledger
+                .dropped(lane, DropReason::HandoverFull, datagrams as usize);
         }
     }
 
@@ -199,12 +207,12 @@ impl Flows {
         if self.quiescing {
             return Err(CloseReason::NodeShutdown);
         }
-        let guard = self.guard(arrival, lane)?;
-        if self.shared.flow_begins() != Admission::Granted {
+        let guard = lane.admit(arrival, &mut self.state)?;
+        if self.state.shared.flow_begins() != Admission::Granted {
             return Err(CloseReason::Overload);
         }
         if !lane.census.admit(arrival.id.client().ip(), lane.limits) {
-            self.shared.flow_over();
+            self.state.shared.flow_over();
             return Err(CloseReason::FlowLimit);
         }
         Ok(guard)
@@ -219,31 +227,31 @@ impl Flows {
         chosen: Option<Chosen>,
         guard: Option<Box<FlowGuard>>,
     ) -> Result<Key, CloseReason> {
-        let now = self.clock.now();
+        let now = self.state.clock.now();
         let chosen = match chosen {
             Some(chosen) => chosen,
             None => {
-                let (hash, first) = lane.lane.choose_again(arrival.id.client(), &self.shared, now);
+                let (hash, first) = lane.lane.choose_again(arrival.id.client(), &self.state.shared, now);
                 Chosen { hash, first: first? }
             }
         };
-        let place = lane.lane.place(chosen.hash, self.ledger.generation);
+        let place = lane.lane.place(chosen.hash, self.state.ledger.generation);
         let First { attempt, mut held, .. } = chosen.first;
         let dialed = match self.dial(&lane, chosen.hash, hash, attempt) {
             Ok(dialed) => dialed,
             Err((tries, reason)) => {
-                self.ledger.failed(&lane, arrival.id, tries, reason);
+                self.state.ledger.failed(&lane, arrival.id, tries, reason);
                 return Err(reason);
             }
         };
         if let Some(held) = &mut held {
             held.settle(dialed.endpoint.address, dialed.attempt.number > 1, now);
         }
-        let mut flow = Flow::open(lane.terms(dialed.attempt.entry, &self.shared), now);
+        let mut flow = Flow::open(lane.terms(dialed.attempt.entry, &self.state.shared), now);
         flow.on(Event::Datagrams(arrival.datagrams()), now);
-        let deadline = flow.deadline();
-        self.ledger.asked(&lane, false, arrival);
-        let key = self.records.insert(Record {
+
+        self.state.ledger.asked(&lane, false, arrival);
+        let record = Record {
             id: arrival.id,
             counted: lane.limits.client,
             hash,
@@ -264,34 +272,28 @@ impl Flows {
             round: self.round.wrapping_sub(2),
             armed: false,
             pin: Pin::None,
-            pin_serial: self.shared.pin_serial.load(Ordering::Acquire),
+            pin_serial: self.state.shared.pin_serial.load(Ordering::Acquire),
             held,
             kept: Last::default(),
             heading: None,
             guard,
-        });
-        self.head(key);
-        self.table.insert(hash, key.index);
-        self.wheel.arm(&mut self.records, key.index, deadline);
-        self.pin_opened(key);
-        self.tell_opened(key);
-        if let Some(record) = self.records.get(key) {
-            self.ledger.opened(record);
-        }
-        self.listen_to(ring, key);
-        Ok(key)
+        };
+        Ok(self.insert(ring, record))
     }
 
-    /// Hears what a flow's endpoint answers.
-    fn listen_to(&mut self, ring: &mut Option<Reactor>, key: Key) {
-        if ring.is_some() {
-            self.arm_flow(ring, key);
-        } else if let Some(record) = self.records.get(key) {
-            let token = EventData::new_u64(Token::Flow(key).encode());
-            if let Err(errno) = epoll::add(&*self.epoll, &record.socket, token, EventFlags::IN) {
-                tracing::warn!(%errno, "failed to poll the socket of a UDP flow; its replies are lost");
+    /// Stores a new flow, reports it, and starts receiving its replies.
+    fn insert(&mut self, ring: &mut Option<Reactor>, record: Record) -> Key {
+        self.state.ledger.opened(&record);
+        let key = self.state.records.insert(record, None);
+        if let Some(record) = self.state.records.get_mut(key) {
+            record.prepare_proxy_header(&self.state.shared, self.state.seat, key);
+            if let Some(deadline) = record.pin_opened(&self.state.shared, self.state.clock.now()) {
+                self.state.records.rearm(key, deadline);
             }
         }
+        self.listing().tell_opened(key);
+        self.driver.listen_to(&mut self.state, ring, key);
+        key
     }
 
     /// Connects to an endpoint, the next one where that fails. An error comes with the endpoints tried.
@@ -302,14 +304,14 @@ impl Flows {
         hash: u64,
         first: Attempt,
     ) -> Result<Dialed, (u8, CloseReason)> {
-        let sources = &self.shared.sources;
+        let sources = &self.state.shared.sources;
         let mut attempt = first;
         loop {
-            let endpoint = lane.lane.endpoint(attempt, &self.shared);
+            let endpoint = lane.lane.endpoint(attempt, &self.state.shared);
             let endpoint = endpoint.ok_or((0, CloseReason::NoEndpoint))?.tally;
             let source = sources.choose(endpoint.address, choice, attempt.sources_tried);
-            self.ledger.attempted(lane, &endpoint, attempt.number);
-            let errno = match self.shared.udp.ports.connect(endpoint.target(), source, hash) {
+            self.state.ledger.attempted(lane, &endpoint, attempt.number);
+            let errno = match self.state.shared.udp.ports.connect(endpoint.target(), source, hash) {
                 Ok((socket, lease)) => {
                     return Ok(Dialed {
                         attempt,
@@ -321,12 +323,15 @@ impl Flows {
                 Err(errno) => errno,
             };
             let failure = sockets::connect_failure(errno, endpoint.address);
-            self.ledger.connect_failed(lane, &endpoint, failure);
+            self.state.ledger.connect_failed(lane, &endpoint, failure);
             if let Some(suspect) = lane.lane.suspect(attempt, failure) {
-                self.shared.suspect(suspect);
+                self.state.shared.suspect(suspect);
             }
-            let limits = self.shared.config.try_limits().from(first);
-            match lane.lane.next(choice, attempt, (failure, false), &self.shared, limits) {
+            let limits = self.state.shared.config.try_limits().from(first);
+            match lane
+                .lane
+                .next(choice, attempt, (failure, false), &self.state.shared, limits)
+            {
                 Some(next) => attempt = next,
                 None => {
                     let reason = match failure {
@@ -347,34 +352,34 @@ impl Flows {
         key: Key,
         choice: Choice,
     ) -> Option<Key> {
-        let record = self.records.get(key)?;
+        let record = self.state.records.get(key)?;
         let (lane, hash) = (&record.lane.lane, record.hash);
-        let (choice_hash, first) = lane.rechoose(arrival.id.client(), &self.shared, self.clock.now());
+        let (choice_hash, first) = lane.rechoose(arrival.id.client(), &self.state.shared, self.state.clock.now());
         let is_refused = matches!(choice, Choice::Next);
         let next = match choice {
             Choice::Anew => None,
             Choice::Next => {
                 // Its port is closed, by ICMP.
                 if let Some(suspect) = lane.suspect(record.attempt, ConnectFailure::Refused) {
-                    self.shared.suspect(suspect);
+                    self.state.shared.suspect(suspect);
                 }
                 let limits = if arrival.returned {
-                    self.shared.config.try_limits()
+                    self.state.shared.config.try_limits()
                 } else {
                     TryLimits::NONE
                 };
                 let refused = (ConnectFailure::Refused, false);
                 let next = lane.next(
                     choice_hash,
-                    record.refused_attempt(self.clock.now()),
+                    record.refused_attempt(self.state.clock.now()),
                     refused,
-                    &self.shared,
+                    &self.state.shared,
                     limits,
                 );
                 // When every endpoint has refused it, it is lost: the client may ask again.
                 if arrival.returned && next.is_none() {
                     let datagrams = arrival.datagrams() as usize;
-                    self.ledger.dropped(&record.lane, DropReason::Refused, datagrams);
+                    self.state.ledger.dropped(&record.lane, DropReason::Refused, datagrams);
                     return None;
                 }
                 next
@@ -387,18 +392,20 @@ impl Flows {
         };
         let address = |attempt: Attempt| -> Option<SocketAddr> { selection::address(lane.pool()?, attempt.entry) };
         if chosen.as_ref().and_then(|first| address(first.attempt)) == Some(record.endpoint.address) {
-            let record = self.records.get_mut(key)?;
-            record.flow.on(Event::Kept, self.clock.now());
-            record.flow.on(Event::Datagrams(arrival.datagrams()), self.clock.now());
+            let record = self.state.records.get_mut(key)?;
+            record.flow.on(Event::Kept, self.state.clock.now());
+            record
+                .flow
+                .on(Event::Datagrams(arrival.datagrams()), self.state.clock.now());
             let (pinned, is_unanswered) = (record.pinned(), record.flow.is_unanswered());
-            self.pin_again(key, pinned);
+            record.pin_again(pinned, &self.state.shared);
             if is_refused && is_unanswered {
                 // Nobody has taken the header that the first datagram had.
-                self.head(key);
+                record.prepare_proxy_header(&self.state.shared, self.state.seat, key);
             }
             return self.take(arrival, key);
         }
-        arrival.guard = self.records.get_mut(key)?.guard.take();
+        arrival.guard = self.state.records.get_mut(key)?.guard.take();
         self.close(ring, key, CloseReason::EndpointGone);
         let chosen = chosen.map(|first| Chosen {
             hash: choice_hash,
@@ -408,8 +415,8 @@ impl Flows {
     }
 
     fn forget(&self, record: &Record) {
-        self.shared.udp.directory.release(record.id, record.hash);
+        self.state.shared.udp.directory.release(record.id, record.hash);
         record.lane.census.leave(record.id.client().ip(), record.counted);
-        self.shared.flow_over();
+        self.state.shared.flow_over();
     }
 }

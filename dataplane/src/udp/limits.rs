@@ -4,7 +4,7 @@ use std::ops::Range;
 use std::rc::Rc;
 use std::sync::Arc;
 
-use super::{Arrival, Flows};
+use super::Arrival;
 use crate::admission::flow::FlowGuard;
 use crate::core::close_reason::CloseReason;
 use crate::core::drops::DropReason;
@@ -15,40 +15,41 @@ use crate::io::send_batch;
 use crate::state::Shared;
 use crate::udp::listener_socket::UdpListenerState;
 use crate::udp::record::Record;
+use crate::udp::state::UdpState;
 use crate::udp::stats::UdpStats;
 
-impl Flows {
+impl UdpListenerState {
     /// Whether a listener serves the client of datagrams that belong to no flow here. Asked before anything is shared with
     /// other threads, since what is refused may come in any number.
-    pub(super) fn serves(&mut self, arrival: &Arrival, lane: &UdpListenerState) -> bool {
+    pub(super) fn serves(&self, arrival: &Arrival, state: &mut UdpState) -> bool {
         let client = arrival.id.client().ip();
-        let serves = lane.lane.guard(&self.shared).is_none_or(|guard| guard.serves(client));
+        let serves = self.lane.guard(&state.shared).is_none_or(|guard| guard.serves(client));
         if !serves {
             let datagrams = arrival.datagrams() as usize;
-            self.ledger.dropped(lane, DropReason::AclDenied, datagrams);
-            self.ledger.rejected(lane, arrival.id, CloseReason::AclDenied);
+            state.ledger.dropped(self, DropReason::AclDenied, datagrams);
+            state.ledger.rejected(self, arrival.id, CloseReason::AclDenied);
         }
         serves
     }
 
     /// Lets a new flow in, and of its first datagrams what it may bring. One whose endpoint is gone was let in before.
-    pub(super) fn guard(
-        &mut self,
+    pub(super) fn admit(
+        &self,
         arrival: &mut Arrival,
-        lane: &Rc<UdpListenerState>,
+        state: &mut UdpState,
     ) -> Result<Option<Box<FlowGuard>>, CloseReason> {
         if let Some(guard) = arrival.guard.take() {
             return Ok(Some(guard));
         }
         let client = arrival.id.client();
-        let pass = lane.lane.admit(client, None, &self.shared, self.clock.now())?;
-        let Some(guard) = lane.lane.guard(&self.shared) else {
+        let pass = self.lane.admit(client, None, &state.shared, state.clock.now())?;
+        let Some(guard) = self.lane.guard(&state.shared) else {
             return Ok(None);
         };
         let Some(mut guard) = FlowGuard::of(guard.flows(), pass) else {
             return Ok(None);
         };
-        if hold(&mut guard, arrival, lane, &mut self.ledger, self.clock.now()) {
+        if hold(&mut guard, arrival, self, &mut state.ledger, state.clock.now()) {
             Ok(Some(guard))
         } else {
             Err(CloseReason::RateLimited)

@@ -6,34 +6,39 @@ use std::sync::Arc;
 use guideway_model::node::Protocol;
 use guideway_model::session::{SessionDetail, SessionRow, SessionState};
 
-use super::Flows;
 use crate::core::close_reason::CloseReason;
 use crate::core::slab::Key;
 use crate::io::sockets;
 use crate::listener::session_ids::local_id;
+use crate::udp::state::UdpState;
 
-impl Flows {
+/// A read-only view of a worker's UDP flows.
+pub(crate) struct Listing<'a> {
+    pub(super) state: &'a UdpState,
+}
+
+impl Listing<'_> {
     /// Places there are.
     pub(crate) fn slots(&self) -> u32 {
-        self.records.slots()
+        self.state.records.slots()
     }
 
     /// The flow at a place.
     pub(crate) fn key(&self, index: u32) -> Option<Key> {
-        self.records.key(index)
+        self.state.records.key(index)
     }
 
     /// Whether a flow lives.
     pub(crate) fn has(&self, key: Key) -> bool {
-        self.records.get(key).is_some()
+        self.state.records.get(key).is_some()
     }
 
     /// What lists show of a flow.
     pub(crate) fn row(&self, key: Key) -> Option<SessionRow> {
-        let record = self.records.get(key)?;
+        let record = self.state.records.get(key)?;
         let names = &record.lane.lane.tally.names;
         Some(SessionRow {
-            id: local_id(Protocol::Udp, self.seat, key),
+            id: local_id(Protocol::Udp, self.state.seat, key),
             listener: Arc::clone(&names.listener),
             route: Arc::clone(&names.route),
             client: record.id.client(),
@@ -43,8 +48,8 @@ impl Flows {
             sni: None,
             alpn: None,
             state: SessionState::Established,
-            age: self.clock.now().since(record.opened),
-            idle: self.clock.now().since(record.flow.touched()),
+            age: self.state.clock.now().since(record.opened),
+            idle: self.state.clock.now().since(record.flow.touched()),
             bytes: record.bytes,
             packets: record.flow.datagrams(),
         })
@@ -52,28 +57,28 @@ impl Flows {
 
     /// Tells those who watch that a flow has begun.
     pub(super) fn tell_opened(&self, key: Key) {
-        self.shared.accounting.publish(None, || self.row(key));
+        self.state.shared.accounting.publish(None, || self.row(key));
     }
 
     /// Tells those who watch that a flow is about to be closed.
     pub(super) fn tell_closed(&self, key: Key, reason: CloseReason) {
-        self.shared.accounting.publish(Some(reason), || self.row(key));
+        self.state.shared.accounting.publish(Some(reason), || self.row(key));
     }
 
     /// Where the flow at a place goes.
     pub(crate) fn endpoint(&self, index: u32) -> Option<SocketAddr> {
-        self.records.tenant(index).map(|record| record.endpoint.address)
+        self.state.records.tenant(index).map(|record| record.endpoint.address)
     }
 
     /// The local address that the client of the flow at a place sends to.
     pub(crate) fn dialled(&self, index: u32) -> Option<SocketAddr> {
-        self.records.tenant(index).map(|record| record.id.dialled())
+        self.state.records.tenant(index).map(|record| record.id.dialled())
     }
 
     /// All about a flow.
     pub(crate) fn detail(&self, key: Key) -> Option<SessionDetail> {
         let row = self.row(key)?;
-        let record = self.records.get(key)?;
+        let record = self.state.records.get(key)?;
         Some(SessionDetail {
             row,
             local: Some(record.id.dialled()),

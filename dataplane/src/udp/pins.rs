@@ -7,83 +7,61 @@
 use guideway_model::pin::PinKey;
 use guideway_model::plan::Why;
 
-use super::Flows;
 use crate::core::desired_pins::{Move, PROVEN, is_proven};
 use crate::core::flow::State;
-use crate::core::slab::Key;
 use crate::core::time::Micros;
 use crate::state::Shared;
 use crate::udp::record::{Pin, Record};
 
-impl Flows {
-    /// A flow is open: finds out whether it needs a pin.
-    pub(super) fn pin_opened(&mut self, key: Key) {
-        let Some(record) = self.records.get_mut(key) else {
-            return;
-        };
-        let why = record.attempt.why;
-        let Some(pin) = record.pin_needed(Some(why), &self.shared) else {
-            return;
-        };
-        if why == Why::Redispatch || (why == Why::Standby && record.attempt.number > 1) {
-            record.pin = Pin::Later;
-            let look = record.next_look(self.clock.now());
-            self.wheel.disarm(&mut self.records, key.index);
-            self.wheel.arm(&mut self.records, key.index, look);
-        } else {
-            record.pin = Pin::Needed;
-            let endpoint = record.endpoint.address;
-            self.move_pin(pin, [false, true], endpoint);
+impl Record {
+    /// Requests a pin for a new flow if it needs one. Returns a new timer deadline if the decision is deferred.
+    pub(super) fn pin_opened(&mut self, shared: &Shared, now: Micros) -> Option<Micros> {
+        let why = self.attempt.why;
+        let pin = self.pin_needed(Some(why), shared)?;
+        if why == Why::Redispatch || (why == Why::Standby && self.attempt.number > 1) {
+            self.pin = Pin::Later;
+            return Some(self.next_look(now));
         }
+        self.pin = Pin::Needed;
+        self.move_pin(pin, [false, true], shared);
+        None
     }
 
-    /// Finds out again, under the lane that the flow has now. `before` is the pin that it needed under another.
-    pub(super) fn pin_again(&mut self, key: Key, before: Option<PinKey>) {
-        let Some(record) = self.records.get_mut(key) else {
-            return;
-        };
-        let after = record.pin_needed(None, &self.shared);
-        record.pin = if after.is_some() { Pin::Needed } else { Pin::None };
+    /// Re-evaluates the pin under the flow's current listener state. `before` is the pin that it held until now.
+    pub(super) fn pin_again(&mut self, before: Option<PinKey>, shared: &Shared) {
+        let after = self.pin_needed(None, shared);
+        self.pin = if after.is_some() { Pin::Needed } else { Pin::None };
         if before != after {
-            let endpoint = record.endpoint.address;
             if let Some(pin) = after {
-                self.move_pin(pin, [false, true], endpoint);
+                self.move_pin(pin, [false, true], shared);
             }
             if let Some(pin) = before {
-                self.move_pin(pin, [true, false], endpoint);
+                self.move_pin(pin, [true, false], shared);
             }
         }
     }
 
-    /// Looks again at a flow that was redispatched, if it has lived for long enough.
-    pub(super) fn pin_proven(&mut self, key: Key) {
-        let now = self.clock.now();
-        let due = self
-            .records
-            .get(key)
-            .is_some_and(|record| record.pin == Pin::Later && is_proven(record.opened, record.flow.touched(), now));
-        if due {
-            self.pin_again(key, None);
+    /// Makes the deferred decision for a redispatched flow once it has lived long enough.
+    pub(super) fn pin_proven(&mut self, shared: &Shared, now: Micros) {
+        if self.pin == Pin::Later && is_proven(self.opened, self.flow.touched(), now) {
+            self.pin_again(None, shared);
         }
     }
 
-    /// A flow is over.
-    pub(super) fn unpin(&self, record: &Record) {
-        if let Some(pin) = record.pinned() {
-            self.move_pin(pin, [true, false], record.endpoint.address);
+    pub(super) fn unpin(&self, shared: &Shared) {
+        if let Some(pin) = self.pinned() {
+            self.move_pin(pin, [true, false], shared);
         }
     }
 
-    fn move_pin(&self, key: PinKey, [from, to]: [bool; 2], endpoint: std::net::SocketAddr) {
-        self.shared.need(Move {
+    fn move_pin(&self, key: PinKey, [from, to]: [bool; 2], shared: &Shared) {
+        shared.need(Move {
             key,
-            from: from.then_some(endpoint),
-            to: to.then_some(endpoint),
+            from: from.then_some(self.endpoint.address),
+            to: to.then_some(self.endpoint.address),
         });
     }
-}
 
-impl Record {
     /// The pin that is on record for the flow.
     pub(super) fn pinned(&self) -> Option<PinKey> {
         match self.pin {

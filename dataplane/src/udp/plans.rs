@@ -5,7 +5,6 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use guideway_model::node::SocketKey;
-use rustix::event::epoll::{self, EventData, EventFlags};
 
 use super::Flows;
 use crate::core::close_reason::CloseReason;
@@ -13,7 +12,6 @@ use crate::core::flow::{Event, Step};
 use crate::core::plan_change::PlanChange;
 use crate::core::slab::Key;
 use crate::io::sockets;
-use crate::io::token::Token;
 use crate::io::uring::reactor::Reactor;
 use crate::listener::service::listener;
 use crate::udp::listener_socket::{ListenerSocket, UdpListenerState};
@@ -27,30 +25,35 @@ impl Flows {
     /// learn of it with their next datagram, and the quiet ones a few each round.
     pub(crate) fn adopt(&mut self, ring: &mut Option<Reactor>, change: &PlanChange) {
         let plan = &change.plan;
-        self.ledger.generation = u32::try_from(plan.generation).unwrap_or(u32::MAX);
+        self.state.ledger.generation = u32::try_from(plan.generation).unwrap_or(u32::MAX);
         let mut changed = false;
-        for index in 0..self.doors.slots() {
-            let Some(key) = self.doors.key(index) else { continue };
-            let Some(door) = self.doors.get_mut(key) else { continue };
+        for index in 0..self.state.doors.slots() {
+            let Some(key) = self.state.doors.key(index) else {
+                continue;
+            };
+            let Some(door) = self.state.doors.get_mut(key) else {
+                continue;
+            };
             if !change.touches(door.listener) {
                 continue;
             }
             match listener(plan, door.listener) {
                 Some(listener) => {
-                    let lane = UdpListenerState::of(&self.shared, door.listener, listener, plan.seed, Some(&door.lane));
+                    let lane =
+                        UdpListenerState::of(&self.state.shared, door.listener, listener, plan.seed, Some(&door.lane));
                     changed |= !Rc::ptr_eq(&lane, &door.lane);
                     door.lane = lane;
                 }
                 None => {
                     changed = true;
-                    self.disarm_door(ring, key);
-                    drop(self.doors.remove(key));
+                    self.driver.disarm_door(&mut self.state, ring, key);
+                    drop(self.state.doors.remove(key));
                 }
             }
         }
         self.plan = Some(Arc::clone(plan));
         if changed {
-            self.sweep = (!self.records.is_empty()).then_some(0);
+            self.sweep = (!self.state.records.is_empty()).then_some(0);
         }
     }
 
@@ -58,28 +61,17 @@ impl Flows {
     pub(crate) fn listen(&mut self, ring: &mut Option<Reactor>, key: SocketKey, sockets: Vec<OwnedFd>) {
         let Some(plan) = &self.plan else { return };
         let Some(listener) = listener(plan, key) else { return };
-        let lane = UdpListenerState::of(&self.shared, key, listener, plan.seed, None);
+        let lane = UdpListenerState::of(&self.state.shared, key, listener, plan.seed, None);
         for socket in sockets {
             let address = sockets::local_address(&socket);
-            let door = self.doors.insert(ListenerSocket {
+            let door = self.state.doors.insert(ListenerSocket {
                 listener: key,
                 address,
                 send_queue: SendQueue::of(&socket),
                 socket,
                 lane: Rc::clone(&lane),
             });
-            if ring.is_some() {
-                self.arm_door(ring, door);
-                continue;
-            }
-            let token = EventData::new_u64(Token::UdpListener(door.index).encode());
-            let watched = self
-                .doors
-                .get(door)
-                .map(|door| epoll::add(&*self.epoll, &door.socket, token, EventFlags::IN));
-            if let Some(Err(errno)) = watched {
-                tracing::error!(%errno, %address, "failed to poll a UDP listener socket; its share of clients is not served");
-            }
+            self.driver.register_listener(&mut self.state, ring, door, address);
         }
     }
 
@@ -90,26 +82,30 @@ impl Flows {
 
     /// Ends every flow and closes every door.
     pub(crate) fn finish(&mut self, ring: &mut Option<Reactor>) {
-        self.send_replies(ring);
-        for index in 0..self.records.slots() {
-            if let Some(key) = self.records.key(index) {
+        self.sender.send_replies(&mut self.state, &mut self.driver, ring);
+        for index in 0..self.state.records.slots() {
+            if let Some(key) = self.state.records.key(index) {
                 self.close(ring, key, CloseReason::NodeShutdown);
             }
         }
-        self.part_all(ring);
-        self.doors = Default::default();
-        self.ledger.flush();
+        self.driver.part_all(&mut self.state, ring);
+        self.state.doors = Default::default();
+        self.state.ledger.flush();
     }
 
     /// Looks at some of the flows after a change of plan.
     pub(super) fn sweep(&mut self, ring: &mut Option<Reactor>) {
         let Some(start) = self.sweep else { return };
-        let slots = self.records.slots();
+        let slots = self.state.records.slots();
         let end = slots.min(start.saturating_add(SWEEP));
         for index in start..end {
-            let Some(key) = self.records.key(index) else { continue };
-            let Some(record) = self.records.get(key) else { continue };
-            if !self.is_current(record) {
+            let Some(key) = self.state.records.key(index) else {
+                continue;
+            };
+            let Some(record) = self.state.records.get(key) else {
+                continue;
+            };
+            if !self.state.is_current(record) {
                 self.refresh(ring, key, record.door);
             }
         }
@@ -118,11 +114,11 @@ impl Flows {
 
     /// Tells a flow what its listener is now, at the door where it was met; `false` if that ended it.
     pub(super) fn refresh(&mut self, ring: &mut Option<Reactor>, key: Key, met: Key) -> bool {
-        let now = self.clock.now();
-        let Some(record) = self.records.get_mut(key) else {
+        let now = self.state.clock.now();
+        let Some(record) = self.state.records.get_mut(key) else {
             return false;
         };
-        let door = self.doors.get(record.door);
+        let door = self.state.doors.get(record.door);
         let lane = door
             .filter(|_| record.door == met)
             .map(|door| &door.lane)
@@ -135,28 +131,30 @@ impl Flows {
         };
         let pinned = record.pinned();
         // Under both plans: either may be the one in which a drain's deadline has passed.
-        record.retire_if_stale(&self.shared, now);
-        if !record.take_lane(lane, &self.shared, now) {
+        record.retire_if_stale(&self.state.shared, now);
+        if !record.take_lane(lane, &self.state.shared, now) {
             self.close(ring, key, CloseReason::AclDenied);
             return false;
         }
-        record.retire_if_stale(&self.shared, now);
+        record.retire_if_stale(&self.state.shared, now);
+        let mut deadline = None;
         match lane.serving(record.endpoint.address) {
             Some(entry) => {
                 // Where the first try went has no place of its own under the new plan.
                 record.attempt.first = if record.attempt.number == 1 { entry } else { u16::MAX };
                 record.attempt.entry = entry;
-                if record.flow.set_terms(lane.terms(entry, &self.shared)) {
-                    let deadline = record.next_look(now);
-                    self.wheel.disarm(&mut self.records, key.index);
-                    self.wheel.arm(&mut self.records, key.index, deadline);
+                if record.flow.set_terms(lane.terms(entry, &self.state.shared)) {
+                    deadline = Some(record.next_look(now));
                 }
             }
             None => {
                 record.flow.on(Event::Removed, now);
             }
         }
-        self.pin_again(key, pinned);
+        record.pin_again(pinned, &self.state.shared);
+        if let Some(deadline) = deadline {
+            self.state.records.rearm(key, deadline);
+        }
         true
     }
 }

@@ -3,13 +3,13 @@
 //! Datagrams that an endpoint refuses before it has answered any go to the next endpoint along the table, as a connection does
 //! that is refused. Their client notices nothing.
 
-use super::{Arrival, Flows};
-use crate::core::drops::DropReason;
+use std::ops::Range;
+
 use crate::core::flow::State;
 use crate::core::flow_id::FlowId;
-use crate::core::retry_buffer::Last;
+use crate::core::retry_buffer::{Last, Unanswered};
 use crate::core::slab::Key;
-use crate::io::uring::reactor::Reactor;
+use crate::core::time::Micros;
 use crate::udp::record::Record;
 
 /// Datagrams of a flow at most that are kept for this: a resolver asks for two kinds of address at once.
@@ -18,8 +18,8 @@ const KEPT: u64 = 4;
 /// What an endpoint has refused.
 #[derive(Debug)]
 pub(super) struct Returned {
-    door: Key,
-    id: FlowId,
+    pub(super) door: Key,
+    pub(super) id: FlowId,
     last: Last,
 }
 
@@ -30,7 +30,7 @@ impl Record {
     }
 
     /// What is to go elsewhere now, said once.
-    pub(super) fn returned(&mut self) -> Option<Returned> {
+    fn take_refused(&mut self) -> Option<Returned> {
         if self.flow.state() != State::Silent || !self.flow.is_unanswered() {
             return None;
         }
@@ -43,58 +43,47 @@ impl Record {
     }
 }
 
-impl Flows {
-    /// Keeps what is gathered for a flow and about to be sent, if it may have to be sent elsewhere. The bytes lie in `handed`,
-    /// or else where what doors receive does.
-    pub(super) fn keep(&mut self, ring: &mut Option<Reactor>, flow: Key, handed: Option<&[u8]>) {
-        let Some(record) = self.records.get_mut(flow) else {
-            return;
-        };
+/// Copies of unanswered datagrams, and the flows whose copies must be resent.
+#[derive(Debug, Default)]
+pub(super) struct Retries {
+    buffer: Unanswered,
+    pending: Vec<Returned>,
+}
+
+impl Retries {
+    /// Copies datagrams that are about to be sent, if they may need a retry.
+    pub(super) fn save(&mut self, record: &mut Record, bytes: &[u8], datagrams: &[Range<usize>], now: Micros) {
         if !record.flow.is_unanswered() {
-            // What is kept of it is asked for no more: not even a write is spent on the many datagrams of such flows.
+            // An answered flow never retries, so the hot path does not even clear its copies.
             return;
         }
         if record.flow.datagrams()[0] > KEPT {
-            // Its endpoint takes what comes, and need not answer.
+            // The endpoint accepts datagrams without replying.
             record.kept = Last::default();
             return;
         }
-        let bytes = handed.unwrap_or_else(|| match ring.as_ref() {
-            Some(reactor) => reactor.ring.bytes(),
-            None => self.intake.bytes(),
-        });
-        for place in &self.gathered {
-            record.kept = self
-                .unanswered
-                .keep(&bytes[place.clone()], record.kept, self.clock.now());
+        for range in datagrams {
+            record.kept = self.buffer.keep(&bytes[range.clone()], record.kept, now);
         }
-        // One before it has been refused since it came in: this one will be, too.
-        self.returned.extend(record.returned());
+        // If an earlier datagram has just been refused, these will be too.
+        self.schedule(record);
     }
 
-    /// Sends to the next endpoints what was refused in this round.
-    pub(super) fn send_elsewhere(&mut self, ring: &mut Option<Reactor>) {
-        for returned in std::mem::take(&mut self.returned) {
-            let kept = self.unanswered.of(returned.last, self.clock.now());
-            if let Some(door) = self.doors.get(returned.door).filter(|_| kept.is_empty()) {
-                // A refusal is of one datagram, which was written over.
-                self.ledger.dropped(&door.lane, DropReason::Refused, 1);
-            }
-            for datagram in kept {
-                self.take_in(
-                    ring,
-                    Arrival {
-                        door: returned.door,
-                        id: returned.id,
-                        place: 0..datagram.len(),
-                        segment: None,
-                        handed: true,
-                        returned: true,
-                        guard: None,
-                    },
-                );
-                self.forward(ring, Some(&datagram));
-            }
-        }
+    /// Schedules a retry if the flow's endpoint has refused it.
+    pub(super) fn schedule(&mut self, record: &mut Record) {
+        self.pending.extend(record.take_refused());
+    }
+
+    pub(super) fn has_pending(&self) -> bool {
+        !self.pending.is_empty()
+    }
+
+    pub(super) fn take_pending(&mut self) -> Vec<Returned> {
+        std::mem::take(&mut self.pending)
+    }
+
+    /// The saved datagrams of a retry that are still in the buffer.
+    pub(super) fn datagrams(&self, retry: &Returned, now: Micros) -> Vec<Box<[u8]>> {
+        self.buffer.of(retry.last, now)
     }
 }

@@ -8,10 +8,12 @@ use std::time::Duration;
 
 use rustix::net::sockopt;
 
-use super::Flows;
 use crate::core::drops::DropReason;
 use crate::core::time::Micros;
+use crate::io::neighbors::Unresolved;
 use crate::io::{send_batch, udp_socket};
+use crate::udp::outbox::Outbox;
+use crate::udp::state::UdpState;
 
 /// Roughly what the kernel charges for a datagram beside its payload.
 const OVERHEAD_BYTES: usize = 1024;
@@ -55,23 +57,21 @@ impl SendQueue {
     }
 }
 
-impl Flows {
-    /// Drops and counts the replies in the outbox that would wait for an unresolved neighbor in a congested queue.
-    pub(super) fn shed_unresolved(&mut self) {
-        self.outbox.retain(|reply| {
-            let Some(door) = self.doors.get_mut(reply.door) else {
-                return true;
-            };
-            let datagrams = send_batch::count(reply.place.len(), reply.segment);
-            let bytes = reply.place.len() + datagrams * OVERHEAD_BYTES;
-            if door.send_queue.add(&door.socket, bytes, self.clock.now()) {
-                self.unresolved.refresh(&self.shared.clock);
-            }
-            let is_shed = door.send_queue.congested_at.is_some() && self.unresolved.contains(reply.id.client().ip());
-            if is_shed {
-                self.ledger.dropped(&door.lane, DropReason::NoRoom, datagrams);
-            }
-            !is_shed
-        });
-    }
+/// Drops and counts the replies in the outbox that would wait for an unresolved neighbor in a congested queue.
+pub(super) fn shed_unresolved(outbox: &mut Outbox, unresolved: &mut Unresolved, state: &mut UdpState) {
+    outbox.retain(|reply| {
+        let Some(door) = state.doors.get_mut(reply.door) else {
+            return true;
+        };
+        let datagrams = send_batch::count(reply.place.len(), reply.segment);
+        let bytes = reply.place.len() + datagrams * OVERHEAD_BYTES;
+        if door.send_queue.add(&door.socket, bytes, state.clock.now()) {
+            unresolved.refresh(&state.shared.clock);
+        }
+        let is_shed = door.send_queue.congested_at.is_some() && unresolved.contains(reply.id.client().ip());
+        if is_shed {
+            state.ledger.dropped(&door.lane, DropReason::NoRoom, datagrams);
+        }
+        !is_shed
+    });
 }

@@ -5,13 +5,12 @@ use std::sync::atomic::Ordering;
 
 use guideway_model::node::Protocol;
 
-use super::Flows;
 use crate::core::flow::Event;
-use crate::core::slab::Key;
 use crate::core::stale::{self, FlowEntry, QUIET};
 use crate::core::time::Micros;
 use crate::state::Shared;
 use crate::udp::record::{Pin, Record};
+use crate::udp::state::UdpState;
 
 /// Slots swept in one round.
 const SWEEP: u32 = 256;
@@ -26,51 +25,43 @@ pub(super) struct StaleSweep {
 }
 
 impl StaleSweep {
-    pub(super) fn deadline(&self) -> Option<Micros> {
-        self.next.map(|(due, _)| due)
-    }
-}
-
-impl Flows {
-    /// Retires an entry if it is stale, and releases its pin.
-    pub(super) fn retire_if_stale(&mut self, key: Key) {
-        let Some(record) = self.records.get_mut(key) else {
-            return;
-        };
-        let pinned = record.pinned();
-        if record.retire_if_stale(&self.shared, self.clock.now()) {
-            self.pin_again(key, pinned);
-        }
-    }
-
     /// Goes on with the sweep, or schedules one. It starts when every entry that was last used before the conflict is quiet.
-    pub(super) fn sweep_stale(&mut self) {
-        let now = self.clock.now();
-        if let Some((_, start)) = self.stale_sweep.next.filter(|(due, _)| *due <= now) {
-            let slots = self.records.slots();
+    pub(super) fn advance(&mut self, state: &mut UdpState) {
+        let now = state.clock.now();
+        if let Some((_, start)) = self.next.filter(|(due, _)| *due <= now) {
+            let slots = state.records.slots();
             let end = slots.min(start.saturating_add(SWEEP));
             for index in start..end {
-                let is_pinned = self
-                    .records
-                    .tenant(index)
-                    .is_some_and(|record| record.pin == Pin::Needed);
-                if let Some(key) = self.records.key(index).filter(|_| is_pinned) {
-                    self.retire_if_stale(key);
+                let record = state.records.key(index).and_then(|key| state.records.get_mut(key));
+                if let Some(record) = record.filter(|record| record.pin == Pin::Needed) {
+                    record.retire_and_unpin_if_stale(&state.shared, now);
                 }
             }
-            self.stale_sweep.next = (end < slots).then_some((now, end));
+            self.next = (end < slots).then_some((now, end));
         }
-        let conflicts = self.shared.pin_conflicts.load(Ordering::Acquire);
-        if self.stale_sweep.next.is_none() && self.stale_sweep.conflicts != conflicts {
-            self.stale_sweep = StaleSweep {
+        let conflicts = state.shared.pin_conflicts.load(Ordering::Acquire);
+        if self.next.is_none() && self.conflicts != conflicts {
+            *self = StaleSweep {
                 conflicts,
                 next: Some((now.after(QUIET), 0)),
             };
         }
     }
+
+    pub(super) fn deadline(&self) -> Option<Micros> {
+        self.next.map(|(due, _)| due)
+    }
 }
 
 impl Record {
+    /// Retires an entry if it is stale, and releases its pin.
+    pub(super) fn retire_and_unpin_if_stale(&mut self, shared: &Shared, now: Micros) {
+        let pinned = self.pinned();
+        if self.retire_if_stale(shared, now) {
+            self.pin_again(pinned, shared);
+        }
+    }
+
     /// Makes the client's next datagram choose anew if the entry is stale; returns whether it is. The caller sees to the pin.
     pub(super) fn retire_if_stale(&mut self, shared: &Shared, now: Micros) -> bool {
         let lane = &self.lane.lane;

@@ -71,7 +71,7 @@ impl Worker {
                 let range = range.filter(|(protocol, index)| {
                     let local = match protocol {
                         Protocol::Tcp => self.sessions.listing().dialled(*index),
-                        Protocol::Udp => self.flows.dialled(*index),
+                        Protocol::Udp => self.flows.listing().dialled(*index),
                     };
                     local.is_some_and(|local| addresses.contains(&local.ip().to_canonical()))
                 });
@@ -107,7 +107,7 @@ impl Worker {
         let of = *protocol;
         let slots = match of {
             Protocol::Tcp => self.sessions.listing().slots(),
-            Protocol::Udp => self.flows.slots(),
+            Protocol::Udp => self.flows.listing().slots(),
         };
         let start = *next;
         let end = slots.min(start.saturating_add(SLICE));
@@ -122,7 +122,7 @@ impl Worker {
     fn row(&self, protocol: Protocol, index: u32) -> Option<SessionRow> {
         match protocol {
             Protocol::Tcp => self.sessions.listing().row(self.sessions.listing().key(index)?),
-            Protocol::Udp => self.flows.row(self.flows.key(index)?),
+            Protocol::Udp => self.flows.listing().row(self.flows.listing().key(index)?),
         }
     }
 
@@ -135,7 +135,7 @@ impl Worker {
         for (protocol, index) in places {
             let endpoint = match protocol {
                 Protocol::Tcp => self.sessions.listing().endpoint(index),
-                Protocol::Udp => self.flows.endpoint(index),
+                Protocol::Udp => self.flows.listing().endpoint(index),
             };
             if let Some(endpoint) = endpoint.filter(|endpoint| endpoints.contains(endpoint)) {
                 *counts.entry(endpoint).or_default() += 1;
@@ -147,7 +147,7 @@ impl Worker {
     fn detail(&self, id: LocalSessionId) -> Option<SessionDetail> {
         match id.protocol {
             Protocol::Tcp => self.sessions.listing().detail(key(id)),
-            Protocol::Udp => self.flows.detail(key(id)),
+            Protocol::Udp => self.flows.listing().detail(key(id)),
         }
     }
 
@@ -161,7 +161,7 @@ impl Worker {
                     self.sessions.tell(key, Event::Killed(reason));
                     closed += 1;
                 }
-                Protocol::Udp if self.flows.has(key) => {
+                Protocol::Udp if self.flows.listing().has(key) => {
                     self.flows.close(&mut self.ring, key, reason);
                     closed += 1;
                 }

@@ -7,7 +7,6 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use guideway_model::plan::Choice;
-use rustix::event::epoll;
 
 use crate::admission::flow::FlowGuard;
 use crate::core::flow::{Event, Flow, State};
@@ -17,6 +16,7 @@ use crate::core::selection::Attempt;
 use crate::core::slab::Key;
 use crate::core::time::Micros;
 use crate::core::wheel::Link;
+use crate::io::token::Token;
 use crate::io::uring::reactor::Reactor;
 use crate::state::affinity::Held;
 use crate::state::flows::counts::Limits;
@@ -26,6 +26,7 @@ use crate::state::handover::format::{self, Descriptor, WorkerState};
 use crate::state::handover::{Incoming, Outgoing};
 use crate::telemetry::EndpointCounters;
 use crate::udp::Flows;
+use crate::udp::driver::SOON;
 use crate::udp::listener_socket::UdpListenerState;
 use crate::udp::record::{Pin, Record};
 
@@ -37,49 +38,48 @@ impl Flows {
         }
         self.take_handed(ring);
         self.send_elsewhere(ring);
-        self.send_replies(ring);
+        self.sender.send_replies(&mut self.state, &mut self.driver, ring);
         self.cancel_receives(ring);
         let mut listeners = BTreeMap::new();
-        for index in 0..self.doors.slots() {
-            if let Some(door) = self.doors.tenant(index) {
+        for index in 0..self.state.doors.slots() {
+            if let Some(door) = self.state.doors.tenant(index) {
                 let descriptor = outgoing.add(&door.socket);
                 state.listeners.push((door.listener, descriptor));
                 listeners.insert(index, descriptor);
             }
         }
-        for key in (0..self.records.slots()).filter_map(|index| self.records.key(index)) {
-            if let Some(record) = self.records.get(key)
+        for key in (0..self.state.records.slots()).filter_map(|index| self.state.records.key(index)) {
+            if let Some(record) = self.state.records.get(key)
                 && let Some(listener) = listeners.get(&record.door.index)
             {
                 let socket = outgoing.add(&record.socket);
                 state.flows.push(record.export(key, [*listener, socket]));
             }
         }
-        state.flow_keys = self.records.used_keys();
+        state.flow_keys = self.state.records.used_keys();
     }
 
     /// Forgets every listener and flow. Flows are not logged as closed, and keep their pins.
     pub(crate) fn release_exported(&mut self, has_ring: bool) {
-        self.forget_receives();
-        self.returned.clear();
+        self.driver.ended.clear();
+        self.state.retries.take_pending();
         self.quiesce();
-        let poller = Arc::clone(&self.epoll);
-        // Closing does not remove a socket from epoll while another process has it open.
         let unwatch = |socket: &OwnedFd| {
             if !has_ring {
-                epoll::delete(&*poller, socket).ok();
+                self.driver.deregister(socket);
             }
         };
-        for index in 0..self.records.slots() {
-            let Some(key) = self.records.key(index) else { continue };
-            self.wheel.disarm(&mut self.records, index);
-            if let Some(record) = self.records.remove(key) {
-                self.table.remove(record.hash, index);
+        for index in 0..self.state.records.slots() {
+            let Some(key) = self.state.records.key(index) else {
+                continue;
+            };
+
+            if let Some(record) = self.state.records.remove(key) {
                 self.forget(&record);
                 unwatch(&record.socket);
             }
         }
-        let doors = std::mem::take(&mut self.doors);
+        let doors = std::mem::take(&mut self.state.doors);
         for door in (0..doors.slots()).filter_map(|index| doors.tenant(index)) {
             unwatch(&door.socket);
         }
@@ -87,9 +87,14 @@ impl Flows {
 
     /// Takes over the flows of a worker of the old process. Those whose listening socket was not taken over end.
     pub(crate) fn import(&mut self, ring: &mut Option<Reactor>, state: &WorkerState, incoming: &mut Incoming) {
-        self.records.skip_keys(state.flow_keys);
-        let numbered = |index| Some((self.doors.tenant(index)?.socket.as_raw_fd(), self.doors.key(index)?));
-        let doors: BTreeMap<_, _> = (0..self.doors.slots()).filter_map(numbered).collect();
+        self.state.records.skip_keys(state.flow_keys);
+        let numbered = |index| {
+            Some((
+                self.state.doors.tenant(index)?.socket.as_raw_fd(),
+                self.state.doors.key(index)?,
+            ))
+        };
+        let doors: BTreeMap<_, _> = (0..self.state.doors.slots()).filter_map(numbered).collect();
         for saved in &state.flows {
             let door = incoming.number(saved.listener).and_then(|number| doors.get(&number));
             let (Some(door), Some(socket)) = (door, incoming.take(saved.socket)) else {
@@ -104,32 +109,75 @@ impl Flows {
                 ..record.lane.limits
             };
             record.lane.census.admit(saved.client.ip(), unlimited);
-            self.shared.udp.ports.adopt(record.endpoint.target(), record.lease);
-            self.shared.flow_adopted();
-            self.ledger.imported(&record);
-            let (hash, deadline, (index, generation)) = (record.hash, record.flow.deadline(), saved.key);
-            let key = self.records.insert_at(Key { index, generation }, record);
-            self.table.insert(hash, key.index);
-            self.wheel.arm(&mut self.records, key.index, deadline);
-            if saved.needs_header {
-                self.head(key);
+            self.state
+                .shared
+                .udp
+                .ports
+                .adopt(record.endpoint.target(), record.lease);
+            self.state.shared.flow_adopted();
+            self.state.ledger.imported(&record);
+            let (index, generation) = saved.key;
+            let key = self.state.records.insert(record, Some(Key { index, generation }));
+            if let Some(record) = self.state.records.get_mut(key) {
+                if saved.needs_header {
+                    record.prepare_proxy_header(&self.state.shared, self.state.seat, key);
+                }
+                record.pin_again(None, &self.state.shared);
             }
-            self.pin_again(key, None);
-            self.listen_to(ring, key);
+            self.driver.listen_to(&mut self.state, ring, key);
         }
+    }
+
+    /// Cancels every receive and relays what it had brought; later datagrams wait in their sockets. The receives are submitted
+    /// again at the worker's next wait, unless [`Flows::release_exported`] comes first.
+    fn cancel_receives(&mut self, ring: &mut Option<Reactor>) {
+        let Some(reactor) = ring.as_mut() else { return };
+        // Listeners first, because their datagrams open flows.
+        for index in (0..self.state.doors.slots()).filter(|index| self.state.doors.key(*index).is_some()) {
+            reactor.cancel(Token::UdpListener(index).encode());
+        }
+        let mut ended = std::mem::take(&mut self.driver.ended);
+        let is_listener = |token: &&Token| matches!(token, Token::UdpListener(_));
+        while ended.iter().filter(is_listener).count() < self.state.doors.len() {
+            self.collect_cancelled(ring, &mut ended);
+        }
+        self.take_handed(ring);
+        self.send_elsewhere(ring);
+        if let Some(reactor) = ring.as_mut() {
+            for key in (0..self.state.records.slots()).filter_map(|index| self.state.records.key(index)) {
+                reactor.cancel(Token::Flow(key).encode());
+            }
+        }
+        while (0..self.state.records.slots())
+            .any(|index| self.state.records.tenant(index).is_some_and(|record| record.armed))
+        {
+            self.collect_cancelled(ring, &mut ended);
+        }
+        self.driver.settle(&mut self.state, ring, true);
+        self.driver.ended = ended;
+    }
+
+    /// Handles completions, and moves receives that have ended to `ended` before they can be submitted again.
+    fn collect_cancelled(&mut self, ring: &mut Option<Reactor>, ended: &mut Vec<Token>) {
+        if let Some(reactor) = ring.as_mut().filter(|reactor| reactor.pending.is_empty()) {
+            reactor.enter_for(SOON);
+        }
+        self.collect(ring);
+        ended.append(&mut self.driver.ended);
+        self.driver.settle(&mut self.state, ring, true);
     }
 
     /// `None` if another worker has opened the flow meanwhile.
     fn restore(&self, saved: &format::Flow, door: Key, socket: OwnedFd) -> Option<Record> {
-        let lane = Rc::clone(&self.doors.get(door)?.lane);
+        let lane = Rc::clone(&self.state.doors.get(door)?.lane);
         let mut client = saved.client;
         if let SocketAddr::V6(client) = &mut client {
             client.set_scope_id(saved.scope_id);
         }
         let id = FlowId::new(client, saved.dialled);
         let id = saved.split.map_or(id, |entry| id.split(entry));
-        let hash = id.hash(self.shared.udp.seed);
-        if self.shared.udp.directory.claim(id, hash, self.seat) != Owner::Asker {
+        let hash = id.hash(self.state.shared.udp.seed);
+        if self.state.shared.udp.directory.claim(id, hash, self.state.seat) != Owner::Asker {
             return None;
         }
         let entry = lane.serving(saved.endpoint);
@@ -138,17 +186,17 @@ impl Flows {
             why: saved.why,
         });
         attempt.number = saved.tries;
-        let endpoint = match lane.lane.endpoint(attempt, &self.shared) {
+        let endpoint = match lane.lane.endpoint(attempt, &self.state.shared) {
             Some(reach) => reach.tally,
             None => {
                 let names = Arc::clone(&lane.lane.tally.names);
                 Rc::new(EndpointCounters::new(names, saved.endpoint, None))
             }
         };
-        let mut flow = Flow::open(lane.terms(attempt.entry, &self.shared), Micros(saved.touched));
+        let mut flow = Flow::open(lane.terms(attempt.entry, &self.state.shared), Micros(saved.touched));
         flow.restore(Micros(saved.heard), saved.datagrams);
         if saved.is_removed || entry.is_none() {
-            flow.on(Event::Removed, self.clock.now());
+            flow.on(Event::Removed, self.state.clock.now());
         }
         let (source, port) = saved.source;
         Some(Record {
@@ -184,15 +232,23 @@ impl Flows {
         if !saved.is_held {
             return None;
         }
-        let (_, first) = lane.lane.choose_again(saved.client, &self.shared, self.clock.now());
+        let (_, first) = lane
+            .lane
+            .choose_again(saved.client, &self.state.shared, self.state.clock.now());
         let mut held = first.ok()?.held?;
-        held.settle(saved.endpoint, false, self.clock.now());
+        held.settle(saved.endpoint, false, self.state.clock.now());
         Some(held)
     }
 
     fn restore_guard(&self, saved: &format::Flow, lane: &UdpListenerState) -> Option<Box<FlowGuard>> {
-        let listener = lane.lane.guard(&self.shared)?;
-        let mut guard = FlowGuard::renewed(None, listener, saved.client.ip(), &self.shared, self.clock.now())?;
+        let listener = lane.lane.guard(&self.state.shared)?;
+        let mut guard = FlowGuard::renewed(
+            None,
+            listener,
+            saved.client.ip(),
+            &self.state.shared,
+            self.state.clock.now(),
+        )?;
         if let Some(counters) = saved.amplification {
             guard.restore_amplification(counters);
         }

@@ -16,7 +16,7 @@ use crate::io::send_batch;
 use crate::io::uring::reactor::Reactor;
 use crate::listener::First;
 use crate::udp::listener_socket::UdpListenerState;
-use crate::udp::{Arrival, Flows, Piece};
+use crate::udp::{Arrival, Flows};
 
 impl Flows {
     /// Queues each datagram of an arrival for the flow of the next endpoint.
@@ -33,11 +33,7 @@ impl Flows {
                 guard: None,
             };
             if let Some(flow) = self.next_flow(ring, &mut single, lane) {
-                self.pieces.push(Piece {
-                    flow: Some(flow),
-                    place: single.place,
-                    segment: None,
-                });
+                self.sender.queue(flow, single.place, None);
             }
         }
     }
@@ -50,28 +46,31 @@ impl Flows {
         lane: &Rc<UdpListenerState>,
     ) -> Option<Key> {
         loop {
-            let attempt = match lane.lane.choose_for_datagram(&self.shared, self.clock.now()) {
+            let attempt = match lane
+                .lane
+                .choose_for_datagram(&self.state.shared, self.state.clock.now())
+            {
                 Ok(attempt) => attempt,
                 Err(reason) => {
-                    self.ledger.dropped(lane, DropReason::refused(reason), 1);
+                    self.state.ledger.dropped(lane, DropReason::refused(reason), 1);
                     return None;
                 }
             };
             single.id = single.id.split(attempt.entry);
-            let hash = single.id.hash(self.shared.udp.seed);
-            if let Some(key) = self.find(single.id, hash) {
+            let hash = single.id.hash(self.state.shared.udp.seed);
+            if let Some(key) = self.state.records.find(single.id, hash) {
                 if self.check_split(ring, key, attempt, lane) {
                     return self.meet(ring, single);
                 }
-                if self.has(key) {
+                if self.listing().has(key) {
                     continue;
                 }
             }
             let first = First::free(attempt);
             let key = self.meet_new(ring, single, hash, Some(Chosen { hash, first }))?;
-            if self.records.get(key)?.attempt.entry != attempt.entry {
+            if self.state.records.get(key)?.attempt.entry != attempt.entry {
                 // This node could not even connect a socket to the endpoint.
-                lane.lane.suspend(attempt.entry, self.clock.now());
+                lane.lane.suspend(attempt.entry, self.state.clock.now());
             }
             return Some(key);
         }
@@ -80,8 +79,8 @@ impl Flows {
     /// Whether a flow can carry a datagram to the endpoint of `attempt`. One that leads elsewhere, because the pool has changed, is
     /// closed. If its endpoint has refused a datagram, that is suspended, and the flow is ready for the next try.
     fn check_split(&mut self, ring: &mut Option<Reactor>, key: Key, attempt: Attempt, lane: &UdpListenerState) -> bool {
-        let now = self.clock.now();
-        let Some(record) = self.records.get_mut(key) else {
+        let now = self.state.clock.now();
+        let Some(record) = self.state.records.get_mut(key) else {
             return false;
         };
         let endpoint = lane.lane.pool().and_then(|pool| pool.address(attempt.entry));
@@ -94,10 +93,10 @@ impl Flows {
         }
         record.flow.on(Event::Kept, now);
         // Nobody has received the PROXY header of the first datagram.
-        self.head(key);
+        record.prepare_proxy_header(&self.state.shared, self.state.seat, key);
         lane.lane.suspend(attempt.entry, now);
         if let Some(suspect) = lane.lane.suspect(attempt, ConnectFailure::Refused) {
-            self.shared.suspect(suspect);
+            self.state.shared.suspect(suspect);
         }
         false
     }

@@ -1,0 +1,45 @@
+//! The data that a worker's UDP components share.
+
+use std::rc::Rc;
+use std::sync::Arc;
+
+use crate::core::slab::Slab;
+use crate::io::clock::CachedClock;
+use crate::state::Shared;
+use crate::udp::listener_socket::ListenerSocket;
+use crate::udp::record::Record;
+use crate::udp::retry::Retries;
+use crate::udp::stats::UdpStats;
+use crate::udp::store::FlowStore;
+
+/// Lent to the sender, the driver and the stale sweep for each call.
+#[derive(Debug)]
+pub(super) struct UdpState {
+    pub(super) shared: Arc<Shared>,
+    pub(super) seat: usize,
+    pub(super) clock: CachedClock,
+    pub(super) doors: Slab<ListenerSocket>,
+    pub(super) records: FlowStore,
+    pub(super) ledger: UdpStats,
+    pub(super) retries: Retries,
+}
+
+impl UdpState {
+    pub(super) fn new(shared: &Arc<Shared>, seat: usize, clock: CachedClock) -> UdpState {
+        UdpState {
+            shared: Arc::clone(shared),
+            seat,
+            doors: Slab::default(),
+            records: FlowStore::new(clock.now()),
+            ledger: UdpStats::new(shared, clock.clone()),
+            retries: Retries::default(),
+            clock,
+        }
+    }
+
+    /// Whether a flow's lane is the one that its door has now.
+    pub(super) fn is_current(&self, record: &Record) -> bool {
+        let door = self.doors.get(record.door);
+        door.is_some_and(|door| Rc::ptr_eq(&door.lane, &record.lane))
+    }
+}
