@@ -1,8 +1,8 @@
-//! How long it takes to show a page of 200 000 sessions, and what the data plane notices of it.
+//! Measures the time to list 200 000 sessions, and its effect on latency.
 //!
-//! `cargo run --release -p guideway-dataplane --example list_sessions`. A process has not the descriptors for so many
-//! flows, so 4 000 are listed fifty times over; the page is made of 200 000 rows.
-#![expect(clippy::print_stdout, reason = "a program that says what it has measured")]
+//! Run `cargo run --release -p guideway-dataplane --example list_sessions`. To stay within the file descriptor limit, 4
+//! 000 flows are listed fifty times.
+#![expect(clippy::print_stdout, reason = "prints its measurements")]
 
 #[path = "../tests/bed/bed.rs"]
 mod bed;
@@ -58,7 +58,7 @@ fn main() {
     println!("echo through the data plane: {quiet:?} at rest, {busy:?} meanwhile (median, 99.9th percentile, longest)");
 }
 
-/// Those of a network, by the bytes that they have sent.
+/// Filters by client address and sorts by bytes sent.
 fn page(rows: &[SessionRow]) -> Vec<&SessionRow> {
     let wanted = |row: &&SessionRow| match row.client {
         SocketAddr::V4(client) => client.ip().octets()[3] < 128,

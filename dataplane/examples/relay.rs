@@ -18,7 +18,7 @@ use guideway_model::plan::{
     TlsHandling, TlsListener, TlsPort,
 };
 
-/// Any will do for one process.
+/// Any seed works for a single process.
 const SEED: Seed = Seed([7; 16]);
 
 #[derive(Debug, thiserror::Error)]
@@ -87,7 +87,7 @@ fn main() -> Result<(), RelayError> {
     }
 }
 
-/// All that comes goes one way.
+/// A listener with one route.
 fn opaque(route: Route) -> ListenerService {
     ListenerService::Opaque(OpaqueListener {
         name: name(),
@@ -96,7 +96,7 @@ fn opaque(route: Route) -> ListenerService {
     })
 }
 
-/// The name in the ClientHello says the way; TLS ends at the endpoint.
+/// A TLS passthrough listener that routes by SNI.
 fn by_name(names: &[(String, SocketAddr)]) -> Result<ListenerService, guideway_maglev::BuildError> {
     let mut routes = Vec::new();
     for (name, endpoint) in names {
@@ -157,6 +157,6 @@ fn route(name: &str, endpoints: &[SocketAddr]) -> Result<Route, guideway_maglev:
 
 fn complain(text: &str) {
     use std::io::Write;
-    // Where standard error is gone there is no one to tell.
+    // A failed write to stderr cannot be reported.
     writeln!(std::io::stderr(), "{text}").ok();
 }

@@ -1,13 +1,11 @@
 //! Admission control: source ACLs, connection limits and rate limits.
 //!
-//! A session is asked about once, where it is first known whose it is: [`ListenerGuard::enter`]. What it then has is its
-//! [`Permit`], which gives back what it counts for when the session ends. On a TLS port, what holds for all of its listeners is
-//! asked before the ClientHello is read, by [`PortGuard`], so that whoever says nothing counts too: against the limits that all
-//! of them have for each client, and against what they take together.
+//! [`ListenerGuard::enter`] checks a session once, as soon as its client is known, and returns a [`Permit`] that
+//! releases its counts on drop. On a TLS port, [`PortGuard`] applies the listeners' combined limits before the
+//! ClientHello is read, so that silent clients count too.
 //!
-//! Counters are shared by the threads: those of listeners and routes are atomic numbers, those of clients lie in the parts
-//! of the [`table`], each with a lock. Both are touched when a session begins and when it ends, never for a byte or datagram;
-//! the [`meter`] of a client's datagrams is an atomic number too.
+//! Counters are shared by the workers: atomics for listeners and routes, and a sharded table for clients. They are
+//! touched only when a session opens or closes. A client's datagram [`Meter`] is atomic too.
 
 pub(crate) mod fair_share;
 pub(crate) mod flow;
@@ -28,20 +26,20 @@ use crate::state::limits::masked;
 use crate::state::limits::meter::Meter;
 use crate::state::limits::scope::{Scope, ScopeKey};
 
-/// What a listener says of each client.
+/// A listener's per-client limits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct ClientBounds {
     prefix: ClientPrefix,
     allowance: Allowance,
 }
 
-/// What asks about the sessions of one listener and its route.
+/// Admission control for one listener and its route.
 #[derive(Debug)]
 pub(crate) struct ListenerGuard {
     sources: Option<Arc<SourceFilter>>,
     refusal: Refusal,
     clients: ClientBounds,
-    /// Sessions at most, those of UDP excepted: their limits are the census's.
+    /// The TCP connection limit. UDP flows are limited by `FlowCounts`.
     sessions: Option<u32>,
     sessions_of_route: Option<u32>,
     rate: Option<Bucket>,
@@ -50,24 +48,24 @@ pub(crate) struct ListenerGuard {
     flows: flow::Bounds,
 }
 
-/// What asks about the sessions of a TLS port before it is known for which of its listeners they are.
+/// Admission control for a TLS port's sessions before routing.
 #[derive(Debug)]
 pub(crate) struct PortGuard {
-    /// Those of all listeners; empty if one of them serves everyone.
+    /// The ACLs of all listeners; empty if one of them has none.
     sources: Vec<Arc<SourceFilter>>,
     refusal: Refusal,
-    /// What each client may have until its listener is known.
+    /// The per-client limits before routing.
     clients: Option<ClientBounds>,
-    /// All listeners say just that, so that a client goes on counting for the port.
+    /// All listeners have the same per-client limits, so the port's entry stays valid after routing.
     is_common: bool,
-    /// Sessions at most whose listener is not known: as many as all listeners may have together.
+    /// The limit on unrouted sessions: the sum of the listeners' limits.
     sessions: Option<u32>,
-    /// The same for new ones.
+    /// The sum of the listeners' connection rates.
     rate: Option<Bucket>,
     port: Arc<Scope>,
 }
 
-/// What a session counts for, until it is dropped.
+/// A session's share of each limit, released on drop.
 #[derive(Debug)]
 pub(crate) struct Permit {
     shared: Arc<Shared>,
@@ -77,10 +75,10 @@ pub(crate) struct Permit {
     route: Option<Arc<Scope>>,
 }
 
-/// A session among those of its client.
+/// A session's reference to its client's entry in the limit table.
 #[derive(Debug)]
 struct Booked {
-    /// Those of its listener; `None` while it is not known which of several.
+    /// The listener's limits; `None` while the listener is unknown.
     bounds: Option<ClientBounds>,
     hash: u64,
     place: Key,
@@ -98,8 +96,8 @@ impl ClientBounds {
         }
     }
 
-    /// What listeners that say different things give each client together. What one of them leaves open is not bounded, and
-    /// nothing is if they do not mean the same by a client.
+    /// Sums the listeners' per-client limits. A limit is absent if any listener lacks it, or if their client prefixes
+    /// differ.
     fn of_all(guards: &[&GuardSettings], prefix: ClientPrefix) -> ClientBounds {
         let mut allowance = Allowance::default();
         if guards.iter().all(|guard| guard.client == prefix) {
@@ -107,7 +105,7 @@ impl ClientBounds {
             allowance.sessions = sum(sessions, u32::saturating_add);
             let rates = guards.iter().map(|guard| {
                 let client = guard.rate_per_client?;
-                // One client gets no more than all of them.
+                // A client's rate cannot exceed the listener's.
                 Some(guard.rate.map_or(client, |all| lesser(&client, &all)))
             });
             let rate = sum(rates, |one, other| together(&one, &other));
@@ -120,14 +118,14 @@ impl ClientBounds {
         self.allowance.sessions.is_some() || self.allowance.rate.is_some()
     }
 
-    /// The client that an address is.
+    /// Masks an address to the client prefix.
     fn client(&self, address: IpAddr) -> IpAddr {
         masked(address, self.prefix)
     }
 }
 
 impl ListenerGuard {
-    /// What `settings` ask of the sessions of a listener, which `scope` counts, and its route; `None` if they ask nothing.
+    /// Builds a listener's admission control; `None` if `settings` has no limits.
     pub(crate) fn of(
         settings: &GuardSettings,
         protocol: Protocol,
@@ -161,7 +159,7 @@ impl ListenerGuard {
         })
     }
 
-    /// Lets a new session in, which may have a pass of its port already, or says why not.
+    /// Admits or rejects a new session. `earlier` is its permit from the TLS port, if any.
     pub(crate) fn enter(
         &self,
         client: IpAddr,
@@ -182,13 +180,13 @@ impl ListenerGuard {
         Ok(pass.counts().then(|| Box::new(pass)))
     }
 
-    /// Adds to a pass what a new session counts for.
+    /// Counts a new session against each limit, and records that in its permit.
     fn count(&self, pass: &mut Permit, client: IpAddr, shared: &Arc<Shared>, now: Micros) -> Result<(), CloseReason> {
         let bounds = Some(self.clients);
         if pass.client.as_ref().is_none_or(|booked| booked.bounds != bounds) {
             pass.leave_client();
             if self.books() {
-                // The client first: what it has too much of must not be taken from the others of its listener.
+                // Check the client first, so that its excess does not consume the listener's budget.
                 pass.client = Some(self.book(client, &self.clients.allowance, shared, now)?);
             }
         }
@@ -204,8 +202,7 @@ impl ListenerGuard {
         Ok(())
     }
 
-    /// What a flow counts for from here on that began under another guard of its listener: it is let in already, so nothing is
-    /// taken for it.
+    /// Issues a new permit to an admitted flow after a policy change, without enforcing limits.
     pub(crate) fn keep(
         &self,
         client: IpAddr,
@@ -217,7 +214,7 @@ impl ListenerGuard {
             return None;
         }
         let mut pass = Permit::new(shared);
-        // Before it leaves where it was, so that its client is not forgotten in between.
+        // Acquire before releasing, so that the client's entry is not evicted in between.
         pass.client = self.book(client, &Allowance::default(), shared, now).ok();
         drop(earlier);
         pass.counts().then(|| Box::new(pass))
@@ -234,22 +231,22 @@ impl ListenerGuard {
         pass.counts().then(|| Box::new(pass))
     }
 
-    /// Whether it knows each client.
+    /// Whether clients are tracked individually.
     fn books(&self) -> bool {
         self.clients.is_bounded() || self.flows.are_metered()
     }
 
-    /// Whether it serves a client at all.
+    /// Whether the ACL allows a client.
     pub(crate) fn serves(&self, client: IpAddr) -> bool {
         self.sources.as_ref().is_none_or(|sources| sources.admits(client))
     }
 
-    /// How those who are refused learn of it.
+    /// How rejected connections are closed.
     pub(crate) fn refusal(&self) -> Refusal {
         self.refusal
     }
 
-    /// What flows may bring.
+    /// The datagram limits.
     pub(crate) fn flows(&self) -> &flow::Bounds {
         &self.flows
     }
@@ -274,7 +271,7 @@ impl ListenerGuard {
 }
 
 impl PortGuard {
-    /// What the listeners of a port, whose sessions `scope` counts, ask together; `None` if that is nothing.
+    /// Combines the limits of a port's listeners; `None` if that leaves none.
     pub(crate) fn of(listeners: &[TlsListener], scope: impl FnOnce() -> Arc<Scope>) -> Option<PortGuard> {
         let guards: Vec<&GuardSettings> = listeners.iter().map(|listener| &listener.settings.guard).collect();
         let sources: Option<Vec<_>> = guards.iter().map(|guard| guard.sources.clone()).collect();
@@ -286,7 +283,8 @@ impl PortGuard {
         } else {
             ClientBounds::of_all(&guards, first.prefix)
         };
-        // Where only some listeners limit each client, one could use up for all what the port has: it has no limit then.
+        // If only some listeners have per-client limits, one client could exhaust a port-wide limit, so the port gets
+        // none.
         let allowance = clients.allowance;
         let counts = allowance.sessions.is_some() || guards.iter().all(|guard| guard.connections_per_client.is_none());
         let sessions = guards.iter().map(|guard| guard.connections.filter(|_| counts));
@@ -309,7 +307,7 @@ impl PortGuard {
         })
     }
 
-    /// Lets a new session say for which listener it is, or says why not.
+    /// Admits or rejects a new session before its ClientHello.
     pub(crate) fn enter(
         &self,
         client: IpAddr,
@@ -337,7 +335,7 @@ impl PortGuard {
         Ok(pass.counts().then(|| Box::new(pass)))
     }
 
-    /// How those who are refused learn of it.
+    /// How rejected connections are closed.
     pub(crate) fn refusal(&self) -> Refusal {
         self.refusal
     }
@@ -354,7 +352,7 @@ impl Permit {
         }
     }
 
-    /// What the client's datagrams are measured by, where they are.
+    /// The client's datagram rate meter, if any.
     pub(crate) fn meter(&self) -> Option<&Arc<Meter>> {
         self.client.as_ref()?.meter.as_ref()
     }
@@ -363,14 +361,14 @@ impl Permit {
         self.client.is_some() || self.port.is_some() || self.listener.is_some() || self.route.is_some()
     }
 
-    /// Gives back its place at the port, which is for those whose listener is not known.
+    /// Releases the port's count, which covers only unrouted sessions.
     fn leave_port(&mut self) {
         if let Some(port) = self.port.take() {
             port.leave();
         }
     }
 
-    /// Gives back what it counts for among the sessions of its client.
+    /// Releases the per-client count.
     fn leave_client(&mut self) {
         if let Some(booked) = self.client.take() {
             let now = self.shared.clock.now();
@@ -390,12 +388,12 @@ impl Drop for Permit {
     }
 }
 
-/// What listeners allow together; `None` if one of them allows any number.
+/// Sums limits; `None` if any is unlimited.
 fn sum<T>(limits: impl Iterator<Item = Option<T>>, add: impl Fn(T, T) -> T) -> Option<T> {
     limits.reduce(|one, other| Some(add(one?, other?))).flatten()
 }
 
-/// Counts a session of a client in who may have what `allowance` says; `bounds` are its listener's, if that is known.
+/// Counts a client's session against `allowance`. `bounds` are its listener's limits, if known.
 fn book(
     booker: Booker,
     bounds: Option<ClientBounds>,
@@ -421,7 +419,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_client_is_what_its_prefix_says() {
+    fn addresses_are_masked_to_client_prefix() {
         let prefix = ClientPrefix { v4: 24, v6: 64 };
         for (address, client) in [
             ("192.0.2.77", "192.0.2.0"),

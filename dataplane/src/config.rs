@@ -1,4 +1,4 @@
-//! What a data plane is started with.
+//! The data plane's startup configuration.
 
 pub(crate) mod error;
 
@@ -12,12 +12,12 @@ use crate::core::selection::TryLimits;
 
 pub use guideway_accounting::{AccessLogConfig, AccessLogTarget};
 
-/// What a data plane is started with. Plain values; [`DataPlane::start`](crate::DataPlane::start) checks them.
+/// The startup configuration. [`DataPlane::start`](crate::DataPlane::start) validates it.
 #[derive(Clone, Debug)]
 pub struct Config {
-    /// What carries the sessions' operations.
+    /// The I/O driver.
     pub driver: Driver,
-    /// Relay threads, and so sockets in each socket group. Default: one per core this process may use.
+    /// Worker threads, and so sockets in each socket group. Default: one per core this process may use.
     pub threads: NonZeroUsize,
     /// Address of listeners without one of their own; `None` is `0.0.0.0` and `[::]`.
     pub data_address: Option<IpAddr>,
@@ -26,52 +26,50 @@ pub struct Config {
     pub source_addresses: Vec<IpAddr>,
     /// How long one endpoint may take to accept a connection, unless its policy says otherwise.
     pub connect_timeout: Duration,
-    /// How long a client of a TLS port may take for its ClientHello, and where TLS ends here for the whole handshake.
-    /// It counts from the accept, which is when the client first speaks, or has been silent for a second.
+    /// The timeout for the ClientHello, or for the whole handshake if TLS is terminated. It starts at the accept, which
+    /// is deferred until the first data or for one second.
     pub handshake_timeout: Duration,
-    /// A session without a byte either way for this long is closed (`idle_timeout`), unless the policy of its endpoint or
-    /// listener says otherwise. TCP keepalive moves no byte. A session that is closed though its client was sending probes
-    /// is counted in `idle_closes_alive_total`, if the timeout is at least 1 s and this node sends no probes of its own.
+    /// A session without a byte either way for this long is closed (`idle_timeout`), unless the policy of its endpoint
+    /// or listener says otherwise. TCP keepalive moves no byte. A session that is closed though its client was sending
+    /// probes is counted in `idle_closes_alive_total`, if the timeout is at least 1 s and this node sends no probes of
+    /// its own.
     pub idle_timeout: Duration,
     /// A UDP flow without a datagram either way for this long is closed.
     pub udp_idle_timeout: Duration,
-    /// UDP flows at most on one listener. When reached, datagrams that would open another flow are dropped and counted
-    /// (`flow_limit`); flows that are open live on.
+    /// Maximum UDP flows per listener. At the limit, datagrams of new flows are dropped and counted (`flow_limit`).
     pub udp_max_flows: u32,
-    /// UDP flows at most of one client on one listener; shed in the same way.
+    /// Maximum UDP flows per client and listener, enforced in the same way.
     pub udp_max_flows_per_client: u32,
-    /// Clients at most that are remembered for client-IP affinity, over all pools that have it; an entry takes about
-    /// 150 bytes. When full, a new client takes the place of the one without sessions whose time ends first
-    /// (`affinity_entries_shed_total`); where every client has sessions it is served, and not remembered.
+    /// Maximum client-IP affinity entries over all pools, at about 150 bytes each. When full, the idle entry that
+    /// expires first is evicted (`affinity_entries_shed_total`). If none is idle, a new client is served without an
+    /// entry.
     pub max_affinity_entries: usize,
-    /// Clients without sessions at most of which it is remembered how much of their rate they have used, over all listeners that
-    /// limit it; one takes about 150 bytes. When full, the one is forgotten that has used the least (`sources_shed_total`). One
-    /// with sessions is never forgotten; of those there are no more than sessions.
+    /// Maximum clients without sessions that are tracked for rate limits, at about 150 bytes each. When full, the one
+    /// that has used the fewest tokens is evicted (`sources_shed_total`). Clients with sessions are never evicted.
     pub max_sources: usize,
-    /// Endpoints tried for one session, the first included; 0 counts as 1. So many must refuse it until it fails.
+    /// Maximum endpoints tried per session, including the first; 0 counts as 1.
     pub max_tries: u8,
-    /// Of those, endpoints that may fail otherwise than at once, each of which may take as long as `connect_timeout`; 0
-    /// counts as 1. Where none is left that is not known to be down, no more than so many are tried in all: sessions to a pool
-    /// that is lost would take the time of others.
+    /// Maximum slow failures per session, each of which can take `connect_timeout`; 0 counts as 1. This also caps all
+    /// tries once only unhealthy endpoints remain, so that a dead pool does not slow down other sessions.
     pub max_slow_tries: u8,
-    /// Sessions at most; a UDP flow, which takes one descriptor, counts half, and is not opened when full. When full, nothing is accepted: clients wait in the kernel's accept queue, and beyond it
-    /// their SYNs are not answered, until a session ends. `None`: what the descriptor limit allows (two descriptors a
-    /// session, beside 400 for everything else in the process, or what that is measured to have). Start raises the soft
-    /// limit to the hard limit.
+    /// Maximum sessions; a UDP flow counts as half. At the limit no flow opens and accepting pauses, so clients wait in
+    /// the listen backlog, beyond which SYNs are dropped. `None` derives it from the file descriptor limit: two per
+    /// session, after 400 or the measured use for the rest of the process. Startup raises the soft limit to the hard
+    /// limit.
     pub max_sessions: Option<usize>,
     /// Connections the kernel holds for each listening socket until they are accepted; capped by `net.core.somaxconn`.
     pub backlog: u32,
-    /// Messages of less than 4 KiB, one after the other, after which an io_uring carries a connection, if so many come while
-    /// others are there to be carried at the same time; only with [`Driver::IoUring`]. 0: each connection, from its accept on.
+    /// Consecutive messages under 4 KiB after which a busy worker moves a connection to io_uring; only with
+    /// [`Driver::IoUring`]. With 0, every connection starts there.
     pub ring_after: u8,
-    /// Splice pipes of 1 MiB over all threads; beyond them bulk transfers are copied.
+    /// Splice pipes of 1 MiB over all workers; beyond them bulk transfers are copied.
     pub max_pipes: usize,
-    /// Bytes over all threads that may wait in buffers for a slow receiver. When they are used up a session takes
-    /// at most 4 KiB at a time from its sender while its receiver is slow.
+    /// Bytes over all workers that may wait in buffers for a slow receiver. When they are used up a session takes at
+    /// most 4 KiB at a time from its sender while its receiver is slow.
     pub max_buffer_bytes: usize,
-    /// Lines about sessions.
+    /// The access log.
     pub access_log: AccessLogConfig,
-    /// Node and start, for the names of sessions that PROXY headers carry, and to tell this node's pins from those of others.
+    /// The node and its incarnation, for session IDs in PROXY headers and to recognize this node's pins.
     pub identity: (NodeId, Incarnation),
 }
 
@@ -113,16 +111,15 @@ impl Config {
     }
 }
 
-/// What carries the sessions' operations. Every driver passes the same behaviour suite.
+/// The I/O driver. Every driver passes the same behaviour suite.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Driver {
-    /// io_uring where it can be had, else epoll.
+    /// io_uring if available, otherwise epoll.
     Auto,
     /// Edge-triggered epoll; runs everywhere.
     Epoll,
-    /// The same for lone sessions and bulk; all datagrams, and connections and messages that come in crowds, are carried by an
-    /// io_uring of each thread. Linux 6.1 or newer, where nothing forbids it:
-    /// [`DataPlane::start`](crate::DataPlane::start) fails elsewhere.
+    /// io_uring for UDP and for bursts of connections and small messages, and epoll for the rest. Needs Linux 6.1 or
+    /// newer with io_uring permitted; otherwise [`DataPlane::start`](crate::DataPlane::start) fails.
     IoUring,
 }
 

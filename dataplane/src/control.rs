@@ -1,7 +1,7 @@
-//! The control thread: gives plans to the relay threads, opens socket groups, and watches heartbeats.
+//! The control thread: distributes plans, opens socket groups, and watches the workers' heartbeats.
 //!
-//! Who lives here: the thread `dataplane`, which owns the relay threads' handles. It ends at shutdown, after the relay
-//! threads, which it tells to end and joins. It is the only caller of the observer.
+//! The thread `dataplane` owns the workers' handles, and stops and joins them at shutdown. It is the observer's only
+//! caller.
 
 pub(crate) mod capacity;
 mod group;
@@ -33,9 +33,9 @@ use crate::io::sockets::tuning::Tuning;
 use crate::state::limits::clients;
 use crate::state::{Shared, WorkerCommand, WorkerHandle, affinity};
 
-/// How often heartbeats are looked at and gauges set.
+/// How often heartbeats are checked and gauges updated.
 const TICK: Duration = Duration::from_secs(1);
-/// A failed bind is tried again after this long, then after twice as long, and so on up to the longest.
+/// Failed binds are retried with exponential backoff between these bounds.
 const RETRY_FIRST: Duration = Duration::from_millis(100);
 const RETRY_LONGEST: Duration = Duration::from_secs(5);
 
@@ -46,19 +46,19 @@ pub(crate) struct Control {
     workers: Vec<JoinHandle<()>>,
     watchdog: Watchdog,
     groups: BTreeMap<SocketKey, Group>,
-    /// Of each group. Those that are published have one entry for a whole port range.
+    /// The result per socket group. Published results have one entry per port range.
     results: BTreeMap<SocketKey, BindResult>,
-    /// Given to the relay threads, not yet taken by all.
+    /// The plan that was sent to the workers and is not yet applied by all.
     awaited: Option<Arc<Plan>>,
-    /// To be given when that one is taken.
+    /// The plan to send next.
     next: Option<Arc<Plan>>,
     plans_sent: u64,
-    /// What every relay thread runs.
+    /// The plan that all workers run.
     current: Option<Arc<Plan>>,
-    /// Those of the plan that every relay thread runs.
+    /// The pools of the current plan.
     pools: Pools,
     walk: Option<Walk>,
-    /// The affinity entries were walked with these pools.
+    /// Whether the affinity entries have been scanned against these pools.
     entries_walked: bool,
     ticked: Micros,
     /// Counts the ticks.
@@ -96,7 +96,6 @@ impl Control {
         }
     }
 
-    /// The thread's life.
     pub(crate) fn run(mut self) -> ShutdownReport {
         loop {
             let requests = self.shared.inbox.wait(self.patience());
@@ -172,7 +171,7 @@ impl Control {
                 .all(|seat| seat.plans_taken() == self.plans_sent)
     }
 
-    /// Every relay thread runs the plan, so the sockets it gave up are closed: those it wants can be opened.
+    /// Opens the plan's new sockets, once all workers have applied it and closed the removed ones.
     fn settle(&mut self) {
         let Some(plan) = self.awaited.take() else { return };
         let before = self.current.replace(Arc::clone(&plan));
@@ -192,7 +191,7 @@ impl Control {
         self.begin_walk(before.as_deref(), &plan);
     }
 
-    /// Forgets the socket groups that a plan has not, and opens those that it has.
+    /// Drops the socket groups that the plan lacks, and opens its new ones.
     fn regroup(&mut self, plan: &Plan) {
         if self.standby.is_some() {
             return;
@@ -252,8 +251,8 @@ impl Control {
         }
     }
 
-    /// The addresses that are open with the protocol and port of `key`. Keys sort by protocol, address and port, so this takes one
-    /// lookup per address, however many ports there are.
+    /// The addresses that are open with the protocol and port of `key`. Keys sort by protocol, address and port, so
+    /// this takes one lookup per address, however many ports there are.
     fn held_on_port(&self, key: SocketKey) -> BTreeSet<SocketAddr> {
         let next_address = |other: &SocketKey| {
             let last = SocketKey {
@@ -357,7 +356,7 @@ impl Control {
         let closed = alive(&self);
         self.shared.order_all(|| WorkerCommand::Finish);
         for worker in self.workers.drain(..) {
-            // A relay thread that panics aborts the process before it can be joined.
+            // A worker that panics aborts the process before it can be joined.
             drop(worker.join());
         }
         self.shared.accounting.finish();

@@ -1,5 +1,5 @@
-//! The pure part: values and times go in, operations and deadlines come out. No socket, no descriptor, no clock and
-//! no thread is named below this module.
+//! The sans-I/O core: it takes values and times, and returns operations and deadlines. It uses no socket, clock or
+//! thread.
 
 pub mod affinity;
 pub mod amplification;

@@ -1,9 +1,9 @@
-//! The layer-4 relay: accepts sessions on the sockets of a [`Plan`](guideway_model::Plan), chooses an endpoint
-//! for each, and carries bytes both ways until both sides have ended.
+//! The layer-4 relay: accepts sessions on the sockets of a [`Plan`](guideway_model::Plan), chooses an endpoint for
+//! each, and carries bytes both ways until both sides have ended.
 //!
 //! [`core`] is pure: session machine, selection, timer wheel and slab, with no socket, clock or thread in it.
 //! Everything else is a thin shell around it: one OS thread per core, each with its own listening sockets, driver,
-//! timers and sessions, and one control thread that binds sockets and watches the relay threads' heartbeats.
+//! timers and sessions, and one control thread that binds sockets and watches the workers' heartbeats.
 //!
 //! UDP flows live in the same threads: [`core::flow`] is their machine.
 

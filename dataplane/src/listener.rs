@@ -40,54 +40,53 @@ use crate::state::limits::scope::{Scope, ScopeKey};
 use crate::telemetry::EndpointCounters;
 use crate::tls::credentials::{Credentials, Trust};
 
-/// One listener under one plan. A session holds it only while it dials, so that an old table does not live as long as
-/// the longest session that once asked it.
+/// One listener under one plan. A session holds it only while connecting, so long sessions do not keep old tables
+/// alive.
 #[derive(Debug)]
 pub(crate) struct ListenerState {
     pub(crate) tally: Rc<ListenerCounters>,
-    /// As flow keys have it; see [`Pool::key_socket`].
+    /// The socket as used in flow keys; see [`Pool::key_socket`].
     socket: SocketKey,
     seed: Seed,
     pool: Option<Arc<Pool>>,
     settings: Arc<ClientSettings>,
-    /// Made when the first session asks; `None` if there is nothing to ask.
+    /// Admission control, built on first use; `None` if the listener has no limits.
     guard: OnceCell<Option<Rc<ListenerGuard>>>,
-    /// What its sessions are counted by, under whichever plan they began.
+    /// The session counters for limits, shared across plans.
     scope: OnceCell<Arc<Scope>>,
-    /// Of sessions that have not chosen an endpoint, and of those whose endpoint sets nothing.
+    /// The settings before endpoint selection, and for endpoints without overrides.
     pub(crate) terms: Rc<SessionSettings>,
-    /// Where PROXY headers are expected before anything else.
+    /// The inbound PROXY protocol policy, if enabled.
     pub(crate) gate: Option<ProxyPolicy>,
-    /// By entry of the pool; made when an endpoint gets its first session here.
+    /// Indexed by pool entry, and built on first use.
     endpoints: RefCell<Box<[Option<EndpointState>]>>,
-    /// Those of its plan, if some endpoint is reached by TLS.
+    /// The plan's credentials, if any endpoint uses TLS.
     credentials: OnceCell<Arc<Credentials>>,
-    /// The lane of the same listener and route under a later plan.
+    /// The state of the same listener and route under a later plan.
     successor: OnceCell<Rc<ListenerState>>,
     balancer: Balancer,
 }
 
-/// An endpoint of a lane.
+/// Per-worker state of one endpoint.
 #[derive(Clone, Debug)]
 pub(crate) struct EndpointState {
     pub(crate) tally: Rc<EndpointCounters>,
     pub(crate) terms: Rc<SessionSettings>,
-    /// How many sessions it gets, if that is limited.
+    /// The endpoint's connection limit.
     pub(crate) limit: Option<EndpointLimit>,
 }
 
-/// Where a session goes first.
+/// The result of admission and endpoint selection.
 #[derive(Debug)]
 pub(crate) struct First {
     pub(crate) attempt: Attempt,
-    /// Its part in the affinity entry of its client.
+    /// The reference to the client's affinity entry.
     pub(crate) held: Option<Box<Held>>,
-    /// What it counts for.
+    /// The admission permit.
     pub(crate) pass: Option<Box<Permit>>,
 }
 
 impl First {
-    /// Without a part in anything.
     pub(crate) fn free(attempt: Attempt) -> First {
         First {
             attempt,
@@ -98,7 +97,7 @@ impl First {
 }
 
 impl ListenerState {
-    /// The lane of `listener`; the one before is taken over as far as nothing has changed.
+    /// Builds the state of `listener`, reusing the unchanged parts of `previous`.
     pub(crate) fn of(
         socket: SocketKey,
         listener: &OpaqueListener,
@@ -161,8 +160,8 @@ impl ListenerState {
         lane
     }
 
-    /// The lane that the listener has now, so that what has changed since a session began counts where it goes on looking
-    /// for an endpoint. One whose listener or route is gone stays as it was.
+    /// The listener's latest state, so that redispatch follows plan changes. A removed listener or route keeps its last
+    /// state.
     pub(crate) fn newest(self: &Rc<ListenerState>) -> &Rc<ListenerState> {
         let mut newest = self;
         while let Some(successor) = newest.successor.get() {
@@ -177,7 +176,7 @@ impl ListenerState {
             .is_some_and(|pool| pool.is_ready(attempt.entry) || pool.is_standby(attempt.entry))
     }
 
-    /// The same attempt in the lane that came after.
+    /// Maps an attempt to the pool of a later state.
     pub(crate) fn carried(&self, attempt: Attempt, to: &ListenerState) -> Attempt {
         match (&self.pool, &to.pool) {
             (Some(from), Some(to)) => selection::carried(attempt, from, to),
@@ -185,8 +184,7 @@ impl ListenerState {
         }
     }
 
-    /// Lets a session in by the address that its client has as far as is known, or says why not. What the session counts for
-    /// already, because its port was asked before it was known which listener it is for, is `earlier`.
+    /// Applies admission control to a client. `earlier` is the permit from the TLS port, if any.
     pub(crate) fn admit(
         &self,
         client: SocketAddr,
@@ -206,7 +204,7 @@ impl ListenerState {
         }
     }
 
-    /// What it asks of sessions, if anything.
+    /// The listener's admission control, if it has limits.
     pub(crate) fn guard(&self, shared: &Shared) -> Option<&Rc<ListenerGuard>> {
         let make = || {
             let scope = || {
@@ -221,8 +219,7 @@ impl ListenerState {
         self.guard.get_or_init(make).as_ref()
     }
 
-    /// How a client is told that it is refused: as the policy of its listener says if it is that which refuses it, else by a
-    /// reset.
+    /// How to reject a client: as the listener's policy says for its own denials, and otherwise by a reset.
     pub(crate) fn refusal(&self, reason: CloseReason, shared: &Arc<Shared>) -> Refusal {
         let by_policy = [
             CloseReason::AclDenied,
@@ -233,7 +230,7 @@ impl ListenerState {
         guard.map(|guard| guard.refusal()).unwrap_or_default()
     }
 
-    /// Lets a new session in and chooses: the flow's hash, and its first attempt or why there is none.
+    /// Admits a session and selects its endpoint. Returns the flow hash, and the first attempt or a close reason.
     pub(crate) fn choose(
         &self,
         client: SocketAddr,
@@ -249,7 +246,7 @@ impl ListenerState {
         (hash, first.map(|first| First { pass, ..first }))
     }
 
-    /// Chooses for a session that was let in.
+    /// Selects an endpoint for an admitted session.
     pub(crate) fn choose_again(
         &self,
         client: SocketAddr,
@@ -301,7 +298,7 @@ impl ListenerState {
         (hash, first.map(|first| steer(pool, hash, first, shared, now)))
     }
 
-    /// Where a key with this hash lies.
+    /// The table row of a hash.
     pub(crate) fn place(&self, hash: u64, generation: u32) -> TablePlace {
         let row = self.pool.as_deref().map_or(0, |pool| pool.table.row(hash));
         TablePlace {
@@ -310,8 +307,8 @@ impl ListenerState {
         }
     }
 
-    /// The pin that a UDP flow to `endpoint` needs, whose node could be lost: `why` is why it went there, if it did so
-    /// under this plan. Under client-IP affinity the entry of the client needs it, not the flow.
+    /// The pin that a UDP flow to `endpoint` needs to survive the loss of this node. `why` is the selection reason, if
+    /// selected under this plan. With client-IP affinity, the affinity entry holds the pin instead.
     pub(crate) fn pin_needed(
         &self,
         client: SocketAddr,
@@ -325,19 +322,18 @@ impl ListenerState {
         }
         let flow = pool.flow_key(self.socket, client);
         let key = pool.pin_key(flow);
-        // The one table there is chose it.
+        // The pool's only table selected the endpoint.
         let is_settled = why == Some(Why::Table) && pool.has_one_table();
         let is_needed = !is_settled && pool.needs_pin(KeyKind::Flow, flow.hash(self.seed), endpoint);
         (is_needed || pool.entry(endpoint).is_some() && shared.is_disputed(&key, endpoint)).then_some(key)
     }
 
-    /// What the pin of a UDP flow is called.
     pub(crate) fn pin_key(&self, client: SocketAddr) -> Option<PinKey> {
         let pool = self.pool.as_deref()?;
         Some(pool.pin_key(pool.flow_key(self.socket, client)))
     }
 
-    /// The attempt after `failed`, if there is one; why that failed, and whether slowly.
+    /// The attempt after `failed`, if any. `failure` is the cause and whether it was slow.
     pub(crate) fn next(
         &self,
         hash: u64,
@@ -359,12 +355,12 @@ impl ListenerState {
             return Some(next);
         };
         let next = selection::avoiding(pool, hash, next, &is_avoided);
-        // One that is to be avoided is only tried where no other is left.
+        // An unhealthy endpoint is tried only as a last resort.
         let in_vain = next.number > limits.slow_tries && is_avoided(next.entry);
         (!in_vain).then_some(next)
     }
 
-    /// What BackendTLSPolicy says of the endpoint of an attempt.
+    /// The BackendTLSPolicy of an attempt's endpoint.
     pub(crate) fn upstream_tls(&self, attempt: Attempt) -> Option<&BackendTls> {
         match self.pool.as_deref()?.entries.get(usize::from(attempt.entry))? {
             Entry::Endpoint { upstream, .. } => upstream.tls.as_ref(),
@@ -372,7 +368,7 @@ impl ListenerState {
         }
     }
 
-    /// Keeps the credentials of its plan if it needs them, so that a later plan cannot take them from a session that still dials.
+    /// Retains the plan's credentials if needed, so that they outlive the plan for sessions that are still connecting.
     pub(crate) fn keep_credentials(&self, credentials: impl FnOnce() -> Arc<Credentials>) {
         let mut entries = self.pool.iter().flat_map(|pool| &pool.entries);
         if entries.any(|entry| matches!(entry, Entry::Endpoint { upstream, .. } if upstream.tls.is_some())) {
@@ -385,7 +381,7 @@ impl ListenerState {
         self.credentials.get()?.trust(tls, &self.settings)
     }
 
-    /// The endpoint of an attempt that failed, if it is checked and the failure speaks against it.
+    /// The health check target to probe after a failed attempt, if the endpoint is checked and at fault.
     pub(crate) fn suspect(&self, attempt: Attempt, failure: ConnectFailure) -> Option<Watched> {
         if !failure.is_of_endpoint() {
             return None;
@@ -403,12 +399,11 @@ impl ListenerState {
         self.pool.as_ref().map(|pool| &pool.id)
     }
 
-    /// Where its sessions may go; `None` without a route.
+    /// `None` without a route.
     pub(crate) fn pool(&self) -> Option<&Pool> {
         self.pool.as_deref()
     }
 
-    /// The endpoint of an attempt.
     pub(crate) fn endpoint(&self, attempt: Attempt, shared: &Shared) -> Option<EndpointState> {
         let mut endpoints = self.endpoints.borrow_mut();
         let place = usize::from(attempt.entry);
@@ -431,7 +426,7 @@ impl ListenerState {
                 let route = &self.tally.names.route;
                 shared.ejections.conduct(route, pool, *address, passive)
             });
-        // Endpoints of one route rarely differ: those that have sessions already show the terms there are.
+        // Endpoints of one route rarely differ, so share equal settings.
         let known = endpoints.iter().flatten().map(|reach| &reach.terms);
         let same = [&self.terms]
             .into_iter()
@@ -447,13 +442,13 @@ impl ListenerState {
         Some(reach)
     }
 
-    /// For the sockets toward clients.
+    /// The socket options for client connections.
     pub(crate) fn client_tuning(&self) -> Tuning {
         Tuning::toward_clients(&self.settings)
     }
 }
 
-/// Past an endpoint that this node does not reach, which counts as a try.
+/// Skips a locally unhealthy endpoint, which counts as a try.
 fn steer(pool: &Pool, hash: u64, first: First, shared: &Shared, now: Micros) -> First {
     let Some(is_avoided) = avoided(pool, shared, now) else {
         return first;
@@ -469,8 +464,7 @@ fn steer(pool: &Pool, hash: u64, first: First, shared: &Shared, now: Micros) -> 
     }
 }
 
-/// Says of an entry whether sessions pass it by, since this node does not reach it or its own have failed there; `None` if
-/// there is none such.
+/// A predicate for pool entries that fail this node's active or passive checks; `None` if there are none.
 pub(crate) fn avoided(pool: &Pool, shared: &Shared, now: Micros) -> Option<impl Fn(u16) -> bool> {
     let avoided = shared.avoided.load();
     let ejected = shared.ejections.of(&pool.id, now);

@@ -45,18 +45,18 @@ use crate::telemetry::ejections::Ejections;
 use crate::telemetry::metrics::node::NodeMetrics;
 use crate::tls::credentials::Credentials;
 
-/// Read by all threads; what changes in it is touched once per session at most.
+/// State shared by all threads. Mutable parts are touched at most once per session.
 #[derive(Debug)]
 pub(crate) struct Shared {
     pub(crate) config: Config,
     pub(crate) clock: Clock,
-    /// Of sessions whose policies are silent.
+    /// Defaults for sessions without a policy.
     pub(crate) timeouts: Timeouts,
     pub(crate) sources: Sources,
     pub(crate) driver: Running,
     pub(crate) metrics: NodeMetrics,
     pub(crate) accounting: Arc<Accounting>,
-    /// Live sessions of all threads, and how many there may be.
+    /// Active sessions over all workers.
     pub(crate) sessions: AtomicU64,
     pub(crate) capacity: AtomicU64,
     pub(crate) descriptors: Descriptors,
@@ -65,26 +65,26 @@ pub(crate) struct Shared {
     pub(crate) pipes: Budget,
     /// Bytes that wait for slow receivers.
     pub(crate) buffers: Budget,
-    /// One for each relay thread.
+    /// One for each worker.
     pub(crate) seats: Vec<WorkerHandle>,
-    /// Those of the plan that was last given to the relay threads.
+    /// The credentials of the plan last sent to the workers.
     pub(crate) credentials: Mutex<Arc<Credentials>>,
-    /// Generation that every relay thread runs.
+    /// Generation that every worker runs.
     pub(crate) generation: AtomicU64,
-    /// The prepared generation that everything alive was looked at for; 0 if there is none.
+    /// The generation whose pin scan is complete; 0 if none.
     pub(crate) walked: AtomicU64,
-    /// Where keys go that neither a session nor an entry of this node has.
+    /// The cluster's pins, for keys without a local flow or affinity entry.
     pub(crate) pins: ArcSwap<Pins>,
-    /// Their [`Pins::last_serial`], stored after them.
+    /// [`Pins::last_serial`], stored after `pins`.
     pub(crate) pin_serial: AtomicU64,
-    /// How often they have come with a new conflict between this node's pins and another's.
+    /// The number of updates that brought a new conflict with this node's pins.
     pub(crate) pin_conflicts: AtomicU64,
     pub(crate) needs: Needs,
-    /// Endpoints that this node does not reach as it should: they get no new session from it while there are others.
+    /// Locally unhealthy endpoints, which get no new sessions while others are available.
     pub(crate) avoided: ArcSwap<UnhealthySet>,
     /// Endpoints that sessions could not connect to since they were last taken.
     pub(crate) suspects: Mutex<BTreeSet<Watched>>,
-    /// Endpoints that this node leaves out for what its sessions meet there.
+    /// Passive health checks.
     pub(crate) ejections: Arc<Ejections>,
     pub(crate) affinity: Affinity,
     pub(crate) schedulers: Schedulers,
@@ -101,18 +101,18 @@ impl Shared {
         self.binds.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Certificates and trust of the plan that was last given.
+    /// The TLS credentials of the latest plan.
     pub(crate) fn credentials(&self) -> Arc<Credentials> {
         Arc::clone(&self.credentials.lock().unwrap_or_else(PoisonError::into_inner))
     }
 
-    /// Makes the certificates and trust of a plan that is about to be given.
+    /// Builds the TLS credentials of a plan before it is sent to the workers.
     pub(crate) fn renew_credentials(&self, plan: &Plan) {
         let renewed = Arc::new(self.credentials().renewed(plan));
         *self.credentials.lock().unwrap_or_else(PoisonError::into_inner) = renewed;
     }
 
-    /// Finds out how many sessions there may be.
+    /// Recomputes the session capacity.
     pub(crate) fn size(&self) {
         self.descriptors.measure(&self.seats);
         let capacity = match self.config.max_sessions {
@@ -125,12 +125,12 @@ impl Shared {
         self.metrics.flows_capacity.set(flows);
     }
 
-    /// Asks for a place among the sessions, and for the descriptors of a TCP session.
+    /// Reserves capacity and file descriptors for a TCP session.
     pub(crate) fn session_begins(&self) -> Admission {
         self.begins(OF_SESSION, self.udp.flows.load(Ordering::Acquire))
     }
 
-    /// Asks for a place for a UDP flow, which takes half of what a session takes, and for its descriptor.
+    /// Reserves capacity and a file descriptor for a UDP flow, which counts as half a session.
     pub(crate) fn flow_begins(&self) -> Admission {
         let flows = self.udp.flows.fetch_add(1, Ordering::AcqRel);
         let admission = self.begins(OF_FLOW, flows);
@@ -143,7 +143,7 @@ impl Shared {
     fn begins(&self, descriptors: u64, flows: u64) -> Admission {
         let limited = self.config.max_sessions.is_some();
         let sessions = self.sessions.fetch_add(1, Ordering::AcqRel);
-        // In descriptors, since a flow has half of what a session has.
+        // Counted in file descriptors: two per TCP session, one per flow.
         let wanted = (2 * sessions).saturating_sub(flows) + descriptors;
         let admission = if limited && wanted > self.capacity.load(Ordering::Relaxed).saturating_mul(2) {
             Admission::Full
@@ -168,20 +168,20 @@ impl Shared {
         })
     }
 
-    /// The session is over, or none came.
+    /// Releases a TCP session's reservation.
     pub(crate) fn session_over(&self) {
         self.descriptors.release(OF_SESSION);
         self.sessions.fetch_sub(1, Ordering::AcqRel);
     }
 
-    /// The flow is over, or came to nothing.
+    /// Releases a UDP flow's reservation.
     pub(crate) fn flow_over(&self) {
         self.descriptors.release(OF_FLOW);
         self.udp.flows.fetch_sub(1, Ordering::AcqRel);
         self.sessions.fetch_sub(1, Ordering::AcqRel);
     }
 
-    /// This start of this node, as pins name it.
+    /// This node's identity as a pin holder.
     pub(crate) fn holder(&self) -> Holder {
         let (node, incarnation) = self.config.identity;
         Holder { node, incarnation }
@@ -192,7 +192,7 @@ impl Shared {
         self.pins.load().get(key)
     }
 
-    /// Whether a node needs, or needed when it was lost, a key to go elsewhere than to this endpoint.
+    /// Whether any node, including a lost one, pins the key to another endpoint.
     pub(crate) fn is_disputed(&self, key: &PinKey, endpoint: SocketAddr) -> bool {
         self.pins.load().is_disputed(key, endpoint)
     }
@@ -202,14 +202,14 @@ impl Shared {
         |key, endpoint| self.is_disputed(key, endpoint)
     }
 
-    /// A pin begins or ends to be needed.
+    /// Records a change to the desired pins.
     pub(crate) fn need(&self, change: Move) {
         if self.needs.change(change) {
             self.inbox.ask(|requests| requests.pins_needed = true);
         }
     }
 
-    /// A session could not connect to an endpoint that is checked.
+    /// Requests an early health check after a failed connect.
     pub(crate) fn suspect(&self, suspect: Watched) {
         let mut suspects = self.suspects.lock().unwrap_or_else(PoisonError::into_inner);
         if suspects.len() < SUSPECTS && suspects.insert(suspect) && suspects.len() == 1 {
@@ -218,7 +218,6 @@ impl Shared {
         }
     }
 
-    /// Gives every relay thread an order.
     pub(crate) fn order_all(&self, order: impl Fn() -> WorkerCommand) {
         for seat in &self.seats {
             seat.order(order());
@@ -226,18 +225,18 @@ impl Shared {
     }
 }
 
-/// Suspects that are kept until they are taken; more are probed at their usual pace.
+/// Maximum pending suspects. Further endpoints are probed at their usual interval.
 const SUSPECTS: usize = 256;
 
-/// Listeners of which the log says already that their idle timeout ends sessions whose clients keep them alive.
+/// The listeners already warned about for an idle timeout that closes sessions with TCP keepalive.
 #[derive(Debug, Default)]
 pub(crate) struct IdleWarnings(Mutex<BTreeSet<ListenerName>>);
 
 impl IdleWarnings {
-    /// Names remembered; when there are as many, no further listener is warned about.
+    /// Beyond this many listeners, no more warnings are logged.
     const MOST: usize = 4096;
 
-    /// Says so, once for each listener.
+    /// Logs the warning once per listener.
     pub(crate) fn warn(&self, listener: &ListenerName, idle: Duration) {
         if !self.is_first(listener) {
             return;
@@ -261,22 +260,21 @@ impl IdleWarnings {
 /// Whether one more session may begin.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Admission {
-    /// It may.
     Granted,
     /// There are no descriptors left.
     Shortage,
-    /// There are as many as may be.
+    /// `max_sessions` is reached.
     Full,
 }
 
-/// What a relay thread is told to do.
+/// A command to a worker.
 #[derive(Debug)]
 pub(crate) enum WorkerCommand {
     /// Run this plan; listeners that are not in it are closed.
     Plan(Arc<PlanChange>),
     /// Accept on these sockets of a group.
     Listen(SocketKey, Vec<OwnedFd>),
-    /// Answer a question about sessions.
+    /// Run a session query.
     Inspect(Inquiry),
     /// Take a step of an in-place upgrade.
     Handover(handover::Order),
@@ -286,8 +284,8 @@ pub(crate) enum WorkerCommand {
     Finish,
 }
 
-/// Where a relay thread sits: its orders, its heartbeat, and the plan it runs. It is written in each round, so it shares no
-/// line of the cache with the next.
+/// A worker's command queue, heartbeat and plan progress. It is written every round, so it is aligned against false
+/// sharing.
 #[derive(Debug)]
 #[repr(align(128))]
 pub(crate) struct WorkerHandle {
@@ -297,7 +295,7 @@ pub(crate) struct WorkerHandle {
     heartbeat: AtomicU64,
     plans_taken: AtomicU64,
     plans_walked: AtomicU64,
-    /// Descriptors of the thread's sessions.
+    /// Descriptors of the worker's sessions.
     held: AtomicU64,
     held_by_flows: AtomicU64,
     record_bytes: AtomicU64,
@@ -318,36 +316,35 @@ impl WorkerHandle {
         })
     }
 
-    /// Leaves an order and wakes the thread. Orders come from the control thread, which waits for each plan to be
-    /// taken before it sends the next, and from those who look at sessions and wait for the answer: few are ever queued.
+    /// Queues a command and wakes the worker. The queue stays short, because the control thread waits for each plan to
+    /// be applied and queries wait for their reply.
     pub(crate) fn order(&self, order: WorkerCommand) {
         self.orders.lock().unwrap_or_else(PoisonError::into_inner).push(order);
         self.ordered.store(true, Ordering::Relaxed);
-        // The counter can only refuse when it is full, and then the thread is about to wake anyway.
+        // The write fails only if the eventfd is saturated, and then the worker wakes anyway.
         rustix::io::write(&self.wake, &1u64.to_ne_bytes()).ok();
     }
 
-    /// Wakes the thread, which looks for orders and for datagrams that were handed over.
+    /// Wakes the worker to check for commands and handed-over datagrams.
     pub(crate) fn rouse(&self) {
-        // As for an order.
+        // The write fails only if the eventfd is saturated, and then the worker wakes anyway.
         rustix::io::write(&self.wake, &1u64.to_ne_bytes()).ok();
     }
 
-    /// Whether orders are likely to wait: a busy thread learns of it a round before the wake-up tells it.
+    /// A hint that commands are queued. A busy worker sees it one round before the wake-up event.
     pub(crate) fn has_orders(&self) -> bool {
         self.ordered.load(Ordering::Relaxed)
     }
 
-    /// Takes the orders, the oldest first.
+    /// Takes the queued commands, oldest first.
     pub(crate) fn take_orders(&self) -> Vec<WorkerCommand> {
         self.ordered.store(false, Ordering::Relaxed);
         let mut count = [0; 8];
-        // Empty if another wake was taken together with this one.
+        // Fails if an earlier read consumed this wake-up.
         rustix::io::read(&self.wake, &mut count).ok();
         std::mem::take(&mut *self.orders.lock().unwrap_or_else(PoisonError::into_inner))
     }
 
-    /// The thread is alive.
     pub(crate) fn beat(&self) {
         self.heartbeat.store(
             self.heartbeat.load(Ordering::Relaxed).wrapping_add(1),
@@ -359,17 +356,15 @@ impl WorkerHandle {
         self.heartbeat.load(Ordering::Relaxed)
     }
 
-    /// The thread's sessions hold so many descriptors.
     pub(crate) fn holds(&self, descriptors: u64) {
         self.held.store(descriptors, Ordering::Relaxed);
     }
 
-    /// The thread's UDP flows hold so many.
     pub(crate) fn holds_for_flows(&self, descriptors: u64) {
         self.held_by_flows.store(descriptors, Ordering::Relaxed);
     }
 
-    /// The records of its sessions and flows take so much memory.
+    /// Publishes the memory used by session and flow records.
     pub(crate) fn keeps(&self, bytes: usize) {
         self.record_bytes.store(bytes as u64, Ordering::Relaxed);
     }
@@ -382,17 +377,17 @@ impl WorkerHandle {
         self.held.load(Ordering::Relaxed) + self.held_by_flows.load(Ordering::Relaxed)
     }
 
-    /// The thread runs the plan of one more order.
+    /// Acknowledges a plan command.
     pub(crate) fn plan_taken(&self) {
         self.plans_taken.fetch_add(1, Ordering::Release);
     }
 
-    /// Plan orders that the thread has followed.
+    /// The number of plans that the worker has applied.
     pub(crate) fn plans_taken(&self) -> u64 {
         self.plans_taken.load(Ordering::Acquire)
     }
 
-    /// The thread has looked at everything it has under the plan that it took last; `false` if that was said before.
+    /// Marks the last applied plan as scanned; returns `false` if it already was.
     pub(crate) fn plan_walked(&self) -> bool {
         let taken = self.plans_taken.load(Ordering::Relaxed);
         // Written by this thread alone, and read by it in each round.
@@ -403,28 +398,28 @@ impl WorkerHandle {
         new
     }
 
-    /// Plan orders under which the thread has looked at everything it has.
+    /// The value of `plans_taken` at the last completed scan.
     pub(crate) fn plans_walked(&self) -> u64 {
         self.plans_walked.load(Ordering::Acquire)
     }
 }
 
-/// What the control thread is asked for.
+/// Pending requests to the control thread.
 #[derive(Debug, Default)]
 pub(crate) struct Requests {
     /// The newest plan that was not taken yet.
     pub(crate) plan: Option<Arc<Plan>>,
     /// Shut down, with this long for sessions to end.
     pub(crate) shutdown: Option<Duration>,
-    /// The first change since they were last taken.
+    /// Pin changes are pending.
     pub(crate) pins_needed: bool,
-    /// The first suspect since they were last taken.
+    /// Suspect endpoints are pending.
     pub(crate) suspected: bool,
-    /// Something that a relay thread did may end a wait.
+    /// A worker has signalled progress.
     pub(crate) rung: bool,
 }
 
-/// The control thread's door.
+/// The control thread's mailbox.
 #[derive(Debug, Default)]
 pub(crate) struct Inbox {
     requests: Mutex<Requests>,
@@ -432,13 +427,12 @@ pub(crate) struct Inbox {
 }
 
 impl Inbox {
-    /// Asks for something.
     pub(crate) fn ask(&self, change: impl FnOnce(&mut Requests)) {
         change(&mut self.requests.lock().unwrap_or_else(PoisonError::into_inner));
         self.bell.notify_one();
     }
 
-    /// Does something, unless a plan waits; gives whether it was done.
+    /// Runs `act` under the lock unless a plan is pending; returns whether it ran.
     pub(crate) fn unless_planned(&self, act: impl FnOnce()) -> bool {
         let requests = self.requests.lock().unwrap_or_else(PoisonError::into_inner);
         let free = requests.plan.is_none();
@@ -448,12 +442,12 @@ impl Inbox {
         free
     }
 
-    /// Says that something has happened.
+    /// Wakes the control thread.
     pub(crate) fn ring(&self) {
         self.ask(|requests| requests.rung = true);
     }
 
-    /// Waits for a request or a ring, at most `patience`.
+    /// Waits up to `patience` for a request or a wake-up.
     pub(crate) fn wait(&self, patience: Duration) -> Requests {
         let requests = self.requests.lock().unwrap_or_else(PoisonError::into_inner);
         let idle = |requests: &mut Requests| {
@@ -468,7 +462,7 @@ impl Inbox {
     }
 }
 
-/// A bounded amount of something, shared by the threads.
+/// A resource budget shared by the workers.
 #[derive(Debug)]
 pub(crate) struct Budget {
     used: AtomicUsize,
@@ -483,7 +477,7 @@ impl Budget {
         }
     }
 
-    /// Takes one if there is one.
+    /// Takes one unit if the limit allows.
     pub(crate) fn try_take_one(&self) -> bool {
         let taken = self.used.fetch_add(1, Ordering::Relaxed) < self.limit;
         if !taken {
@@ -531,7 +525,7 @@ mod tests {
     }
 
     #[test]
-    fn a_budget_gives_out_no_more_than_it_has() {
+    fn budget_enforces_its_limit() {
         let budget = Budget::new(2);
         assert!(budget.try_take_one() && budget.try_take_one());
         assert!(!budget.try_take_one() && budget.is_spent());

@@ -1,5 +1,5 @@
-//! TLS that ends at this node: certificates and trust of a plan, a connection without its socket, and how a handshake came
-//! out. TLS that is only passed through needs nothing of this but the way from a name to a route, in [`door`].
+//! TLS termination and re-encryption: a plan's credentials, sans-I/O streams and error classification. Passthrough
+//! needs only the listener's SNI router.
 
 pub(crate) mod credentials;
 pub(crate) mod outcome;

@@ -1,11 +1,11 @@
-//! The UDP flows of one thread.
+//! The UDP flows of one worker.
 //!
-//! A datagram's way to an endpoint: taken from a [`ListenerSocket`] in a batch, its flow found or opened, and sent on the flow's own
-//! connected socket, together with the others of that flow in the batch. A reply's way back: taken from that socket into
-//! the [`Outbox`], and sent from the door at the end of the round, or when the outbox is full, together with all others.
-//! What cannot be sent at once is dropped and counted: a queue would only make it late.
+//! Client datagrams are received from a [`ListenerSocket`] in batches. [`Flows`] finds or opens each one's flow, and
+//! the [`Sender`] sends them on the flow's connected socket. Replies collect in the sender's outbox, and are sent from
+//! the listener socket at the end of the round (one event loop iteration) or when the outbox is full. A datagram that
+//! cannot be sent at once is dropped and counted, because queueing would only add delay.
 //!
-//! Sockets are level-triggered, so that one receive a round is enough where one datagram is what comes.
+//! Sockets are level-triggered, so a single datagram costs one receive call.
 
 mod driver;
 mod errors;
@@ -58,12 +58,12 @@ use crate::udp::sender::Sender;
 use crate::udp::stale::StaleSweep;
 use crate::udp::state::UdpState;
 
-/// Batches taken from one door before others have their turn.
+/// Maximum batches read from one listener socket per round, for fairness.
 const BATCHES: usize = 4;
-/// Receives from one flow's socket before others have their turn, where datagrams come faster than rounds.
+/// Maximum receives from a busy flow's socket per round.
 const TURN: usize = 16;
 
-/// The UDP flows of one thread, and what they need to move.
+/// Handles a worker's UDP events, and opens and closes its flows.
 pub(crate) struct Flows {
     state: UdpState,
     driver: Driver,
@@ -73,25 +73,25 @@ pub(crate) struct Flows {
     completions: Vec<Completion>,
     plan: Option<Arc<guideway_model::Plan>>,
     quiescing: bool,
-    /// Rounds so far.
+    /// The event loop iteration count.
     round: u32,
-    /// The next slot to be looked at after a change of plan.
+    /// The next slot to refresh after a plan change.
     sweep: Option<u32>,
     stale_sweep: StaleSweep,
 }
 
-/// What comes in for a flow.
+/// One datagram or GRO batch from a client.
 #[derive(Debug)]
 struct Arrival {
     door: Key,
     id: FlowId,
-    /// In the intake, unless another thread has handed it over.
+    /// The byte range in the receive buffer, or in the copy if `handed` is set.
     place: Range<usize>,
     segment: Option<u16>,
     handed: bool,
-    /// It was sent before, and refused.
+    /// A retry of a datagram that an endpoint refused.
     returned: bool,
-    /// Of the flow that the client had so far, where that has lost its endpoint.
+    /// The limits inherited from the client's previous flow, if that lost its endpoint.
     guard: Option<Box<FlowGuard>>,
 }
 
@@ -118,31 +118,29 @@ impl Flows {
         }
     }
 
-    /// Sockets of its flows.
     pub(crate) fn descriptors(&self) -> u64 {
         let parting = self.driver.sockets();
         (self.state.records.len() + parting) as u64 * OF_FLOW
     }
 
-    /// Gives back memory that a rush of flows has left; gives the bytes that records take.
+    /// Frees the slots that a burst has left; returns the memory used by records.
     pub(crate) fn tidy(&mut self, now: Micros) -> usize {
         self.state.records.tidy(now);
         self.state.records.bytes()
     }
 
-    /// Gives back the memory of buffers, and to the ring those of its own. Only between rounds.
+    /// Releases buffer memory and recycles the ring's buffers. Call only between rounds.
     pub(crate) fn release(&mut self, ring: &mut Option<Reactor>) {
         self.intake.release();
         self.sender.outbox.release();
         self.driver.settle(&mut self.state, ring, true);
     }
 
-    /// A round of events begins.
     pub(crate) fn begin_round(&mut self) {
         self.round = self.round.wrapping_add(1);
     }
 
-    /// A door has datagrams.
+    /// Handles a readable listener socket.
     #[inline(never)]
     pub(crate) fn receive(&mut self, ring: &mut Option<Reactor>, place: u32) {
         let Some(key) = self.state.doors.key(place) else { return };
@@ -152,7 +150,7 @@ impl Flows {
             let count = match self.intake.receive(&door.socket) {
                 Ok(count) => count,
                 Err(Errno::INTR) => continue,
-                // Empty; another error is about a single datagram and told once.
+                // The socket is empty. Any other error concerns one datagram and is reported once.
                 Err(_) => return,
             };
             for index in 0..count {
@@ -180,7 +178,7 @@ impl Flows {
         }
     }
 
-    /// Other threads have received datagrams of this one's flows.
+    /// Forwards datagrams that other workers received for this worker's flows.
     pub(crate) fn take_handed(&mut self, ring: &mut Option<Reactor>) {
         while let Some(handed) = self.state.shared.udp.rings[self.state.seat].pop() {
             let dialled = handed.id.dialled();
@@ -188,7 +186,7 @@ impl Flows {
                 let door = self.state.doors.tenant(*index);
                 door.is_some_and(|door| door.listener == handed.listener && door.address.is_ipv4() == dialled.is_ipv4())
             });
-            // Without a door the listener is gone, and the flow with it.
+            // The listener has been removed, and its flows with it.
             let Some(door) = found.and_then(|index| self.state.doors.key(index)) else {
                 continue;
             };
@@ -208,7 +206,7 @@ impl Flows {
         }
     }
 
-    /// The socket of a flow is ready for something.
+    /// Handles an epoll event on a flow's socket.
     #[inline(never)]
     pub(crate) fn reply(&mut self, ring: &mut Option<Reactor>, key: Key, event: EventFlags) {
         self.take_replies(ring, key, event);
@@ -230,7 +228,7 @@ impl Flows {
         if !event.contains(EventFlags::IN) {
             return;
         }
-        // One that was ready in the round before, too, is likely to hold more than one datagram.
+        // A socket that was also ready in the previous round probably holds several datagrams.
         let turn = if record.round.wrapping_add(1) == self.round {
             TURN
         } else {
@@ -277,7 +275,7 @@ impl Flows {
         }
     }
 
-    /// A round of events ends.
+    /// Sends retries and replies, and runs timers and sweeps.
     pub(crate) fn end_round(&mut self, ring: &mut Option<Reactor>) {
         self.send_elsewhere(ring);
         self.sender.send_replies(&mut self.state, &mut self.driver, ring);
@@ -295,7 +293,7 @@ impl Flows {
         }
     }
 
-    /// When [`Flows::end_round`] has something to do.
+    /// The next deadline for [`Flows::end_round`].
     pub(crate) fn next_deadline(&self) -> Option<Micros> {
         let deadlines = [
             self.state.records.next_deadline(),
@@ -305,12 +303,12 @@ impl Flows {
         deadlines.into_iter().flatten().min()
     }
 
-    /// Whether there is something to do at once.
+    /// Whether work is pending, so that the worker must not block.
     pub(crate) fn has_waiting(&self, ring: Option<&Reactor>) -> bool {
         self.sweep.is_some() || self.state.retries.has_pending() || self.has_pending(ring)
     }
 
-    /// Whether nothing can happen until the next order.
+    /// Whether nothing can happen until the next command.
     pub(crate) fn is_idle(&self, ring: Option<&Reactor>) -> bool {
         self.state.doors.is_empty()
             && self.descriptors() == 0
@@ -318,17 +316,17 @@ impl Flows {
             && self.next_deadline().is_none()
     }
 
-    /// Whether completions are yet to be looked at.
+    /// Whether completions are waiting to be handled.
     pub(crate) fn has_pending(&self, ring: Option<&Reactor>) -> bool {
         self.has_ended_receives() || ring.is_some_and(|reactor| !reactor.pending.is_empty())
     }
 
-    /// Whether flows are yet to be looked at after a change of plan.
+    /// Whether the scan after a plan change is still running.
     pub(crate) fn is_walking(&self) -> bool {
         self.sweep.is_some()
     }
 
-    /// Whether the worker has to wait in the ring: datagrams are waited for nowhere else.
+    /// Whether the worker must wait in the ring, because UDP sockets are registered there.
     pub(crate) fn waits_in_ring(&self, reactor: &Reactor) -> bool {
         !(self.state.doors.is_empty()
             && self.state.records.is_empty()
@@ -350,7 +348,7 @@ impl Flows {
         Listing { state: &self.state }
     }
 
-    /// Takes what has come, and gathers what is to leave.
+    /// Handles UDP completions and queues the resulting sends.
     #[inline(never)]
     pub(crate) fn collect(&mut self, ring: &mut Option<Reactor>) {
         let Some(reactor) = ring.as_mut() else { return };
@@ -371,7 +369,7 @@ impl Flows {
         self.sender.send_replies(&mut self.state, &mut self.driver, ring);
     }
 
-    /// Something came to a door.
+    /// Handles a receive completion of a listener socket.
     fn come(&mut self, ring: &mut Option<Reactor>, place: u32, completion: Completion) {
         let Some(reactor) = ring.as_mut() else { return };
         self.driver.spent.extend(completion.buffer);
@@ -381,7 +379,7 @@ impl Flows {
         if !completion.more {
             self.driver.ended.push(Token::UdpListener(place));
         }
-        // An error is about a single datagram and told once; without buffers the datagrams wait in the socket.
+        // An error concerns one datagram and is reported once. On `ENOBUFS`, datagrams wait in the socket.
         let (Ok(length), Some(buffer)) = (completion.result, completion.buffer) else {
             return;
         };
@@ -408,7 +406,7 @@ impl Flows {
         );
     }
 
-    /// Something came to the socket of a flow.
+    /// Handles a receive completion of a flow's socket.
     fn answered(&mut self, ring: &mut Option<Reactor>, key: Key, completion: Completion) {
         let now = self.state.clock.now();
         let Some(reactor) = ring.as_mut() else { return };
@@ -439,7 +437,7 @@ impl Flows {
             .control
             .segment()
             .filter(|segment| usize::from(*segment) < received.bytes.len());
-        // A second one in a batch: more are likely to come together.
+        // A second reply in one batch suggests that GRO will pay off.
         if record.round == self.round && !record.together {
             record.together = true;
             receive_together(&record.socket);
@@ -463,12 +461,12 @@ impl Flows {
         }
     }
 
-    /// Sends to the next endpoints what was refused in this round.
+    /// Resends this round's refused datagrams to the next endpoints.
     fn send_elsewhere(&mut self, ring: &mut Option<Reactor>) {
         for returned in self.state.retries.take_pending() {
             let kept = self.state.retries.datagrams(&returned, self.state.clock.now());
             if let Some(door) = self.state.doors.get(returned.door).filter(|_| kept.is_empty()) {
-                // A refusal is of one datagram, which was written over.
+                // The saved datagram was overwritten. One ICMP error means one loss.
                 self.state.ledger.dropped(&door.lane, DropReason::Refused, 1);
             }
             for datagram in kept {
@@ -501,7 +499,7 @@ impl Flows {
         }
     }
 
-    /// Looks at every flow whose timer may have run out.
+    /// Handles expired flow timers.
     fn expire(&mut self, ring: &mut Option<Reactor>) {
         while let Some(index) = self.state.records.take_due(self.state.clock.now()) {
             let Some(key) = self.state.records.key(index) else {

@@ -1,16 +1,13 @@
 //! The worker threads and their event loop. Each owns an epoll instance, a clock and, with io_uring, a ring.
 //!
-//! The relay threads: each around one epoll instance and, where the driver is io_uring, one ring that carries datagrams
-//! and what comes in crowds of connections and their messages. A thread that has something in its ring waits there; the ring
-//! watches the epoll instance.
+//! The ring handles UDP, and TCP connections and small messages that arrive in bursts. A worker with operations in its
+//! ring waits there, and the ring polls the epoll instance. One iteration of the loop is called a round.
 //!
-//! Who lives here: the threads `relay-0`, `relay-1`, ..., each of which owns its listening sockets, its sessions with
-//! their sockets, its timers and its counters. A thread ends when it is ordered to, after it has closed them all. A panic
-//! in one ends the process.
+//! The workers `relay-0`, `relay-1`, ... each own their listening sockets, sessions, timers and counters. A worker
+//! closes them and exits on command. A panic aborts the process.
 //!
-//! Listening sockets are level-triggered. The sockets of a session are registered edge-triggered, once but for clients that
-//! turn out slow; after that, what is known of their readiness is kept in the session, and a system call is made only when
-//! it can be expected to do something.
+//! Listening sockets are level-triggered. Session sockets are edge-triggered and registered once, except for slow
+//! clients. Sessions cache their readiness, and make a system call only when it is likely to make progress.
 
 mod handover;
 mod idle_trim;
@@ -47,14 +44,14 @@ use crate::udp::Flows;
 use crate::worker::idle_trim::IdleTrim;
 use crate::worker::inspection::Inspections;
 
-/// Events taken at once.
+/// Maximum events per wait.
 const EVENTS: usize = 256;
-/// How long the ring is waited for, at a time, when a thread ends.
+/// The polling interval while draining the ring.
 const SOON: Duration = Duration::from_millis(10);
-/// A thread without work still shows that it is alive this often.
+/// The heartbeat interval of an idle worker.
 const IDLE_BEAT: Duration = Duration::from_secs(1);
 
-/// Starts the relay thread of one seat.
+/// Starts the worker thread with the given index.
 pub(crate) fn spawn(shared: &Arc<Shared>, seat: usize) -> std::io::Result<JoinHandle<()>> {
     let epoll = epoll::create(CreateFlags::CLOEXEC)?;
     let wake = &shared.seats[seat].wake;
@@ -76,13 +73,13 @@ struct Worker {
     alarm: Alarm,
     ring: Option<Reactor>,
     clock: WorkerClock,
-    /// Those that are not followed yet: the first closes a listening socket that the ring still has.
+    /// Pending commands. The first may have to wait for the ring to release a listening socket.
     orders: VecDeque<WorkerCommand>,
     acceptors: Acceptors,
     sessions: Sessions,
     flows: Flows,
-    /// Whether flows need their part of a round. A thread that has just woken finds nothing in its caches, so a round runs as
-    /// little code as it can, and what it seldom needs is not inlined into it.
+    /// Whether the round must run the UDP code. Caches are cold after a wake-up, so a round runs as little code as
+    /// possible, and rare paths are not inlined.
     has_flows: bool,
     inspections: Inspections,
     rest: IdleTrim,
@@ -147,7 +144,7 @@ impl Worker {
             if woken || self.seat().has_orders() || !self.orders.is_empty() {
                 self.follow_orders();
             }
-            // After the wake-up was taken: a place that is given back from now on makes another.
+            // Must follow the eventfd read, so that a slot freed later causes another wake-up.
             self.sessions.seat_waiting();
             if self.inspections.has_waiting() {
                 self.inspect();
@@ -160,7 +157,7 @@ impl Worker {
         }
     }
 
-    /// Waits for something to do; gives what is ready.
+    /// Waits for work and returns the ready epoll events.
     fn wait<'a>(&mut self, events: &'a mut [MaybeUninit<epoll::Event>; EVENTS]) -> &'a mut [epoll::Event] {
         let mut longest = self.longest_wait();
         if self.ring.as_ref().is_some_and(|ring| self.flows.waits_in_ring(ring))
@@ -183,7 +180,7 @@ impl Worker {
         }
     }
 
-    /// Takes what the ring says of connections, in a round with so many events beside.
+    /// Handles TCP completions. `events` is the number of epoll events in this round.
     fn carry(&mut self, events: usize) {
         if let Some(Reactor {
             ring,
@@ -209,7 +206,7 @@ impl Worker {
         }
     }
 
-    /// What the ring is to do for connections.
+    /// Queues this round's TCP operations in the ring.
     fn hand_over(&mut self) {
         if (self.acceptors.has_rush() || self.sessions.streams.concerns_ring())
             && let Some(Reactor { ring, .. }) = &mut self.ring
@@ -223,7 +220,7 @@ impl Worker {
         }
     }
 
-    /// Takes every connection back from the ring.
+    /// Waits until no TCP session is left in the ring.
     fn bring_back(&mut self) {
         while self.sessions.streams.waits_in_ring() {
             self.hand_over();
@@ -236,8 +233,8 @@ impl Worker {
         self.flows.has_ended_receives() || self.ring.as_ref().is_some_and(Reactor::has_completions)
     }
 
-    /// Submits the last round's operations and waits with the same call, so its buffers are given back after the wait. Returns whether
-    /// the epoll instance has events.
+    /// Submits the last round's operations and waits with the same call, so its buffers are given back after the wait.
+    /// Returns whether the epoll instance has events.
     fn wait_in_ring(&mut self, longest: Duration) -> bool {
         let Some(reactor) = &mut self.ring else { return true };
         reactor.wait(
@@ -277,7 +274,7 @@ impl Worker {
         }
     }
 
-    /// The next order, if it can be followed now.
+    /// The next command, if it can run now.
     fn next_order(&mut self) -> Option<WorkerCommand> {
         let is_due = match self.orders.front()? {
             WorkerCommand::Plan(change) => self.acceptors.recall(|socket| change.closes(socket)),
@@ -330,7 +327,7 @@ impl Worker {
         self.flows.take_handed(&mut self.ring);
     }
 
-    /// The end of a round for flows, and word to whoever waits until they were looked at under a new plan.
+    /// Ends the round for UDP, and notifies the control thread when the scan of a new plan is done.
     #[inline(never)]
     fn settle_flows(&mut self) {
         self.flows.end_round(&mut self.ring);
@@ -341,7 +338,7 @@ impl Worker {
         self.has_flows = !self.flows.is_idle(self.ring.as_ref());
     }
 
-    /// The end of a round: counters, memory and log lines, and word to whoever waits for the last session.
+    /// Ends the round: flushes counters and log lines, trims memory, and reports when the last session has closed.
     fn settle(&mut self) {
         self.seat().holds(self.sessions.descriptors());
         let now = self.clock.now();

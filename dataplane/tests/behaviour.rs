@@ -1,4 +1,4 @@
-//! What a relayed session does, asked of every driver with real sockets.
+//! TCP relaying, tested with every driver on real sockets.
 
 mod dispatch;
 mod ends;

@@ -1,4 +1,4 @@
-//! Whom a listener serves, and how much of it, with real sockets.
+//! Admission control, tested on real sockets.
 
 mod datagrams;
 mod fair_share;

@@ -22,7 +22,7 @@ use guideway_model::plan::{ClientSettings, UdpSettings};
 const LARGE: [u8; 1450] = [7; 1450];
 
 #[test]
-fn a_request_goes_to_the_next_endpoint_after_any_icmp_error() {
+fn request_goes_to_the_next_endpoint_after_any_icmp_error() {
     in_every_setup(|setup| {
         for dead in setup.dead_endpoints() {
             let (live, client) = (setup.host_socket(), setup.node_socket());
@@ -36,7 +36,7 @@ fn a_request_goes_to_the_next_endpoint_after_any_icmp_error() {
 }
 
 #[test]
-fn a_one_way_flow_leaves_a_dead_endpoint_and_counts_the_loss() {
+fn one_way_flow_leaves_a_dead_endpoint_and_counts_the_loss() {
     in_every_setup(|setup| {
         for dead in setup.dead_endpoints() {
             let (live, client) = (setup.host_socket(), setup.node_socket());
@@ -53,7 +53,7 @@ fn a_one_way_flow_leaves_a_dead_endpoint_and_counts_the_loss() {
 }
 
 #[test]
-fn a_flow_leaves_an_endpoint_that_has_answered_and_is_switched_off() {
+fn answered_flow_leaves_dead_endpoint() {
     in_every_setup(|setup| {
         let (first, second) = (setup.neighbor_socket(50), setup.host_socket());
         let relay = setup.relay(&[address(&first), address(&second)], false);
@@ -73,7 +73,7 @@ fn a_flow_leaves_an_endpoint_that_has_answered_and_is_switched_off() {
 }
 
 #[test]
-fn a_narrow_path_to_an_endpoint_neither_moves_a_flow_nor_loses_datagrams_uncounted() {
+fn low_mtu_keeps_flow_and_counts_losses() {
     in_every_setup(|setup| {
         let (far, near, client) = (setup.host_socket(), setup.node_socket(), setup.node_socket());
         let relay = setup.relay(&[address(&far), address(&near)], false);
@@ -94,7 +94,7 @@ fn a_narrow_path_to_an_endpoint_neither_moves_a_flow_nor_loses_datagrams_uncount
 }
 
 #[test]
-fn large_replies_cross_a_narrow_path_to_a_client() {
+fn large_replies_cross_low_mtu_path() {
     in_every_setup(|setup| {
         let (endpoint, client) = (setup.node_socket(), setup.host_socket());
         let relay = setup.relay(&[address(&endpoint)], false);
@@ -112,7 +112,7 @@ fn large_replies_cross_a_narrow_path_to_a_client() {
 }
 
 #[test]
-fn clients_that_are_switched_off_cost_a_live_one_no_reply() {
+fn dead_clients_do_not_block_replies() {
     in_every_setup(|setup| {
         let endpoint = setup.node_socket();
         let relay = setup.relay(&[address(&endpoint)], false);
@@ -200,7 +200,8 @@ fn in_every_setup(test: impl Fn(&Setup) + Sync) {
 }
 
 impl Setup {
-    /// Flows go to the first endpoint, and to the second only by redispatch. One thread, so that all share a listener socket.
+    /// Flows go to the first endpoint, and to the second only by redispatch. One thread, so that all share a listener
+    /// socket.
     fn relay(&self, endpoints: &[SocketAddr], one_way: bool) -> Relay {
         let address = SocketAddr::new(self.family.address(1, 1), next_port());
         let targets = endpoints.iter().map(|endpoint| Target::Endpoint(*endpoint));
@@ -291,7 +292,7 @@ impl Relay {
     }
 }
 
-/// Every port is free in a new namespace. Metrics are told apart by it, so none is given twice.
+/// Every port is free in a new namespace. Metrics are distinguished by it, so none is given twice.
 fn next_port() -> u16 {
     static NEXT: AtomicU16 = AtomicU16::new(10_000);
     NEXT.fetch_add(1, Ordering::Relaxed)

@@ -1,5 +1,5 @@
-//! What happens at the limits of a process: descriptors, sockets, disk, panics. Each case is a process of its own, since
-//! limits and recorder belong to a whole process: this program runs itself.
+//! What happens at the limits of a process: descriptors, sockets, disk, panics. Each case is a process of its own,
+//! since limits and recorder belong to a whole process: this program runs itself.
 
 #[path = "bed/bed.rs"]
 mod bed;
@@ -18,14 +18,14 @@ use guideway_dataplane::{AccessLogTarget, Config, DataPlane, Driver, Observer};
 use guideway_model::node::{BindResult, SocketKey};
 use rustix::process::{Resource, Rlimit, setrlimit};
 
-/// Names the child's part; absent in the parent.
+/// Selects the child's role; unset in the parent.
 const PART: &str = "GUIDEWAY_LIMITS_PART";
 /// The child's only endpoint.
 const ENDPOINT: &str = "GUIDEWAY_LIMITS_ENDPOINT";
-/// The child's driver, as its place among all.
+/// The index of the child's driver.
 const DRIVER: &str = "GUIDEWAY_LIMITS_DRIVER";
 
-/// A test, over the driver of this place.
+/// A test that takes a driver index.
 type Case = fn(usize);
 
 fn main() {
@@ -33,19 +33,19 @@ fn main() {
         Ok(part) => child(&part),
         Err(_) => {
             let cases: [(&str, Case); 7] = [
-                ("descriptors_run_out_and_come_back", descriptors_run_out_and_come_back),
                 (
-                    "descriptors_that_go_all_at_once_cost_no_client",
-                    descriptors_that_go_all_at_once_cost_no_client,
+                    "node_recovers_from_descriptor_exhaustion",
+                    node_recovers_from_descriptor_exhaustion,
                 ),
                 (
-                    "descriptors_that_others_take_are_not_promised_to_sessions",
-                    descriptors_that_others_take_are_not_promised_to_sessions,
+                    "sudden_descriptor_exhaustion_loses_no_client",
+                    sudden_descriptor_exhaustion_loses_no_client,
                 ),
                 (
-                    "a_log_that_cannot_be_written_costs_its_lines_only",
-                    a_log_that_cannot_be_written_costs_its_lines_only,
+                    "foreign_descriptors_reduce_capacity",
+                    foreign_descriptors_reduce_capacity,
                 ),
+                ("log_write_failure_only_drops_lines", log_write_failure_only_drops_lines),
                 (
                     "a_bind_that_fails_shows_in_the_gauge",
                     a_bind_that_fails_shows_in_the_gauge,
@@ -70,14 +70,14 @@ fn main() {
     }
 }
 
-fn descriptors_run_out_and_come_back(driver: usize) {
+fn node_recovers_from_descriptor_exhaustion(driver: usize) {
     let endpoint = Endpoint::echo();
     let mut node = Node::start(driver, "descriptors", endpoint.address());
     shortage(&mut node);
 }
 
-/// Others take theirs after the data plane has measured what they have, and just before its clients come.
-fn descriptors_that_others_take_are_not_promised_to_sessions(driver: usize) {
+/// Other descriptors are opened after the last measurement, just before clients connect.
+fn foreign_descriptors_reduce_capacity(driver: usize) {
     let endpoint = Endpoint::echo();
     for round in 0..3 {
         let mut node = Node::start(driver, "descriptors", endpoint.address());
@@ -86,8 +86,8 @@ fn descriptors_that_others_take_are_not_promised_to_sessions(driver: usize) {
     }
 }
 
-/// There were plenty, so that a ring accepts.
-fn descriptors_that_go_all_at_once_cost_no_client(driver: usize) {
+/// Starts with enough descriptors for multishot accept.
+fn sudden_descriptor_exhaustion_loses_no_client(driver: usize) {
     let endpoint = Endpoint::echo();
     let mut node = Node::start(driver, "plenty", endpoint.address());
     if DRIVERS[driver] == Driver::IoUring {
@@ -105,7 +105,7 @@ fn descriptors_that_go_all_at_once_cost_no_client(driver: usize) {
     }
 }
 
-/// More clients come at once than there are descriptors for: none is turned away, and each has its turn.
+/// With more clients than file descriptors, all are eventually served and none is rejected.
 fn shortage(node: &mut Node) {
     let clients: Vec<TcpStream> = (0..60).map(|_| node.dial()).collect();
     let waits = std::time::Duration::from_millis(20);
@@ -127,13 +127,13 @@ fn shortage(node: &mut Node) {
         waiting.len()
     );
     assert!(metrics["accept_pauses_total{cause=shortage}"] > 0.0, "{metrics:?}");
-    // Those that are served leave, and those that wait are served in their place, some at a time.
+    // Closing the served clients lets the next waiting ones in.
     served.clear();
     eventually("every client to have its turn", || {
         waiting.retain_mut(|client| match client.read(&mut [0]) {
             Ok(1) => false,
             Err(error) if error.kind() == std::io::ErrorKind::WouldBlock => true,
-            other => panic!("turned away while it waited: {other:?}"),
+            other => panic!("rejected while queued: {other:?}"),
         });
         if waiting.is_empty() {
             Ok(())
@@ -151,7 +151,7 @@ fn shortage(node: &mut Node) {
     assert_eq!(overload, None, "{metrics:?}");
 }
 
-fn a_log_that_cannot_be_written_costs_its_lines_only(driver: usize) {
+fn log_write_failure_only_drops_lines(driver: usize) {
     let endpoint = Endpoint::echo();
     let mut node = Node::start(driver, "full-disk", endpoint.address());
     for _ in 0..10 {
@@ -256,7 +256,7 @@ impl Node {
 
 impl Drop for Node {
     fn drop(&mut self) {
-        // The end of its orders ends the child.
+        // The child exits when its stdin closes.
         self.orders.take();
         self.child.wait().expect("child");
     }
@@ -354,5 +354,5 @@ fn say(line: &str) {
     let mut output = std::io::stdout().lock();
     writeln!(output, "{line}")
         .and_then(|()| output.flush())
-        .expect("someone who listens");
+        .expect("stdout");
 }

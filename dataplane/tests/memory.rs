@@ -1,4 +1,4 @@
-//! What a peak has filled of a thread's buffers goes back to the system. Resident memory is the process's, so this has one test.
+//! Buffer memory is released after a peak. Resident memory is per process, so this file has one test.
 
 #[path = "bed/bed.rs"]
 mod bed;
@@ -15,7 +15,7 @@ use guideway_model::plan::UdpSettings;
 const MIB: usize = 1 << 20;
 
 #[test]
-fn buffers_go_back_after_a_peak_and_serve_the_next() {
+fn buffers_are_released_and_reused() {
     // As a node does; without it the allocator may hand out buffers that are in memory already.
     guideway_dataplane::memory::give_back();
     let settings = || Config {
@@ -37,7 +37,7 @@ fn buffers_go_back_after_a_peak_and_serve_the_next() {
     comes_and_goes(5 * MIB, || assert!(ask(&socket, gate.address(), &datagram) == datagram));
 }
 
-/// Many exchanges make the process larger by so many bytes, and silence smaller again; twice.
+/// Asserts twice that traffic grows the process by `bytes`, and that idling shrinks it again.
 fn comes_and_goes(bytes: usize, exchange: impl Fn()) {
     for _ in 0..2 {
         let before = resident();

@@ -1,4 +1,4 @@
-//! Each event moves exactly its metrics and its fields of the access log.
+//! The exact metrics and access log fields of each TCP event.
 
 #[path = "bed/bed.rs"]
 mod bed;
@@ -31,7 +31,7 @@ const OPEN: [(&str, f64); 5] = [
     ("local_ports_used{E}", 1.0),
 ];
 
-/// What a session that was connected leaves behind when it ends for this reason.
+/// The expected metrics of a connected session that closed for this reason.
 fn ended(reason: &'static str, more: &[(&'static str, f64)]) -> Vec<(&'static str, f64)> {
     let mut expected = vec![
         ("sessions_accepted_total{L}", 1.0),
@@ -45,7 +45,7 @@ fn ended(reason: &'static str, more: &[(&'static str, f64)]) -> Vec<(&'static st
 }
 
 #[test]
-fn an_open_session_with_bytes_and_its_orderly_ends() {
+fn graceful_closes_are_recorded() {
     for driver in DRIVERS {
         for client_first in [true, false] {
             let (watched, endpoint, connections) = connected(driver, |_| {});
@@ -95,7 +95,7 @@ fn an_open_session_with_bytes_and_its_orderly_ends() {
 }
 
 #[test]
-fn resets_by_side() {
+fn resets_are_recorded_by_side() {
     for driver in DRIVERS {
         for (by_client, metric, word) in [
             (true, "sessions_closed_total{L,reason=client_rst}", "client_rst"),
@@ -119,7 +119,7 @@ fn resets_by_side() {
 }
 
 #[test]
-fn an_idle_close() {
+fn idle_close_is_recorded() {
     for driver in DRIVERS {
         let (watched, endpoint, _connections) =
             connected(driver, |config| config.idle_timeout = Duration::from_millis(100));
@@ -135,7 +135,7 @@ fn an_idle_close() {
 }
 
 #[test]
-fn a_shutdown() {
+fn shutdown_is_recorded() {
     for driver in DRIVERS {
         let (watched, endpoint, _connections) = connected(driver, |_| {});
         let client = watched.dial();
@@ -157,7 +157,7 @@ fn a_shutdown() {
 }
 
 #[test]
-fn a_refusal_and_a_timeout_of_the_only_endpoint() {
+fn connect_failures_are_recorded() {
     for driver in DRIVERS {
         let blackhole = Blackhole::open();
         let refused = (
@@ -197,7 +197,7 @@ fn a_refusal_and_a_timeout_of_the_only_endpoint() {
 }
 
 #[test]
-fn a_redispatch() {
+fn redispatch_is_recorded() {
     for driver in DRIVERS {
         let dead = plans::nobody();
         let (endpoint, connections) = Endpoint::handing_over();
@@ -252,7 +252,7 @@ fn a_redispatch() {
 }
 
 #[test]
-fn a_session_that_has_nowhere_to_go() {
+fn unroutable_session_is_recorded() {
     for driver in DRIVERS {
         let cases: [(Option<&[Share]>, &str, &str); 3] = [
             (None, "sessions_closed_total{L,reason=no_route}", "no_route"),
@@ -280,7 +280,7 @@ fn a_session_that_has_nowhere_to_go() {
 }
 
 #[test]
-fn a_log_that_is_moved_away_or_deleted_is_opened_anew() {
+fn rotated_log_is_reopened() {
     for driver in DRIVERS {
         let folder = tempfile::tempdir().expect("folder");
         let (path, moved) = (folder.path().join("access.log"), folder.path().join("access.log.1"));
@@ -311,7 +311,7 @@ fn a_log_that_is_moved_away_or_deleted_is_opened_anew() {
 }
 
 #[test]
-fn a_line_has_the_address_that_was_dialed_however_the_listener_is_bound() {
+fn log_has_actual_destination_address() {
     let dialed = IpAddr::from([127, 0, 0, 7]);
     let other = IpAddr::from([127, 0, 0, 8]);
     for (address, data_address) in [

@@ -1,7 +1,7 @@
 //! What happens when the local ports toward an endpoint run out.
 //!
-//! Needs root, `unshare` and `ip`: it narrows the range of local ports, in a network namespace of its own that goes with
-//! the process.
+//! Needs root, `unshare` and `ip`: it narrows the range of local ports, in a network namespace of its own that goes
+//! with the process.
 
 #[path = "bed/bed.rs"]
 mod bed;
@@ -98,13 +98,13 @@ fn start(config: Config, port: u16, shares: &[plans::Share]) -> Bed {
     bed
 }
 
-/// Opens sessions one after the other; gives those that live, and how often each word was said.
+/// Opens sessions sequentially; returns the open ones and the count per endpoint name.
 fn open(port: u16, count: u32) -> (Vec<TcpStream>, BTreeMap<String, u32>) {
     let mut words = BTreeMap::new();
     let mut sessions = Vec::new();
     for index in 0..count {
         let mut client = dial_from(u8::try_from(index + 1).expect("few clients"), port);
-        // A reset that has come already shows in the write, and then no more in the read.
+        // An early reset is reported by the write, and not again by the read.
         let mut word = [0];
         match client.write_all(b"?").and_then(|()| client.read(&mut word)) {
             Ok(1) => {
@@ -141,5 +141,5 @@ fn expect_metric(prefix: &str, endpoint: SocketAddr, suffix: &str, expected: f64
 }
 
 fn say(line: &str) {
-    writeln!(std::io::stdout(), "{line}").expect("someone who listens");
+    writeln!(std::io::stdout(), "{line}").expect("stdout");
 }

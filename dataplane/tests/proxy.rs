@@ -1,4 +1,4 @@
-//! What PROXY headers do, asked of every driver with real sockets: those that clients come with, and those that endpoints get.
+//! Inbound and outbound PROXY headers, tested with every driver on real sockets.
 
 mod arriving;
 mod datagrams;

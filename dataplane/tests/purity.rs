@@ -1,8 +1,8 @@
-//! The core names nothing of the outside world.
+//! The core uses no I/O, clock or thread.
 
 use std::path::Path;
 
-/// What only the shell may name.
+/// Names that are forbidden in the core.
 const OUTSIDE: [&str; 12] = [
     "std::fs",
     "std::io",
@@ -19,7 +19,7 @@ const OUTSIDE: [&str; 12] = [
 ];
 
 #[test]
-fn the_core_names_nothing_of_the_outside_world() {
+fn core_has_no_io_dependencies() {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("src/core");
     let mut files = 0;
     for entry in std::fs::read_dir(&folder).expect("core") {
@@ -33,7 +33,7 @@ fn the_core_names_nothing_of_the_outside_world() {
             for outside in OUTSIDE {
                 assert!(!line.contains(outside), "{}: `{line}` names {outside}", path.display());
             }
-            // Of this crate the core sees itself alone.
+            // The core imports no other module of this crate.
             let own = line.matches("crate::").count();
             assert_eq!(own, line.matches("crate::core").count(), "{}: `{line}`", path.display());
         }

@@ -1,4 +1,4 @@
-//! Which connections an io_uring carries, and when they come back.
+//! Promotion to io_uring and demotion to epoll.
 
 #[path = "bed/bed.rs"]
 mod bed;
@@ -29,7 +29,7 @@ fn carried() -> f64 {
     value("ring_sessions")
 }
 
-/// One thread, which uses its ring when a node's would.
+/// One worker with the default promotion threshold.
 fn as_a_node() -> Config {
     Config {
         ring_after: Config::default().ring_after,
@@ -53,12 +53,12 @@ fn ping(client: &TcpStream, server: &TcpStream) {
 }
 
 #[test]
-fn a_session_comes_back_for_whatever_is_no_message() {
+fn half_close_reset_and_backpressure_demote() {
     let _alone = alone();
     let (endpoint, connections) = Endpoint::handing_over();
     let (bed, address) = Bed::with_pool(config(Driver::IoUring), &[endpoint.share()]);
 
-    // One half stays closed.
+    // A lasting half-close.
     let client = dial(address);
     let server = connections.next();
     ping(&client, &server);
@@ -98,7 +98,7 @@ fn a_session_comes_back_for_whatever_is_no_message() {
 }
 
 #[test]
-fn a_lonely_session_is_carried_by_system_calls_and_a_crowd_by_the_ring() {
+fn only_busy_workers_promote_sessions() {
     let _alone = alone();
     let (endpoint, connections) = Endpoint::handing_over();
     let (bed, address) = Bed::with_pool(as_a_node(), &[endpoint.share()]);
@@ -110,7 +110,7 @@ fn a_lonely_session_is_carried_by_system_calls_and_a_crowd_by_the_ring() {
     wait_carried(0.0);
     let mut crowd: Vec<_> = (0..64).map(|_| pair()).collect();
     crowd.push(first);
-    eventually("a crowd to be carried", || {
+    eventually("busy sessions to be promoted", || {
         for (mut client, _) in crowd.iter().map(|(client, server)| (client, server)) {
             client.write_all(b"message").expect("write");
         }
@@ -128,11 +128,11 @@ fn a_lonely_session_is_carried_by_system_calls_and_a_crowd_by_the_ring() {
 }
 
 #[test]
-fn the_ring_accepts_and_dials_for_a_crowd_until_it_is_calm() {
+fn ring_accepts_and_connects_during_bursts() {
     let _alone = alone();
     let endpoint = Endpoint::echo();
     let (bed, address) = Bed::with_pool(as_a_node(), &[endpoint.share()]);
-    // Too few messages for a session to be taken up later. Gives how many of them the ring had.
+    // Sends too few messages for a later promotion. Returns the number of sessions in the ring.
     let visit = |count: u8| {
         let clients: Vec<TcpStream> = (0..count).map(|_| dial(address)).collect();
         for (number, mut client) in (0..count).zip(&clients) {
@@ -146,7 +146,7 @@ fn the_ring_accepts_and_dials_for_a_crowd_until_it_is_calm() {
         }
         carried
     };
-    eventually("a crowd to begin in the ring", || {
+    eventually("a burst to start in the ring", || {
         (visit(100) > 0.0).then_some(()).ok_or("none has")
     });
     eventually("calm", || {
@@ -158,12 +158,12 @@ fn the_ring_accepts_and_dials_for_a_crowd_until_it_is_calm() {
 }
 
 #[test]
-fn clients_are_passed_over_where_sessions_do_not_stay_in_the_ring() {
+fn demotions_make_new_sessions_bypass_ring() {
     let _alone = alone();
     let endpoint = Endpoint::echo();
     let (bed, address) = Bed::with_pool(as_a_node(), &[endpoint.share()]);
     let before = value("ring_clients_passed_over_total");
-    eventually("a client to be passed over", || {
+    eventually("a client to bypass the ring", || {
         let clients: Vec<TcpStream> = (0..100).map(|_| dial(address)).collect();
         for mut client in clients {
             client.write_all(b"!").expect("write");
@@ -177,7 +177,7 @@ fn clients_are_passed_over_where_sessions_do_not_stay_in_the_ring() {
     bed.wait_sessions(0);
 }
 
-/// More sessions than the ring has room for operations or buffers, each with several messages under way.
+/// More sessions than the ring has room for operations or buffers, each with several messages in progress.
 #[test]
 fn many_sessions_at_once_keep_their_bytes_in_order() {
     const SESSIONS: usize = 900;
@@ -206,9 +206,9 @@ fn many_sessions_at_once_keep_their_bytes_in_order() {
     wait_carried(0.0);
 }
 
-/// What ends a session from outside reaches those in the ring.
+/// Shutdown also closes sessions that are in the ring.
 #[test]
-fn a_data_plane_that_ends_resets_what_the_ring_carries() {
+fn shutdown_resets_ring_sessions() {
     let _alone = alone();
     let (endpoint, connections) = Endpoint::handing_over();
     let (bed, address) = Bed::with_pool(config(Driver::IoUring), &[endpoint.share()]);

@@ -1,4 +1,4 @@
-//! Which endpoint a session goes to while tables change, what is remembered for that, and how sessions look from outside.
+//! Endpoint selection across table changes, pins, affinity and session inspection.
 
 mod affinity;
 mod ejection;

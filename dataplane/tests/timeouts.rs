@@ -59,7 +59,7 @@ fn expect_reset(stream: &TcpStream) {
 }
 
 #[test]
-fn an_endpoint_has_its_own_connect_timeout() {
+fn endpoint_has_its_own_connect_timeout() {
     for driver in DRIVERS {
         let blackhole = Blackhole::open();
         let backend = BackendSettings {
@@ -76,9 +76,9 @@ fn an_endpoint_has_its_own_connect_timeout() {
 }
 
 #[test]
-fn the_first_answer_is_waited_for_only_so_long_after_the_first_question() {
+fn first_byte_timeout_starts_with_request() {
     for driver in DRIVERS {
-        // Answers a dot with a dot, and nothing else with nothing.
+        // Echoes dots and ignores everything else.
         let endpoint = Endpoint::serve(|mut stream| {
             let mut byte = [0];
             while let Ok(1) = stream.read(&mut byte) {
@@ -101,7 +101,7 @@ fn the_first_answer_is_waited_for_only_so_long_after_the_first_question() {
         expect_reset(&unanswered);
         assert!(started.elapsed() >= 5 * SHORT);
         expect_reason(&watched, "first_byte_timeout");
-        // Who had an answer before, or has asked nothing, is left alone.
+        // The timeout affects neither answered nor silent clients.
         for mut client in [answered, quiet] {
             client.write_all(b".").expect("write");
             read_exactly(&client, 1);
@@ -110,7 +110,7 @@ fn the_first_answer_is_waited_for_only_so_long_after_the_first_question() {
 }
 
 #[test]
-fn the_idle_timeout_is_the_endpoints_or_else_the_listeners() {
+fn endpoint_idle_timeout_overrides_listener() {
     for driver in DRIVERS {
         let hour = Some(Duration::from_secs(3600));
         for (of_listener, of_endpoint) in [(Some(SHORT), None), (hour, Some(SHORT))] {
@@ -145,7 +145,7 @@ fn handing_over(
     (watched, endpoint, connections)
 }
 
-/// Writes until the stream is lost; gives how long that took.
+/// Writes until the stream is lost; returns how long that took.
 fn flood(mut stream: &TcpStream) -> Duration {
     let started = Instant::now();
     let chunk = vec![7; 1 << 20];
@@ -154,7 +154,7 @@ fn flood(mut stream: &TcpStream) -> Duration {
 }
 
 #[test]
-fn a_side_that_takes_nothing_stalls_spliced_or_copied() {
+fn write_stall_closes_spliced_and_copied_sessions() {
     for driver in DRIVERS {
         for pipes in [8, 0] {
             for to_client in [true, false] {
@@ -180,7 +180,7 @@ fn a_side_that_takes_nothing_stalls_spliced_or_copied() {
 }
 
 #[test]
-fn a_receiver_that_reads_is_not_stalled_however_long_the_transfer() {
+fn reading_receiver_never_stalls() {
     for driver in DRIVERS {
         let patience = 10 * SHORT;
         let backend = BackendSettings {
@@ -206,7 +206,7 @@ fn a_receiver_that_reads_is_not_stalled_however_long_the_transfer() {
 }
 
 #[test]
-fn no_session_becomes_older_than_the_longest_duration() {
+fn max_duration_closes_session() {
     for driver in DRIVERS {
         let client = ClientSettings {
             max_connection_duration: Some(2 * SHORT),
@@ -228,7 +228,7 @@ fn no_session_becomes_older_than_the_longest_duration() {
 }
 
 #[test]
-fn a_user_timeout_ends_the_side_it_is_set_for() {
+fn user_timeout_applies_per_side() {
     for driver in DRIVERS {
         for to_client in [true, false] {
             let (mut client, mut backend) = (ClientSettings::default(), BackendSettings::default());
@@ -246,9 +246,9 @@ fn a_user_timeout_ends_the_side_it_is_set_for() {
     }
 }
 
-/// What clients inherit from listening sockets follows the plan, back to the kernel's own too.
+/// Inherited socket options follow the plan, including back to the kernel's defaults.
 #[test]
-fn a_user_timeout_comes_and_goes_with_the_plan() {
+fn user_timeout_follows_plan_changes() {
     for driver in DRIVERS {
         let (watched, endpoint, connections) =
             handing_over(driver, &ClientSettings::default(), &BackendSettings::default(), 0);
@@ -283,7 +283,7 @@ fn a_user_timeout_comes_and_goes_with_the_plan() {
 }
 
 #[test]
-fn a_new_policy_is_for_new_sessions() {
+fn new_timeouts_affect_only_new_sessions() {
     for driver in DRIVERS {
         let endpoint = Endpoint::echo();
         let watched = node(
@@ -323,7 +323,7 @@ fn dial_alive(address: SocketAddr) -> TcpStream {
 }
 
 #[test]
-fn an_idle_close_of_a_client_that_sends_keepalive_probes_is_counted() {
+fn idle_close_despite_keepalive_is_counted() {
     for driver in DRIVERS {
         let client = ClientSettings {
             tcp_idle_timeout: Some(Duration::from_secs(4)),

@@ -1,4 +1,4 @@
-//! What TLS ports do, asked of every driver with real sockets and real TLS.
+//! TLS ports, tested with every driver on real sockets.
 
 mod clients;
 mod hello;

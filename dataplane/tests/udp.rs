@@ -1,4 +1,4 @@
-//! What a relayed UDP flow does, with real sockets.
+//! UDP relaying, tested on real sockets.
 
 mod choice;
 mod ends;

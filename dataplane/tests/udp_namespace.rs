@@ -1,7 +1,7 @@
-//! What UDP flows do when local ports run out, and where a piece of several datagrams does not pass.
+//! UDP flows when ephemeral ports run out, and when GSO is rejected.
 //!
-//! Needs root, `unshare` and `ip`: it narrows the range of local ports and the loopback, in a network namespace of its own
-//! that goes with the process.
+//! Needs root, `unshare` and `ip`: it narrows the range of local ports and the loopback, in a network namespace of its
+//! own that goes with the process.
 
 #[path = "bed/bed.rs"]
 mod bed;
@@ -41,12 +41,12 @@ fn inside() {
         ];
         two_endpoints_share_the_ports(bed::config(driver), &shares, first.address(), second.address());
         each_source_address_adds_its_ports(bed::config(driver), &shares[..1]);
-        ports_of_listeners_and_of_others_are_left_alone(bed::config(driver), &shares[..1]);
+        occupied_ports_are_skipped(bed::config(driver), &shares[..1]);
         std::fs::write(range, "32768 60999").expect("range");
-        datagrams_that_cannot_leave_together_leave_one_by_one(bed::config(driver));
+        low_mtu_disables_gso(bed::config(driver));
         gso_fallback_preserves_order(bed::config(driver));
     }
-    writeln!(std::io::stdout(), "test udp_namespace ... ok").expect("someone who listens");
+    writeln!(std::io::stdout(), "test udp_namespace ... ok").expect("stdout");
 }
 
 fn two_endpoints_share_the_ports(config: Config, shares: &[plans::Share], first: SocketAddr, second: SocketAddr) {
@@ -119,8 +119,8 @@ fn each_source_address_adds_its_ports(config: Config, shares: &[plans::Share]) {
     });
 }
 
-fn ports_of_listeners_and_of_others_are_left_alone(config: Config, shares: &[plans::Share]) {
-    // Another process's, willing to share and not; and a listener of this data plane.
+fn occupied_ports_are_skipped(config: Config, shares: &[plans::Share]) {
+    // Occupy three ports: foreign sockets with and without `SO_REUSEADDR`, and one of our listeners.
     let unwilling = UdpSocket::bind((Ipv4Addr::LOCALHOST, FIRST)).expect("bind");
     let willing = UdpSocket::bind((Ipv4Addr::LOCALHOST, FIRST + 1)).expect("bind");
     rustix::net::sockopt::set_socket_reuseaddr(&willing, true).expect("SO_REUSEADDR");
@@ -137,8 +137,8 @@ fn ports_of_listeners_and_of_others_are_left_alone(config: Config, shares: &[pla
     drop((unwilling, willing));
 }
 
-/// Where frames are shorter than the datagrams, the kernel cuts no pieces: it fragments each datagram by itself.
-fn datagrams_that_cannot_leave_together_leave_one_by_one(config: Config) {
+/// The kernel rejects GSO for datagrams above the MTU, and fragments them if they are sent individually.
+fn low_mtu_disables_gso(config: Config) {
     const COUNT: u8 = 64;
     let narrow = Command::new("ip")
         .args(["link", "set", "lo", "mtu", "1280"])
@@ -162,7 +162,8 @@ fn datagrams_that_cannot_leave_together_leave_one_by_one(config: Config) {
     }
 }
 
-/// A GSO batch that exceeds the MTU of 1280 must not be overtaken by the single datagram behind it, in either direction.
+/// A GSO batch that exceeds the MTU of 1280 must not be overtaken by the single datagram behind it, in either
+/// direction.
 fn gso_fallback_preserves_order(config: Config) {
     let endpoint = UdpSocket::bind(at(0)).expect("bind");
     endpoint.set_read_timeout(Some(PATIENCE)).expect("timeout");

@@ -1,4 +1,4 @@
-//! Each event of a UDP flow moves exactly its metrics and its fields of the access log.
+//! The exact metrics and access log fields of each UDP event.
 
 #[path = "bed/bed.rs"]
 mod bed;
@@ -16,7 +16,7 @@ use guideway_maglev::Target;
 use guideway_model::plan::{ClientSettings, UdpSettings};
 use serde_json::{Value, json};
 
-/// A data plane whose metrics and access log lines are its own: they carry its port.
+/// A data plane whose metrics and log lines are identified by its port.
 struct Watched {
     bed: Bed,
     gate: Gate,
@@ -72,7 +72,7 @@ impl Watched {
         });
     }
 
-    /// Waits for this many lines and gives the last.
+    /// Waits for this many lines and returns the last.
     fn line(&self, count: usize) -> Value {
         eventually("an access log line", || {
             let text = std::fs::read_to_string(self.log.path()).expect("log");
@@ -100,7 +100,7 @@ impl Watched {
     }
 }
 
-/// What a flow with these datagrams and bytes leaves behind when it ends for this reason.
+/// The expected metrics of a flow that closed for this reason.
 fn ended<'a>(reason: &'a str, datagrams: [f64; 2], bytes: [f64; 2], more: &[(&'a str, f64)]) -> Vec<(&'a str, f64)> {
     let mut expected = vec![
         ("sessions_accepted_total{L}", 1.0),
@@ -119,7 +119,7 @@ fn ended<'a>(reason: &'a str, datagrams: [f64; 2], bytes: [f64; 2], more: &[(&'a
 }
 
 #[test]
-fn an_open_flow_and_its_idle_end() {
+fn open_and_idle_close_are_recorded() {
     for driver in DRIVERS {
         let server = Server::echo();
         let udp = UdpSettings {
@@ -168,7 +168,7 @@ fn an_open_flow_and_its_idle_end() {
 }
 
 #[test]
-fn the_last_expected_reply() {
+fn replies_done_is_recorded() {
     for driver in DRIVERS {
         let server = Server::echo();
         let udp = UdpSettings {
@@ -185,7 +185,7 @@ fn the_last_expected_reply() {
 }
 
 #[test]
-fn the_end_of_a_listener_and_of_the_node() {
+fn listener_removal_and_shutdown_are_recorded() {
     for driver in DRIVERS {
         for (word, shuts_down) in [("listener_closed", false), ("node_shutdown", true)] {
             let server = Server::echo();
@@ -209,7 +209,7 @@ fn the_end_of_a_listener_and_of_the_node() {
 }
 
 #[test]
-fn refusals_and_the_choice_that_follows() {
+fn refusal_and_redispatch_are_recorded() {
     for driver in DRIVERS {
         let dead = Nobody::at();
         let live = Server::echo();
@@ -255,7 +255,7 @@ fn refusals_and_the_choice_that_follows() {
 }
 
 #[test]
-fn what_every_endpoint_refuses_is_counted() {
+fn refusal_by_all_endpoints_is_counted() {
     for driver in DRIVERS {
         let dead = Nobody::at();
         let watched = Watched::with(driver, &[plans::endpoint(dead.address())], &UdpSettings::default());
@@ -278,7 +278,7 @@ fn what_every_endpoint_refuses_is_counted() {
 }
 
 #[test]
-fn datagrams_for_which_no_flow_is_opened() {
+fn rejected_datagrams_are_counted() {
     for driver in DRIVERS {
         let server = Server::echo();
         let share = [server.share()];
@@ -307,13 +307,13 @@ fn datagrams_for_which_no_flow_is_opened() {
 }
 
 #[test]
-fn an_endpoint_that_cannot_be_reached_from_here() {
+fn unreachable_endpoint_is_recorded() {
     for driver in DRIVERS {
-        // The loopback cannot be left from its own address.
+        // A loopback source address cannot reach other hosts.
         let away: SocketAddr = "[2001:db8::1]:9".parse().expect("address");
         let watched = Watched::with(driver, &[plans::endpoint(away)], &UdpSettings::default());
         let client = client();
-        // A machine with a way to that address opens a flow that no one answers.
+        // A host with a route to that address opens a flow that gets no reply.
         assert!(!answers(&client, watched.gate.address()));
         if watched.bed.plane.figures().flows == 0 {
             watched.expect_metrics(
@@ -334,7 +334,7 @@ fn an_endpoint_that_cannot_be_reached_from_here() {
 }
 
 #[test]
-fn datagrams_that_are_too_long_for_the_endpoints_family() {
+fn oversized_datagrams_are_counted() {
     for driver in DRIVERS {
         let server = Server::echo();
         kept();
@@ -363,7 +363,7 @@ fn datagrams_that_are_too_long_for_the_endpoints_family() {
 }
 
 #[test]
-fn the_flow_table_and_the_ports_have_gauges() {
+fn flow_table_and_the_ports_have_gauges() {
     for driver in DRIVERS {
         let server = Server::echo();
         let watched = Watched::with(driver, &[server.share()], &UdpSettings::default());

@@ -1,9 +1,8 @@
-//! The access log: relay threads hand lines over in batches, one thread formats and writes them.
+//! The access log: workers queue lines in batches, and one thread formats and writes them.
 //!
-//! Who lives here: the thread `access-log`, which owns the output. It ends when every relay thread has dropped its
-//! [`Batch`] and the queue is empty, so nothing that was handed over is lost at shutdown. When the queue is full, or the
-//! output cannot be written, lines are dropped and counted; a relay thread never waits. A file that was moved away is
-//! opened anew within a second.
+//! The thread `access-log` owns the output. It exits when every [`Batch`] is dropped and the queue is empty, so
+//! shutdown loses no queued line. If the queue is full or a write fails, lines are dropped and counted; a worker never
+//! waits. A rotated file is reopened within a second.
 
 pub(crate) mod config;
 pub(crate) mod line;
@@ -22,11 +21,11 @@ use crate::access_log::config::{AccessLogConfig, AccessLogTarget};
 use crate::access_log::line::Line;
 use crate::access_log::output::{LogFile, Output};
 
-/// Lines in a batch; a full one is handed over at once, others a few times a second.
+/// Lines per batch. A full batch is flushed at once, others a few times a second.
 const BATCH: usize = 64;
 /// Batches that may wait for the writer: 16 384 lines. Beyond them lines are dropped and counted.
 const QUEUE: usize = 256;
-/// How often the writer looks whether its file was moved away.
+/// How often the writer checks for log rotation.
 const FOLLOW_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Why the access log could not be started.
@@ -76,7 +75,7 @@ impl AccessLog {
         }))
     }
 
-    /// One relay thread's way to the writer.
+    /// Creates one worker's line buffer.
     pub(crate) fn batch(&self, dropped: Counter) -> Batch {
         Batch {
             queue: self.queue.lock().ok().and_then(|queue| queue.clone()),
@@ -85,7 +84,7 @@ impl AccessLog {
         }
     }
 
-    /// Waits until the writer has written all; call when no relay thread lives.
+    /// Waits until all lines are written. Call after the workers have exited.
     pub(crate) fn finish(&self) {
         if let Ok(mut queue) = self.queue.lock() {
             queue.take();
@@ -97,7 +96,7 @@ impl AccessLog {
     }
 }
 
-/// Lines of one relay thread that were not handed over yet.
+/// One worker's buffered access log lines.
 #[derive(Debug)]
 pub struct Batch {
     queue: Option<SyncSender<Vec<Line>>>,

@@ -2,14 +2,14 @@
 
 use std::fmt;
 
-/// Why a session ended: one closed list, the same word as metric label, in the access log and in the documents.
+/// Why a session ended. Metrics, the access log and the docs use the same names.
 ///
-/// A session that both sides end in order carries the side whose FIN came first.
+/// A graceful close is attributed to the side that sent the first FIN.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum CloseReason {
-    /// Both sides ended in order, the client first.
+    /// A graceful close, started by the client.
     ClientFin,
-    /// Both sides ended in order, the backend first.
+    /// A graceful close, started by the backend.
     BackendFin,
     /// The client reset its connection, or it was lost.
     ClientRst,
@@ -27,53 +27,53 @@ pub enum CloseReason {
     RejectedShare,
     /// This process had no descriptor or memory left to reach an endpoint.
     Overload,
-    /// The ClientHello names no server, and no route takes such.
+    /// The ClientHello has no SNI, and there is no default route.
     NoSni,
     /// No listener and route of the port has the name in the ClientHello.
     NoSniMatch,
-    /// The ClientHello, or the whole handshake where TLS ends here, took longer than the handshake timeout.
+    /// The ClientHello, or the whole handshake where TLS is terminated, took longer than the handshake timeout.
     HelloTimeout,
-    /// What the client sent first is no ClientHello, or one of more than 64 KiB.
+    /// The first bytes are not a ClientHello, or it exceeds 64 KiB.
     BadHello,
     /// The ClientHello is one of TLS 1.1 or older.
     TlsTooOld,
     /// The TLS handshake failed, on either side.
     HandshakeFailed,
-    /// The client showed no certificate, and the listener requires one.
+    /// The client presented no certificate, and the listener requires one.
     NoClientCertificate,
-    /// The client showed a certificate that is not valid, was not signed by who may, or is revoked.
+    /// The client's certificate is invalid, untrusted or revoked.
     BadClientCertificate,
-    /// A PROXY header is required, and the source is none that may send one.
+    /// A PROXY header is required, and the source is not trusted.
     ProxyUntrusted,
-    /// A PROXY header is required, and what came first is none.
+    /// A required PROXY header is missing.
     ProxyMissing,
     /// A PROXY header is required, and a TLS handshake came.
     ProxyTlsInstead,
-    /// What came first begins as a PROXY header and is none, or is longer than allowed.
+    /// The PROXY header is malformed or too long.
     BadProxyHeader,
     /// The PROXY header took too long.
     ProxyTimeout,
     /// The endpoint did not answer the first bytes in time.
     FirstByteTimeout,
-    /// A side took none of the bytes that were queued for it for too long.
+    /// A peer acknowledged no queued bytes within the write stall timeout.
     WriteStall,
-    /// The session reached its greatest duration.
+    /// The session reached its maximum duration.
     MaxDuration,
     /// The UDP flow had as many replies as its route expects.
     RepliesDone,
-    /// The listener's policy does not serve the client's address.
+    /// The listener's ACL denies the client.
     AclDenied,
     /// New sessions of the listener or the client came faster than its policy allows.
     RateLimited,
-    /// The listener, its route or the client had as many sessions as it may.
+    /// The connection limit of the listener, route or client was reached.
     ConnectionLimit,
-    /// Every endpoint that was tried had as many sessions as it may.
+    /// Every endpoint tried was at its connection limit.
     EndpointLimit,
-    /// The listener or the client had as many UDP flows as it may.
+    /// The flow limit of the listener or client was reached.
     FlowLimit,
     /// No local port toward the endpoint was left for the UDP flow.
     PortsExhausted,
-    /// The UDP flow was chosen anew: its endpoint left the set or did not answer any more.
+    /// The UDP flow's endpoint was removed or became unreachable.
     EndpointGone,
     /// The listener or route of the UDP flow is gone.
     ListenerClosed,
@@ -81,14 +81,14 @@ pub enum CloseReason {
     NodeShutdown,
     /// The endpoint or the node was being drained, and the deadline of the drain had passed.
     Drained,
-    /// The endpoint was agreed to be down, and its policy closes sessions then.
+    /// The cluster marked the endpoint as down, and its policy closes existing sessions.
     EndpointDown,
-    /// Someone closed it by hand.
+    /// An operator closed the session.
     Killed,
 }
 
 impl CloseReason {
-    /// Every reason, in the order of the documents.
+    /// All reasons, in declaration order.
     pub const ALL: [CloseReason; 39] = [
         CloseReason::ClientFin,
         CloseReason::BackendFin,
@@ -131,7 +131,7 @@ impl CloseReason {
         CloseReason::Killed,
     ];
 
-    /// The word used everywhere.
+    /// The name in metrics and logs.
     pub const fn word(self) -> &'static str {
         match self {
             CloseReason::ClientFin => "client_fin",
@@ -193,7 +193,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_reason_has_its_place_and_its_own_word() {
+    fn reason_indexes_and_labels_are_unique() {
         for (index, reason) in CloseReason::ALL.into_iter().enumerate() {
             assert_eq!(reason.index(), index);
         }

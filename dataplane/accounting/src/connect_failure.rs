@@ -5,11 +5,11 @@ use crate::close_reason::CloseReason;
 /// Why an endpoint did not accept a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum ConnectFailure {
-    /// It said no.
+    /// The connection was refused.
     Refused,
-    /// It did not answer in time.
+    /// The connect timed out.
     TimedOut,
-    /// There is no way to it.
+    /// The endpoint is unreachable.
     Unreachable,
     /// No local port toward it is free, or the source address is not on this machine.
     NoLocalPort,
@@ -17,14 +17,14 @@ pub enum ConnectFailure {
     NoResource,
     /// It accepted, and then the TLS handshake with it failed: most often its certificate did not verify.
     HandshakeFailed,
-    /// It has as many sessions as it may, and none has ended in time.
+    /// The endpoint is at its connection limit, and no slot became free in time.
     Full,
     /// Something else; the errno says what.
     Other,
 }
 
 impl ConnectFailure {
-    /// Every failure, in the order of the documents.
+    /// All failures, in declaration order.
     pub const ALL: [ConnectFailure; 8] = [
         ConnectFailure::Refused,
         ConnectFailure::TimedOut,
@@ -36,7 +36,7 @@ impl ConnectFailure {
         ConnectFailure::Other,
     ];
 
-    /// The word in metrics.
+    /// The metric label value.
     pub const fn word(self) -> &'static str {
         match self {
             ConnectFailure::Refused => "refused",
@@ -50,7 +50,7 @@ impl ConnectFailure {
         }
     }
 
-    /// Whether it speaks against the endpoint, rather than against this node or a policy.
+    /// Whether the endpoint is at fault, rather than this node or a policy.
     pub const fn is_of_endpoint(self) -> bool {
         match self {
             ConnectFailure::Refused | ConnectFailure::TimedOut | ConnectFailure::Unreachable => true,
@@ -62,7 +62,7 @@ impl ConnectFailure {
         }
     }
 
-    /// What the session is closed with if nothing else can be tried.
+    /// The close reason if no attempt is left.
     pub const fn reason(self) -> CloseReason {
         match self {
             ConnectFailure::NoResource => CloseReason::Overload,

@@ -1,7 +1,7 @@
-//! Plain counters of one relay thread, handed to the metrics recorder a few times a second.
+//! Worker-local counters, flushed to the metrics recorder a few times a second.
 //!
-//! Counting is an addition to a field of the thread's own; the recorder's atomics are touched only by [`Counters::flush`].
-//! A tally joins the dirty list with its first change, so a flush costs what has changed and not what there is.
+//! Only [`Counters::flush`] touches the recorder's atomics. A set of counters joins the dirty list on its first change,
+//! so a flush visits only those that have changed.
 
 pub(crate) mod active;
 pub(crate) mod datagrams;
@@ -37,10 +37,10 @@ const SAMPLES: usize = 128;
 const REASONS: usize = CloseReason::ALL.len();
 const FAILURES: usize = ConnectFailure::ALL.len();
 
-/// Who carries a session: what the labels and the access log say of it.
+/// A session's listener and route, for metric labels and the access log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Names {
-    /// Where the listener listens.
+    /// The listener's socket.
     pub socket: SocketKey,
     /// The first port of the listener's range, if `socket` is part of one.
     pub first_port: Option<u16>,
@@ -67,7 +67,7 @@ pub struct ListenerCounters {
     pub names: Arc<Names>,
     accepted: Cell<u64>,
     active: Cell<i64>,
-    /// The same over all threads, and without delay.
+    /// Active sessions over all workers, updated immediately.
     active_on_node: OnceCell<Arc<AtomicI64>>,
     redispatches: Cell<u64>,
     idle_alive: Cell<u64>,
@@ -88,7 +88,7 @@ pub struct ListenerCounters {
 pub struct EndpointCounters<H = ()> {
     /// The endpoint's address in its pool.
     pub address: SocketAddr,
-    /// Where is counted what sessions meet there, if that has it left out.
+    /// The endpoint's passive health check, if enabled.
     pub conduct: Option<H>,
     names: Arc<Names>,
     attempts: Cell<u64>,
@@ -101,7 +101,7 @@ pub struct EndpointCounters<H = ()> {
     handles: OnceCell<EndpointHandles>,
 }
 
-/// The thread's tallies that have changed since the last flush.
+/// One worker's counters that have changed since the last flush.
 #[derive(Debug)]
 pub struct Counters<H = ()> {
     listeners: Vec<Rc<ListenerCounters>>,
@@ -112,7 +112,6 @@ pub struct Counters<H = ()> {
 }
 
 impl<H> Counters<H> {
-    /// Nothing has changed yet.
     pub(crate) fn new(board: &Arc<FailureBoard>, fair_share: &Arc<FairShare>, traffic: &Arc<TrafficBoard>) -> Self {
         Counters {
             listeners: Vec::new(),
@@ -123,7 +122,7 @@ impl<H> Counters<H> {
         }
     }
 
-    /// A cause of trouble was seen, at an endpoint where it is one's.
+    /// Counts a failure cause, with the endpoint if it concerns one.
     pub fn saw(&mut self, listener: &Rc<ListenerCounters>, cause: Cause, endpoint: Option<SocketAddr>) {
         listener.symptoms.saw(cause, endpoint);
         self.mark(listener);
@@ -135,13 +134,13 @@ impl<H> Counters<H> {
         self.mark(listener);
     }
 
-    /// One of those times it has turned out to be well.
+    /// Retracts one failure count that turned out to be a false alarm.
     pub fn take_back(&mut self, listener: &Rc<ListenerCounters>, cause: Cause) {
         listener.symptoms.take_back(cause);
         self.mark(listener);
     }
 
-    /// One more of what causes may be out of.
+    /// Increments a denominator of the failure rates.
     pub fn of(&mut self, listener: &Rc<ListenerCounters>, basis: Basis) {
         listener.symptoms.of(basis, 1);
         self.mark(listener);
@@ -161,7 +160,7 @@ impl<H> Counters<H> {
         self.mark(listener);
     }
 
-    /// A session lives of which it is not known yet who accepts it.
+    /// Counts a session as active but not as accepted: it is inherited, or its listener is not known yet.
     pub fn awaited(&mut self, listener: &Rc<ListenerCounters>) {
         self.shift_active(listener, 1);
         self.mark(listener);
@@ -173,18 +172,18 @@ impl<H> Counters<H> {
         self.mark(listener);
     }
 
-    /// An awaited session is known to be accepted by `to`.
+    /// Moves a session from its port's counters to the listener `to`, and counts it as accepted.
     pub fn routed(&mut self, from: &Rc<ListenerCounters>, to: &Rc<ListenerCounters>) {
         self.shift_active(from, -1);
         if !to.names.route.is_empty() {
-            // Those that the port refused are out of these, too.
+            // Routed sessions are also in the denominator of the port's failure rates.
             from.symptoms.of(Basis::Sessions, 1);
         }
         self.mark(from);
         self.accepted(to);
     }
 
-    /// Such a session ends without having told.
+    /// Counts a session that ends before routing as accepted by its port.
     pub fn unrouted(&mut self, listener: &Rc<ListenerCounters>) {
         add(&listener.accepted, 1);
         listener.traffic.count(|delta| delta.totals.sessions += 1);
@@ -293,7 +292,7 @@ impl<H> Counters<H> {
         !self.listeners.is_empty() || !self.endpoints.is_empty()
     }
 
-    /// Hands every change to the recorder and to the traffic statistics.
+    /// Flushes all changes to the recorder and the traffic statistics.
     pub fn flush(&mut self) {
         let now = now();
         for tally in self.listeners.drain(..) {
@@ -450,7 +449,7 @@ impl<H> EndpointCounters<H> {
         }
         for (failure, cell) in ConnectFailure::ALL.iter().zip(&self.failures) {
             if cell.get() != 0 {
-                // A failed connection is rare and dear enough to look its handle up.
+                // Connect failures are rare and expensive, so the handle lookup does not matter.
                 let handle = metrics::counter!(list::CONNECT_FAILURES.name, "route" => route.to_owned(),
                     "endpoint" => self.address.to_string(), "cause" => failure.word());
                 count(&handle, cell);

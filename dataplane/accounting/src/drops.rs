@@ -2,8 +2,7 @@
 
 use crate::close_reason::CloseReason;
 
-/// Why a datagram was dropped: one closed list, the same word in metrics and documents. Where a flow could not be
-/// opened, the word is that of the close reason.
+/// Why a datagram was dropped. If its flow could not be opened, the name is that of the close reason.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum DropReason {
     /// The listener has no route.
@@ -12,13 +11,13 @@ pub enum DropReason {
     NoEndpoint,
     /// The share of an invalid backendRef was chosen.
     RejectedShare,
-    /// The listener's policy does not serve the client's address.
+    /// The listener's ACL denies the client.
     AclDenied,
     /// The client sends more, or opens more flows, than the listener's policy allows.
     RateLimited,
-    /// It is an answer to a client that has not proved itself, beyond what the listener's policy allows for what that has sent.
+    /// The reply exceeds the amplification limit.
     Amplification,
-    /// The listener or the client has as many flows as it may.
+    /// The flow limit of the listener or client is reached.
     FlowLimit,
     /// No local port toward an endpoint is left.
     PortsExhausted,
@@ -28,22 +27,23 @@ pub enum DropReason {
     ConnectFailed,
     /// The node is shutting down and takes no new flow.
     NodeShutdown,
-    /// The socket that was to send it has no room, or little room and the client does not answer ARP or NDP.
+    /// The send buffer is full, or it is congested and the client does not answer ARP or NDP.
     NoRoom,
     /// It is longer than the receiver's family allows, or than the MTU of an IPv6 path that was not known yet.
     TooLong,
     /// The kernel refused to send it for another reason.
     Unsendable,
-    /// It came to the wrong thread, and the way to the right one was full.
+    /// The handover queue of the flow's worker was full.
     HandoverFull,
-    /// It came to the wrong thread, and the right one knew its flow no more.
+    /// The flow had changed workers by the time that the datagram was handed over.
     HandoverLost,
-    /// An ICMP error came back for it, and it was not sent to another endpoint, or every endpoint that was tried refused it.
+    /// An ICMP error came back for it, and it was not sent to another endpoint, or every endpoint that was tried
+    /// refused it.
     Refused,
 }
 
 impl DropReason {
-    /// Every reason, in the order of the documents.
+    /// All reasons, in declaration order.
     pub const ALL: [DropReason; 17] = [
         DropReason::NoRoute,
         DropReason::NoEndpoint,
@@ -64,7 +64,7 @@ impl DropReason {
         DropReason::Refused,
     ];
 
-    /// The word in metrics.
+    /// The metric label value.
     pub const fn word(self) -> &'static str {
         match self {
             DropReason::NoRoute => CloseReason::NoRoute.word(),
@@ -115,7 +115,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_reason_has_its_place_and_its_own_word() {
+    fn reason_indexes_and_labels_are_unique() {
         for (index, reason) in DropReason::ALL.into_iter().enumerate() {
             assert_eq!(reason.index(), index);
         }
@@ -124,7 +124,7 @@ mod tests {
     }
 
     #[test]
-    fn a_refused_flow_and_its_datagram_share_a_word() {
+    fn drop_and_close_reasons_share_labels() {
         for reason in [
             CloseReason::NoRoute,
             CloseReason::NoEndpoint,

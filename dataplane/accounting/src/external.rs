@@ -37,8 +37,8 @@ pub struct ExternalSession {
     pub endpoint: Option<SocketAddr>,
 }
 
-/// What happened to an [`ExternalSession`]. Every `Opened` or `Resumed` needs one `Closed` or `Released` on the same node, with
-/// the same names and endpoint.
+/// What happened to an [`ExternalSession`]. Every `Opened` or `Resumed` needs one `Closed` or `Released` on the same
+/// node, with the same names and endpoint.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ExternalEvent {
     /// A new session.
@@ -48,7 +48,8 @@ pub enum ExternalEvent {
         /// Time since the first packet was sent to the endpoint.
         took: Duration,
     },
-    /// The endpoint did not accept it, and it goes to another. No other event is reported for this endpoint's TCP attempt.
+    /// The endpoint did not accept it, and it goes to another. No other event is reported for this endpoint's TCP
+    /// attempt.
     Redispatched(ConnectFailure),
     /// Bytes since the previous `Transferred`.
     Transferred {
@@ -59,7 +60,7 @@ pub enum ExternalEvent {
     },
     /// It ended. The totals go into the access log and the ClosedSession; only `Transferred` moves the byte counters.
     Closed {
-        /// Why. `ConnectFailed` also counts as a failed connection attempt.
+        /// The close reason. `ConnectFailed` also counts as a failed connection attempt.
         reason: CloseReason,
         /// How long it lived.
         duration: Duration,
@@ -70,7 +71,7 @@ pub enum ExternalEvent {
     },
     /// It was refused, for example by an ACL or for lack of an endpoint. No other event is reported for it.
     Denied {
-        /// Why.
+        /// The reason for the denial.
         reason: CloseReason,
     },
     /// This node took over a session that was opened elsewhere: it is active here, and not new.
@@ -281,7 +282,7 @@ fn record(session: &ExternalSession, closing: &Closing) -> ClosedRecord {
 
 /// Sessions that no worker carries. Their IDs have a [`LocalSessionId::forwarding`] mode other than Proxy.
 pub trait ExternalSessions: Send + Sync {
-    /// Shows every live session to `visit`, in no order.
+    /// Shows every active session to `visit`, in no order.
     fn visit(&self, visit: &mut dyn FnMut(SessionRow));
     /// One session; `None` if it has ended.
     fn detail(&self, id: LocalSessionId) -> Option<SessionDetail>;

@@ -1,6 +1,6 @@
 //! Failure counters per listener and route, for diagnosis.
 //!
-//! A thread adds to its own cells, and hands them on together with its other counters. Nothing here is touched for a packet.
+//! Each worker counts locally and flushes together with its other counters. Nothing here is touched per packet.
 
 use std::cell::{Cell, OnceCell};
 use std::collections::BTreeMap;
@@ -15,42 +15,41 @@ use crate::counters::Names;
 use crate::metrics as list;
 use crate::side::Side;
 
-/// The sums of all threads.
+/// The sums of all workers.
 #[derive(Debug)]
 pub(crate) struct FailureBoard {
     subjects: Mutex<BTreeMap<Subject, (Port, Arc<Sum>)>>,
     unwatched: Counter,
 }
 
-/// Where a listener listens, at whichever address.
 type Port = (Protocol, u16);
 
 /// The sums of one listener and route.
 #[derive(Debug, Default)]
 struct Sum(Mutex<Counts>);
 
-/// What one thread has counted of a listener and route since it was last handed on.
+/// One worker's failure counts for a listener and route since the last flush.
 #[derive(Debug)]
 pub(crate) struct Symptoms {
-    /// Seen more often, or taken back.
+    /// The change per cause; negative after a retraction.
     seen: [Cell<i64>; Cause::COUNT],
     endpoints: [Cell<Option<SocketAddr>>; Cause::COUNT],
     of: [Cell<u64>; Basis::COUNT],
-    /// More sessions at endpoints, or fewer.
+    /// The change in the number of connected sessions.
     served: Cell<i64>,
     /// Why the last handshake failed: with a client, with an endpoint.
     tls_errors: [Cell<Option<&'static str>>; 2],
     one_way_refused: Cell<u64>,
     dirty: Cell<bool>,
-    /// Empty while the board is full.
+    /// Unset while the table is full.
     sum: OnceCell<Arc<Sum>>,
-    /// It has found the board full, which is counted once.
+    /// Whether the table was found full, which is counted only once.
     unwatched: Cell<bool>,
 }
 
 impl FailureBoard {
-    /// Subjects that are summed up at most; of one more nothing is diagnosed, which is counted. Those that no thread has
-    /// any more give up their place when the sums are next read.
+    /// Maximum listener and route pairs. Further pairs are counted but not diagnosed. Unused pairs are evicted at the
+    /// next read.
     pub(crate) const SUBJECTS: usize = 4096;
 
     pub(crate) fn new() -> FailureBoard {
@@ -60,8 +59,8 @@ impl FailureBoard {
         }
     }
 
-    /// The sums so far, of every subject that a thread still has. One without a route stands for its port: beside those who came
-    /// no further, all are served whom a listener of the port serves.
+    /// The totals of each listener and route pair in use. A pair without a route stands for its port, so its `served`
+    /// is the sum over the port's listeners.
     pub(crate) fn counts(&self) -> BTreeMap<Subject, Counts> {
         let mut subjects = self.subjects();
         subjects.retain(|_, (_, sum)| Arc::strong_count(sum) > 1);
@@ -79,7 +78,7 @@ impl FailureBoard {
         counts.collect()
     }
 
-    /// `None` if the board is full.
+    /// `None` if the table is full.
     fn sum(&self, names: &Names) -> Option<Arc<Sum>> {
         let subject = Subject {
             listener: (*names.listener).clone(),
@@ -95,7 +94,7 @@ impl FailureBoard {
         Some(Arc::clone(sum))
     }
 
-    /// The sums are whole at every moment, so a panic elsewhere leaves nothing half done.
+    /// The totals are always consistent, so a poisoned lock is still usable.
     fn subjects(&self) -> MutexGuard<'_, BTreeMap<Subject, (Port, Arc<Sum>)>> {
         self.subjects.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -124,12 +123,12 @@ impl Default for Symptoms {
 }
 
 impl Symptoms {
-    /// Keeps the error of a failed handshake, to be handed on with the cause that is counted for it.
+    /// Records the error of a failed handshake for the next flush.
     pub(crate) fn tls_failed(&self, side: Side, error: &'static str) {
         self.tls_errors[side.index()].set(Some(error));
     }
 
-    /// A cause was seen, at an endpoint where it is one's.
+    /// Counts a failure cause, with the endpoint if it concerns one.
     pub(crate) fn saw(&self, cause: Cause, endpoint: Option<SocketAddr>) {
         self.saw_often(cause, 1);
         if endpoint.is_some() {
@@ -137,7 +136,7 @@ impl Symptoms {
         }
     }
 
-    /// A cause was seen so often.
+    /// Counts a failure cause several times.
     pub(crate) fn saw_often(&self, cause: Cause, times: u64) {
         let seen = &self.seen[cause.index()];
         seen.set(seen.get().saturating_add_unsigned(times));
@@ -150,21 +149,21 @@ impl Symptoms {
         self.dirty.set(true);
     }
 
-    /// What was seen once has turned out to be well.
+    /// Retracts one count that turned out to be a false alarm.
     pub(crate) fn take_back(&self, cause: Cause) {
         let seen = &self.seen[cause.index()];
         seen.set(seen.get() - 1);
         self.dirty.set(true);
     }
 
-    /// A session has reached an endpoint, or has left it.
+    /// Adjusts the number of connected sessions.
     #[inline]
     pub(crate) fn served(&self, change: i64) {
         self.served.set(self.served.get() + change);
         self.dirty.set(true);
     }
 
-    /// There is more that causes may be out of.
+    /// Adds to a denominator of the failure rates.
     #[inline]
     pub(crate) fn of(&self, basis: Basis, more: u64) {
         let of = &self.of[basis as usize];
@@ -172,7 +171,7 @@ impl Symptoms {
         self.dirty.set(true);
     }
 
-    /// Adds it all to the sums of the threads.
+    /// Adds the local counts to the node's totals.
     pub(crate) fn flush(&self, names: &Names, board: &FailureBoard) {
         if !self.dirty.replace(false) {
             return;
@@ -233,10 +232,17 @@ mod tests {
     }
 
     #[test]
-    fn what_turns_out_well_was_never_seen() {
+    fn retraction_reverses_failure_count() {
         let board = FailureBoard::new();
         let (symptoms, names) = (Symptoms::default(), names((Protocol::Tcp, 80), "a", "default/a"));
-        let seen = || board.counts().into_values().next().expect("it is watched").seen;
+        let seen = || {
+            board
+                .counts()
+                .into_values()
+                .next()
+                .expect("the listener is tracked")
+                .seen
+        };
         for (change, expected) in [(2, 2), (-1, 1), (-1, 0)] {
             (0..change).for_each(|_| symptoms.saw(Cause::EndpointSilent, None));
             (change..0).for_each(|_| symptoms.take_back(Cause::EndpointSilent));
@@ -246,7 +252,7 @@ mod tests {
     }
 
     #[test]
-    fn beside_those_whom_a_port_refuses_stand_all_whom_it_serves() {
+    fn port_sums_sessions_of_its_listeners() {
         let board = FailureBoard::new();
         let tls = (Protocol::Tcp, 443);
         let each = [

@@ -1,8 +1,9 @@
-//! Session accounting for every data path: metrics, traffic statistics, closed sessions, watch events and the access log.
+//! Session accounting for every data path: metrics, traffic statistics, closed sessions, watch events and the access
+//! log.
 //!
 //! A node has one [`Accounting`]. Each proxy worker counts in its own [`Counters`] and buffers log lines in its own
-//! [`Batch`], and flushes both a few times a second. Other data paths, such as kernel forwarding, pass batches of events to
-//! [`Accounting::report`]. Reporting never waits for I/O.
+//! [`Batch`], and flushes both a few times a second. Other data paths, such as kernel forwarding, pass batches of
+//! events to [`Accounting::report`]. Reporting never waits for I/O.
 
 #![forbid(unsafe_code)]
 

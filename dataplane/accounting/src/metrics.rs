@@ -2,7 +2,7 @@
 
 use metrics::Unit;
 
-/// What a metric is.
+/// The type of a metric.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum MetricKind {
     /// Only rises.
@@ -13,7 +13,7 @@ pub enum MetricKind {
     Histogram,
 }
 
-/// One metric: what it is called, counts and is told apart by.
+/// The descriptor of one metric.
 #[derive(Clone, Copy, Debug)]
 pub struct Metric {
     /// Full name.

@@ -68,7 +68,8 @@ impl Accounting {
 
     /// Counts events in the traffic statistics, the closed sessions, the metrics and the access log.
     ///
-    /// Each call resolves the metric handles of its listeners and endpoints, so report in batches, a few times a second.
+    /// Each call resolves the metric handles of its listeners and endpoints, so report in batches, a few times a
+    /// second.
     pub fn report(&self, events: &[(ExternalSession, ExternalEvent)]) {
         // These sessions take no file descriptors, so they do not count toward the workers' fair share.
         let mut batch = ExternalBatch::new(self.counters(&Arc::default()), self.log_batch(), self.open_lines);

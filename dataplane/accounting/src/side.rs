@@ -13,7 +13,7 @@ impl Side {
     /// Both, in the order of their indexes.
     pub const BOTH: [Side; 2] = [Side::Client, Side::Endpoint];
 
-    /// The one across.
+    /// The opposite side.
     #[inline]
     pub const fn other(self) -> Side {
         match self {

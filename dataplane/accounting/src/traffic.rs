@@ -1,8 +1,8 @@
 //! Traffic statistics with their history, and recently closed sessions.
 //!
 //! A worker counts in its own [`TrafficCounters`], without locks or allocation, and flushes them to the node's
-//! [`TrafficBoard`] together with its metrics, four times a second. No thread lives here: the history is written by those
-//! flushes, and a step without one had no traffic.
+//! [`TrafficBoard`] together with its metrics, four times a second. There is no background thread: the history is
+//! written by those flushes, and a step without one had no traffic.
 
 pub(crate) mod closed;
 pub(crate) mod delta;
@@ -27,11 +27,11 @@ use self::series::Series;
 use crate::counters::Names;
 use crate::metrics as list;
 
-/// Keys that a node keeps statistics for. When the table is full, keys that no worker uses are evicted; if there are none, a
-/// new key gets no statistics, which is counted.
+/// Keys that a node keeps statistics for. When the table is full, keys that no worker uses are evicted; if there are
+/// none, a new key gets no statistics, which is counted.
 const MAX_SERIES: usize = 16_384;
 
-/// Endpoints get no place in a table this full, so that they cannot crowd out routes and listeners.
+/// No endpoints are added beyond this size, so that they cannot crowd out routes and listeners.
 const MAX_SERIES_FOR_ENDPOINTS: usize = MAX_SERIES / 4 * 3;
 
 /// Minimum time between two scans for keys to evict.
@@ -56,7 +56,8 @@ struct Table {
     swept: UnixMillis,
 }
 
-/// What one worker has counted for a listener and route, or for an endpoint, since its last flush. Allocated on first use.
+/// What one worker has counted for a listener and route, or for an endpoint, since its last flush. Allocated on first
+/// use.
 #[derive(Debug, Default)]
 pub(crate) struct TrafficCounters(OnceCell<Box<RefCell<Pending>>>);
 

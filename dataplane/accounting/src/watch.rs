@@ -1,8 +1,7 @@
 //! The stream of session open and close events.
 //!
-//! One ring for all watchers, filled by the relay threads only while there is one: a thread that closes a session looks at
-//! one number when there is none. When the ring is full the oldest events go, and a watcher that was too slow is told how
-//! many it has missed.
+//! All watchers share one ring buffer, which is filled only while there is a watcher; otherwise an event costs one
+//! atomic load. When it is full the oldest events are dropped, and a slow watcher learns how many it missed.
 
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -22,22 +21,22 @@ const ROOM: usize = 16_384;
 pub enum SessionEvent {
     /// Its endpoint accepted it; a UDP flow has begun.
     Opened(SessionRow),
-    /// It is over, whether or not an endpoint had accepted it.
+    /// The session closed, whether or not it had connected.
     Closed(SessionRow, CloseReason),
 }
 
-/// What a watcher has seen since it last looked.
+/// The events since a watcher's last read.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Watched {
-    /// The oldest first.
+    /// The events, oldest first.
     pub events: Vec<SessionEvent>,
-    /// Events before these that are lost.
+    /// The number of earlier events that were lost.
     pub missed: u64,
-    /// The number of the event behind the last of these.
+    /// The sequence number to read from next.
     pub next: u64,
 }
 
-/// Sees every session that opens or closes from here on, until it is dropped.
+/// A subscription to open and close events, active until dropped.
 #[derive(Debug)]
 pub struct SessionWatch {
     watch: Arc<Watch>,
@@ -45,7 +44,7 @@ pub struct SessionWatch {
     next: u64,
 }
 
-/// The ring.
+/// The event buffer shared by all watchers.
 #[derive(Debug, Default)]
 pub(crate) struct Watch {
     watchers: AtomicUsize,
@@ -56,18 +55,17 @@ pub(crate) struct Watch {
 #[derive(Debug, Default)]
 struct Ring {
     events: VecDeque<SessionEvent>,
-    /// The number of the first of them.
+    /// The sequence number of the oldest event.
     first: u64,
 }
 
 impl Watch {
-    /// Whether anyone watches.
     #[inline]
     pub(crate) fn is_on(&self) -> bool {
         self.watchers.load(Ordering::Relaxed) > 0
     }
 
-    /// Tells those who watch.
+    /// Appends an event and wakes the watchers.
     pub(crate) fn tell(&self, event: SessionEvent) {
         let mut ring = self.ring();
         ring.push(event);
@@ -102,8 +100,8 @@ impl Ring {
         Watched { events, missed, next }
     }
 
-    /// No one watches any more. What happens until someone does is not kept, so the numbers leave one out: who goes on from
-    /// an earlier one has missed something.
+    /// Discards the buffer when the last watcher leaves. Skips a sequence number, so that a resuming watcher sees the
+    /// gap.
     fn lapse(&mut self) {
         self.first = self.end() + 1;
         self.events = VecDeque::new();
@@ -121,7 +119,7 @@ impl SessionWatch {
         }
     }
 
-    /// At most `most` events that have not been seen; waits for the first one, `patience` at most. Blocks.
+    /// Returns up to `most` new events, blocking up to `patience` for the first.
     pub fn wait(&mut self, most: usize, patience: Duration) -> Watched {
         let watch = &self.watch;
         let next = self.next;
@@ -141,7 +139,7 @@ impl SessionWatch {
         self.watch.ring().end()
     }
 
-    /// At most `most` events from a number on, for those who count for themselves; a number that was not reached yet gives
+    /// Returns up to `most` events from a sequence number, for callers with their own cursor. A future number returns
     /// none.
     pub fn since(&self, from: u64, most: usize) -> Watched {
         let watched = self.watch.ring().since(from, most);
@@ -199,7 +197,7 @@ mod tests {
     }
 
     #[test]
-    fn a_watcher_sees_each_event_once_and_learns_what_it_has_missed() {
+    fn slow_watcher_learns_missed_count() {
         let mut ring = Ring::default();
         for number in 0..5 {
             ring.push(event(number));
@@ -220,7 +218,7 @@ mod tests {
     }
 
     #[test]
-    fn what_happens_while_no_one_watches_is_missed() {
+    fn unwatched_period_counts_as_gap() {
         let mut ring = Ring::default();
         ring.push(event(0));
         let before = ring.end();

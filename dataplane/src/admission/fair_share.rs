@@ -1,8 +1,8 @@
-//! Keeps one listener from taking all of a node's sessions, by a dynamic threshold as switches use it for shared buffers: a listener
-//! may grow while it holds at most [`FACTOR`] times what is still free.
+//! Keeps one listener from taking all of a node's sessions, by a dynamic threshold as switches use it for shared
+//! buffers: a listener may grow while it holds at most [`FACTOR`] times what is still free.
 //!
-//! So one listener gets 16/17 of the capacity, a second one 16/17 of the rest, and one with few sessions is admitted until the node is
-//! full. No capacity is set aside for listeners that do not use it.
+//! So one listener gets 16/17 of the capacity, a second one 16/17 of the rest, and one with few sessions is admitted
+//! until the node is full. No capacity is set aside for listeners that do not use it.
 
 use std::sync::atomic::Ordering;
 

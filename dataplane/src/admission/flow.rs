@@ -13,7 +13,7 @@ use crate::core::time::Micros;
 use crate::state::Shared;
 use crate::state::limits::meter::Meter;
 
-/// What a listener says of its flows.
+/// A listener's datagram limits.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Bounds {
     packets: Option<Bucket>,
@@ -21,7 +21,7 @@ pub(crate) struct Bounds {
     amplification: Option<AmplificationBound>,
 }
 
-/// What a flow is held to: what its listener says, as of the plan under which the flow was last looked at.
+/// A flow's limits as of its last refresh.
 #[derive(Debug)]
 pub(crate) struct FlowGuard {
     bounds: Bounds,
@@ -40,7 +40,7 @@ impl Bounds {
         }
     }
 
-    /// Whether what clients send is measured.
+    /// Whether client datagrams are rate-limited.
     pub(super) fn are_metered(&self) -> bool {
         self.packets.is_some() || self.bytes.is_some()
     }
@@ -58,7 +58,7 @@ impl FlowGuard {
         }
     }
 
-    /// The guard of a flow that was let in; `None` if there is nothing to hold it to.
+    /// The limits of an admitted flow; `None` if there are none.
     pub(crate) fn of(bounds: &Bounds, pass: Option<Box<Permit>>) -> Option<Box<FlowGuard>> {
         if pass.is_none() && bounds.amplification.is_none() {
             return None;
@@ -71,8 +71,7 @@ impl FlowGuard {
         }))
     }
 
-    /// The guard of a flow that lives already, under what its listener says now. What the flow has sent and was answered is not
-    /// forgotten by that.
+    /// Applies a listener's new limits to an existing flow, keeping its amplification counters.
     pub(crate) fn renewed(
         earlier: Option<Box<FlowGuard>>,
         listener: &ListenerGuard,
@@ -88,7 +87,7 @@ impl FlowGuard {
         Some(renewed)
     }
 
-    /// Takes what the client has sent; gives what of it passes: whole datagrams, from the first on.
+    /// Applies the rate limit to client datagrams; returns the range of the leading ones that pass.
     pub(crate) fn take(&mut self, place: &Range<usize>, segment: Option<u16>, now: Micros) -> Option<Range<usize>> {
         let passed = match &self.meter {
             Some(meter) => {
@@ -104,7 +103,7 @@ impl FlowGuard {
         Some(passed)
     }
 
-    /// What of an answer passes: whole datagrams, from the first on.
+    /// Applies the amplification limit to replies; returns the range of the leading ones that pass.
     pub(crate) fn answer(&mut self, place: &Range<usize>, segment: Option<u16>) -> Option<Range<usize>> {
         let passed = match &mut self.amplification {
             Some(amplification) => place.start..place.start + amplification.answer(place.len(), segment),

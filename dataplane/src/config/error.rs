@@ -11,7 +11,7 @@ pub enum StartError {
     /// More source addresses than a session can count.
     #[error("source_addresses: {count} addresses, at most 255 are allowed; remove some")]
     TooManySources {
-        /// How many there are.
+        /// The number of addresses.
         count: usize,
     },
     /// A timeout that would close every session at once.
@@ -25,23 +25,23 @@ pub enum StartError {
     AccessLog {
         /// The file.
         path: PathBuf,
-        /// What the operating system said.
+        /// The OS error.
         source: io::Error,
     },
-    /// io_uring was asked for by name.
+    /// io_uring is required but unavailable.
     #[error(
         "io_uring is unavailable: {source}; set data.driver to \"auto\" to fall back to epoll, or allow io_uring (kernel.io_uring_disabled, the container's seccomp profile)"
     )]
     NoIoUring {
-        /// What the operating system said.
+        /// The OS error.
         source: io::Error,
     },
-    /// A relay thread, or what it needs, cannot be had.
+    /// A thread or one of its resources could not be created.
     #[error("failed to create {what}: {source}")]
     Resource {
-        /// What was to be created.
+        /// The resource.
         what: &'static str,
-        /// What the operating system said.
+        /// The OS error.
         source: io::Error,
     },
 }

@@ -3,7 +3,7 @@
 use crate::state::Shared;
 use crate::telemetry::metrics as list;
 
-/// Sets what does not change.
+/// Sets the gauges that are constant.
 pub(crate) fn announce(shared: &Shared) {
     let gauge = |value: usize| u32::try_from(value).unwrap_or(u32::MAX);
     shared.metrics.pipes_capacity.set(gauge(shared.pipes.limit()));
@@ -21,7 +21,7 @@ pub(crate) fn announce(shared: &Shared) {
     announce_ports(shared);
 }
 
-/// Sets how many ports flows may have; call when the ports of the listeners change.
+/// Sets the gauge of ports available to flows. Call when listener ports change.
 pub(crate) fn announce_ports(shared: &Shared) {
     let sources = &shared.config.source_addresses;
     let ports = shared.udp.ports.capacity();

@@ -1,7 +1,6 @@
-//! Socket groups: the `SO_REUSEPORT` sockets of one listener, one for each relay thread and address.
+//! Socket groups: the `SO_REUSEPORT` sockets of one listener, one for each worker and address.
 //!
-//! A group is opened whole or not at all, and lives unchanged until its listener goes: adding or closing one socket
-//! would steer most flows of the others elsewhere.
+//! A group opens atomically and never changes: adding or closing one socket would rehash most flows to other sockets.
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
@@ -16,17 +15,15 @@ use crate::io::sockets::{self, Listen};
 use crate::io::udp_socket;
 use crate::state::flows::ports::Ports;
 
-/// An open group.
 #[derive(Debug)]
 pub(crate) struct Opened {
-    /// Where it listens.
     pub(crate) addresses: Vec<SocketAddr>,
-    /// For each relay thread its sockets.
+    /// For each worker its sockets.
     pub(crate) sockets: Vec<Vec<OwnedFd>>,
 }
 
-/// Opens the group of `key`, whose clients inherit `tuning`. `held` are the addresses of the groups of its protocol that
-/// this data plane has open, and `ports` those of its UDP flows.
+/// Opens the group of `key`, whose clients inherit `tuning`. `held` are the addresses of the groups of its protocol
+/// that this data plane has open, and `ports` those of its UDP flows.
 pub(crate) fn open(
     key: SocketKey,
     config: &Config,
@@ -76,15 +73,14 @@ pub(super) fn extend(key: SocketKey, addresses: &[SocketAddr], config: &Config, 
     opened.collect()
 }
 
-/// Which kind of socket to open.
 #[derive(Clone, Copy)]
 enum Kind {
     Stream {
-        /// Set before the first client can come.
+        /// Applied before `listen`.
         tuning: Tuning,
     },
     Datagram {
-        /// Flows of this process have the port, toward endpoints of theirs: they may keep it.
+        /// This process's flows already use the port as a source port, and may keep it.
         beside_flows: bool,
     },
 }
@@ -98,8 +94,8 @@ fn open_address(
     if held.contains(&listen.address) {
         return Err(Errno::ADDRINUSE);
     }
-    // Another process with the same user could share the port unnoticed, so ask without SO_REUSEPORT first. Where this
-    // process itself holds the wildcard beside a single address the answer would be about that, so it is not asked.
+    // Another process of the same user could share the port unnoticed, so probe without SO_REUSEPORT first. Skip the
+    // probe if it would only collide with this process's own overlapping address.
     if !held.iter().any(|other| overlap(*other, listen.address)) {
         match kind {
             Kind::Stream { .. } => sockets::probe(listen)?,

@@ -1,7 +1,7 @@
 //! Scans active sessions after a plan change, for the pins that they need.
 //!
-//! The relay threads walk their flows as soon as they run the plan. The entries of client-IP affinity are walked here, and
-//! only when every thread runs it: an entry that is made under an older plan is then one that the walk still comes to.
+//! Workers scan their flows as soon as they apply the plan. Affinity entries are scanned here, and only after all
+//! workers have applied it, so that the scan sees every entry created under an older plan.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -12,20 +12,19 @@ use crate::control::Control;
 use crate::core::affinity::Pools;
 use crate::state::affinity;
 
-/// Slices of affinity entries before other work of the control thread has its turn.
+/// Slices of affinity entries scanned per iteration of the control loop.
 const SLICES: usize = 16;
 
-/// A walk that is not over.
 #[derive(Debug)]
 pub(crate) struct Walk {
     /// The prepared generation, or the active one while none is prepared.
     generation: u64,
-    /// Where the walk of the affinity entries goes on; `None` when it is done.
+    /// The cursor in the affinity entries; `None` when done.
     entries: Option<affinity::Walk>,
 }
 
 impl Control {
-    /// Every relay thread runs a plan: what lives is looked at. A walk of an older plan is over.
+    /// Starts the scan for a plan that all workers run, replacing any earlier scan.
     pub(super) fn begin_walk(&mut self, before: Option<&Plan>, plan: &Plan) {
         let old = before.map(|before| pools(before, Some(plan))).unwrap_or_default();
         let new = pools(plan, before);
@@ -41,12 +40,11 @@ impl Control {
         });
     }
 
-    /// Whether a walk has something to do at once.
+    /// Whether affinity entries remain to be scanned.
     pub(super) fn walks(&self) -> bool {
         self.walk.as_ref().is_some_and(|walk| walk.entries.is_some())
     }
 
-    /// Goes on with the walk.
     pub(super) fn go_on_walking(&mut self) {
         let Some(walk) = &mut self.walk else { return };
         for _ in 0..SLICES {
@@ -72,7 +70,7 @@ impl Control {
     }
 }
 
-/// The pools of the listeners that a plan does not share with `other`, as pins name them.
+/// The pools of the listeners that a plan does not share with `other`, by pool number.
 fn pools(plan: &Plan, other: Option<&Plan>) -> Pools {
     let routes = plan.unshared(other).flat_map(|listener| listener.service.routes());
     routes

@@ -44,35 +44,35 @@ pub use crate::config::error::StartError;
 pub use self::external::ExternalReporter;
 pub use self::sessions::Answer;
 
-/// Is told what changes in the data plane. Called from the data plane's control thread, one call at a time; a slow
+/// Receives the data plane's notifications. Called from the data plane's control thread, one call at a time; a slow
 /// observer delays binds, never sessions.
 pub trait Observer: Send + Sync {
     /// The result of one or more binds changed; `binds` has every socket group of the current plan.
     fn binds_changed(&self, binds: &BTreeMap<SocketKey, BindResult>);
-    /// Every relay thread runs the plan of this generation.
+    /// Every worker runs the plan of this generation.
     fn plan_active(&self, generation: u64);
-    /// There are changes for [`DataPlane::pin_changes`] to take. Said once until they are taken, and now and then in vain.
+    /// [`DataPlane::pin_changes`] has changes. Called once until they are taken, and sometimes spuriously.
     fn pins_needed(&self) {}
-    /// There are endpoints for [`DataPlane::take_suspects`] to take. Said once until they are taken.
+    /// [`DataPlane::take_suspects`] has endpoints. Called once until they are taken.
     fn suspected(&self) {}
-    /// Everything alive has been looked at for the tables of this generation: see [`DataPlane::walked`].
+    /// The pin scan of this generation is complete; see [`DataPlane::walked`].
     fn walked(&self, _generation: u64) {}
 }
 
-/// Figures of the moment.
+/// Current session counts and plan generation.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Figures {
-    /// Live sessions, UDP flows included.
+    /// Active sessions, UDP flows included.
     pub sessions: u64,
-    /// Live UDP flows.
+    /// Active UDP flows.
     pub flows: u64,
-    /// Sessions at most.
+    /// The maximum number of sessions.
     pub capacity: u64,
-    /// Generation of the plan that every relay thread runs; 0 before the first.
+    /// Generation of the plan that every worker runs; 0 before the first.
     pub generation: u64,
 }
 
-/// What became of the sessions at shutdown.
+/// How sessions ended at shutdown.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ShutdownReport {
     /// Sessions alive when shutdown began that ended by themselves before the deadline.
@@ -90,7 +90,7 @@ pub struct DataPlane {
 }
 
 impl DataPlane {
-    /// Starts the threads; nothing listens before a plan is applied.
+    /// Starts the workers; nothing listens before a plan is applied.
     pub fn start(config: Config, observer: Arc<dyn Observer>) -> Result<DataPlane, StartError> {
         DataPlane::spawn(Arc::new(share(config)?), observer, None)
     }
@@ -143,25 +143,25 @@ impl DataPlane {
         self.heartbeat.load(Ordering::Relaxed)
     }
 
-    /// Which driver carries the sessions, and why that one.
+    /// The I/O driver in use, and why it was selected.
     pub fn driver(&self) -> &Running {
         &self.shared.driver
     }
 
-    /// Makes `plan` the plan. Returns at once; [`Observer::plan_active`] and [`Observer::binds_changed`] tell when it has
-    /// taken effect. Of plans applied faster than they take effect only the last one counts. Live TCP sessions
-    /// are never touched; a listener that is gone accepts what is queued, then closes its sockets. UDP flows stay with
+    /// Applies a plan. Returns at once; [`Observer::plan_active`] and [`Observer::binds_changed`] report when it has
+    /// taken effect. Of plans applied faster than they take effect only the last one counts. Live TCP sessions are
+    /// never touched; a listener that is gone accepts what is queued, then closes its sockets. UDP flows stay with
     /// their endpoint while it is in the pool, and end with their listener or route.
     pub fn apply(&self, plan: Arc<Plan>) {
         self.shared.inbox.ask(|requests| {
-            // What was walked so far was walked under another plan.
+            // A new plan invalidates the last scan.
             self.shared.walked.store(0, Ordering::Release);
             requests.plan = Some(plan);
         });
     }
 
-    /// Makes these the pins that new UDP flows and affinity entries are looked up in, from the next one on. They also show
-    /// which flow entries are [stale](crate::core::stale).
+    /// Replaces the pins that new UDP flows and affinity entries follow. They also identify [stale](crate::core::stale)
+    /// flow entries.
     pub fn set_pins(&self, pins: Arc<Pins>) {
         let shared = &self.shared;
         let before = shared.pins.swap(Arc::clone(&pins));
@@ -172,40 +172,36 @@ impl DataPlane {
         }
     }
 
-    /// Makes these the endpoints that get no new session from this node while their pool has others: it does not reach them,
-    /// whatever the cluster agrees on. Sessions that live are not touched.
+    /// Sets the locally unhealthy endpoints. Regardless of the cluster's health status, they get no new sessions while
+    /// their pool has others. Existing sessions are unaffected.
     pub fn avoid(&self, unreached: impl IntoIterator<Item = Watched>) {
         self.shared.avoided.store(Arc::new(unreached.into_iter().collect()));
     }
 
-    /// Takes the endpoints, each under its check, that sessions of this node could not connect to since the last call; at most
-    /// 256 are kept until then.
+    /// Takes the health check targets that sessions failed to connect to since the last call. At most 256 are kept.
     pub fn take_suspects(&self) -> BTreeSet<Watched> {
         let mut suspects = self.shared.suspects.lock().unwrap_or_else(PoisonError::into_inner);
         std::mem::take(&mut *suspects)
     }
 
-    /// Endpoints that get no new session from this node for what its sessions met there, while their pool has others.
+    /// The endpoints that this node's passive health checks have ejected.
     pub fn ejections(&self) -> Vec<Ejection> {
         self.shared.ejections.all(self.shared.clock.now())
     }
 
-    /// Takes at most `most` changes of what [`DataPlane::pin_needs`] gives: of each key the newest endpoint, or `None` if
-    /// it needs no pin any more. Fewer than `most` mean that there are no more at this moment. A key whose need has come
-    /// and gone since the last call is not among them.
+    /// Takes up to `most` changes to [`DataPlane::pin_needs`]: each key's latest endpoint, or `None` if it no longer
+    /// needs a pin. A shorter result means that none are left. A pin that came and went between two calls is omitted.
     pub fn pin_changes(&self, most: usize) -> Vec<(PinKey, Option<SocketAddr>)> {
         self.shared.needs.take_changes(most)
     }
 
-    /// Where this node needs keys to go that a table would send elsewhere: its UDP flows under 5-tuple affinity, and its
-    /// entries of client-IP affinity.
+    /// The pins that this node needs: for UDP flows and client-IP affinity entries that a table would send elsewhere.
     pub fn pin_needs(&self) -> Vec<(PinKey, SocketAddr)> {
         self.shared.needs.all()
     }
 
-    /// The generation for which every flow and affinity entry has been looked at, so that [`DataPlane::pin_needs`] has all that
-    /// its tables ask for: that which is prepared in the plan that was applied last, or if none is, the active one. `None`
-    /// while the look is not over.
+    /// The generation for which the pin scan is done, so that [`DataPlane::pin_needs`] is complete: the latest plan's
+    /// prepared generation, or else its active one. `None` during the scan.
     pub fn walked(&self) -> Option<u64> {
         match self.shared.walked.load(Ordering::Acquire) {
             0 => None,
@@ -218,13 +214,13 @@ impl DataPlane {
         self.shared.binds().clone()
     }
 
-    /// What went wrong so far, and out of how much, for every listener and route that has had sessions under the present plan.
-    /// Of those that no relay thread has any more nothing is told.
+    /// Failure counts and their denominators, for each listener and route that has had sessions and that a worker still
+    /// uses.
     pub fn symptoms(&self) -> BTreeMap<Subject, Counts> {
         self.shared.accounting.failure_counts()
     }
 
-    /// Figures of the moment.
+    /// Current session counts and plan generation.
     pub fn figures(&self) -> Figures {
         Figures {
             sessions: self.shared.sessions.load(Ordering::Relaxed),
@@ -256,7 +252,7 @@ impl Drop for DataPlane {
     }
 }
 
-/// Checks the configuration and makes what the threads share.
+/// Validates the configuration and builds the shared state.
 pub(crate) fn share(config: Config) -> Result<Shared, StartError> {
     share_with(config, Clock::start())
 }
@@ -334,7 +330,7 @@ fn share_with(config: Config, clock: Clock) -> Result<Shared, StartError> {
     })
 }
 
-/// The process's descriptors, with a word if fewer sessions than wanted fit in.
+/// Creates the file descriptor budget, and warns if it is too small for `max_sessions`.
 fn descriptors(max_sessions: Option<usize>) -> Descriptors {
     let descriptors = Descriptors::of_this_process();
     let possible = descriptors.room() / OF_SESSION;

@@ -1,5 +1,5 @@
-//! Port ranges in the data plane: each port has its own socket group, so a range grows and shrinks without closing the other ports.
-//! Outside the data plane a range is one listener with one bind result.
+//! Port ranges in the data plane: each port has its own socket group, so a range grows and shrinks without closing the
+//! other ports. Outside the data plane a range is one listener with one bind result.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,4 +1,5 @@
-//! The control thread of a process that takes over from another: it binds nothing until it has inherited that one's sockets.
+//! The control thread of a process that takes over from another: it binds nothing until it has inherited that one's
+//! sockets.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -48,7 +49,8 @@ impl Control {
         drop(standby);
     }
 
-    /// Gives each export to one worker as a whole, so that a UDP flow stays with the socket that receives its datagrams.
+    /// Gives each export to one worker as a whole, so that a UDP flow stays with the socket that receives its
+    /// datagrams.
     fn adopt(&mut self, plan: &Plan, inherited: Vec<Inherited>) {
         let seats = self.shared.seats.len();
         let mut shares: Vec<(Listeners, Vec<Inherited>)> = (0..seats).map(|_| Default::default()).collect();

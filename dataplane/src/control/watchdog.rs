@@ -1,12 +1,11 @@
-//! Heartbeats of the relay threads, and the end of the process when one stops.
+//! Aborts the process when a worker's heartbeat stops.
 
 use crate::state::WorkerHandle;
 
-/// Looks in a row, one second apart, at which a heartbeat stood still before the process is ended. Looks are counted,
-/// not clock time, so a process that was stopped as a whole is not taken for a stuck one.
+/// Consecutive checks, one second apart, without a heartbeat before the process aborts. Counting checks instead of time
+/// keeps a suspended process from looking stuck.
 const STILL_LIMIT: u32 = 5;
 
-/// What was seen at the last look.
 #[derive(Debug)]
 pub(crate) struct Watchdog {
     seen: Vec<Pulse>,
@@ -19,7 +18,7 @@ struct Pulse {
 }
 
 impl Pulse {
-    /// Whether the thread has been still for too long.
+    /// Returns whether the heartbeat has stalled for too long.
     fn look(&mut self, heartbeat: u64) -> bool {
         self.still = if self.heartbeat == heartbeat { self.still + 1 } else { 0 };
         self.heartbeat = heartbeat;
@@ -34,8 +33,8 @@ impl Watchdog {
         }
     }
 
-    /// Ends the process if a relay thread is stuck: its sessions hang, while its sockets go on drawing new ones that no
-    /// other thread can take.
+    /// Aborts if a worker is stuck: its sessions hang, and its sockets keep receiving connections that no other worker
+    /// can accept.
     pub(crate) fn look(&mut self, seats: &[WorkerHandle]) {
         for (thread, (pulse, seat)) in self.seen.iter_mut().zip(seats).enumerate() {
             if pulse.look(seat.heartbeat()) {
@@ -54,7 +53,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_heartbeat_that_stands_still_for_long_counts() {
+    fn only_prolonged_stall_trips_watchdog() {
         let mut pulse = Pulse::default();
         assert!(!pulse.look(1));
         for _ in 1..STILL_LIMIT {

@@ -1,4 +1,4 @@
-//! Which endpoint each client is kept to, in pools with client-IP affinity.
+//! The client-IP affinity table.
 //!
 //! ```text
 //!            take                 settle (an endpoint accepted)
@@ -7,9 +7,9 @@
 //!     └── last release ───┘
 //! ```
 //!
-//! An entry lives while its client has sessions, and for the timeout of its pool after the last. Its endpoint stays as
-//! long as it takes new sessions; after that the next session is chosen anew, and the entry with it. An endpoint that comes
-//! back does not find its clients again: they may have gone elsewhere through another node meanwhile.
+//! An entry lives while its client has sessions, and for the pool's timeout afterwards. It keeps its endpoint while
+//! that takes new sessions; otherwise the next session reselects. A returning endpoint does not regain its clients,
+//! which may have moved through another node meanwhile.
 
 pub(crate) mod handover;
 
@@ -26,36 +26,35 @@ use crate::core::flow_table::FlowTable;
 use crate::core::slab::{Key, Slab};
 use crate::core::time::Micros;
 
-/// The pools of a plan, as pins name them.
+/// A plan's pools, by pool number.
 pub type Pools = BTreeMap<PoolNumber, Arc<Pool>>;
 
-/// Says whether a node needs, or needed when it was lost, a key to go elsewhere than to an endpoint.
+/// A predicate: whether any node, including a lost one, pins a key to another endpoint.
 pub type Disputes<'a> = dyn Fn(&PinKey, SocketAddr) -> bool + 'a;
 
-/// Entries of some of the clients: a shard has those whose hashes it is given.
+/// One shard of the affinity table.
 #[derive(Debug)]
 pub struct Affinities {
     clients: Slab<Client>,
     table: FlowTable,
-    /// Those without a session, by the moment at which they end.
+    /// Entries without sessions, ordered by expiry.
     idle: BTreeSet<(Micros, u32)>,
-    /// Those that were redispatched, by the moment from which they may be pinned.
+    /// Redispatched entries, ordered by when they may be pinned.
     unproven: BTreeSet<(Micros, u32)>,
     capacity: usize,
     shed: u64,
     /// How often an entry has been given an endpoint.
     serial: u64,
-    /// Needs that began, moved or ended; for the caller to take.
+    /// Changes to the desired pins, for the caller to drain.
     pub moves: Vec<Move>,
 }
 
-/// One entry.
 #[derive(Debug)]
 struct Client {
     key: PinKey,
-    /// Finds it in the table.
+    /// The hash for the lookup table.
     hash: u64,
-    /// Chooses in the tables of its pool.
+    /// The hash for endpoint selection.
     choice_hash: u64,
     endpoint: SocketAddr,
     /// When it got its endpoint: in an affinity group the newest entry of a client counts.
@@ -66,40 +65,40 @@ struct Client {
     /// A pin is needed for it.
     needed: bool,
     timeout: Duration,
-    /// While it is idle.
+    /// The expiry time, while idle.
     ends: Micros,
     /// Not pinned before this.
     proven: Option<Micros>,
 }
 
-/// Who asks for an endpoint.
+/// An affinity lookup.
 #[derive(Clone, Copy, Debug)]
 pub struct Asker<'a> {
     /// The pool.
     pub pool: &'a Pool,
     /// The client in that pool.
     pub key: PinKey,
-    /// Finds the entry; of clients of one shard. The same for a client in all pools of an affinity group.
+    /// The lookup hash, which is the same for a client in all pools of an affinity group.
     pub hash: u64,
-    /// Chooses in the pool's tables.
+    /// The hash for endpoint selection.
     pub choice_hash: u64,
-    /// Where a pin sends the client, if there is one.
+    /// The client's pinned endpoint, if any.
     pub pinned: Option<SocketAddr>,
 }
 
-/// Where a session goes.
+/// The result of a lookup.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Taken {
     /// Its endpoint.
     pub choice: Choice,
-    /// The entry, which the session has until it is released; `None` if there was no room for one.
+    /// The entry, which the session must release; `None` if the table was full.
     pub place: Option<Key>,
-    /// Whether the entry is still to be settled.
+    /// Whether the entry still needs [`Affinities::settle`].
     pub unsettled: bool,
 }
 
 impl Affinities {
-    /// No entries yet, and `capacity` at most.
+    /// Creates an empty shard for up to `capacity` entries.
     pub fn new(capacity: usize) -> Affinities {
         Affinities {
             clients: Slab::default(),
@@ -113,10 +112,10 @@ impl Affinities {
         }
     }
 
-    /// The endpoint for a new session of a client, which has the entry from here on.
+    /// Selects the endpoint of a client's new session, and takes a reference to its entry.
     ///
     /// # Errors
-    /// It goes nowhere.
+    /// No endpoint is available, or an invalid backendRef was selected.
     pub fn take(&mut self, asker: Asker<'_>, now: Micros, disputes: &Disputes<'_>) -> Result<Taken, NoChoice> {
         self.take_with(asker, now, disputes, |choice| choice)
     }
@@ -124,7 +123,7 @@ impl Affinities {
     /// As [`Affinities::take`]. If no entry decides, `select` makes the final choice out of that of pins and tables.
     ///
     /// # Errors
-    /// It goes nowhere.
+    /// As [`Affinities::take`].
     pub fn take_with(
         &mut self,
         asker: Asker<'_>,
@@ -171,8 +170,8 @@ impl Affinities {
         })
     }
 
-    /// An endpoint accepted a session. One that was redispatched takes its client along, unless that has other sessions
-    /// where the entry says.
+    /// Records that an endpoint accepted a session. A redispatch moves the entry, unless the client has other sessions
+    /// at its confirmed endpoint.
     pub fn settle(&mut self, place: Key, endpoint: SocketAddr, redispatched: bool, now: Micros) {
         let Some(client) = self.clients.get_mut(place) else {
             return;
@@ -190,7 +189,7 @@ impl Affinities {
         }
     }
 
-    /// A session is over.
+    /// Releases a session's reference to its entry.
     pub fn release(&mut self, place: Key, now: Micros) {
         let Some(client) = self.clients.get_mut(place) else {
             return;
@@ -207,7 +206,7 @@ impl Affinities {
         self.idle.insert((client.ends, place.index));
     }
 
-    /// Forgets entries whose time is over, `most` at most; gives whether there may be more.
+    /// Removes up to `most` expired entries; returns whether more may remain.
     pub fn expire(&mut self, now: Micros, most: usize) -> bool {
         for _ in 0..most {
             match self.idle.first() {
@@ -222,7 +221,7 @@ impl Affinities {
         true
     }
 
-    /// Looks at the redispatched entries that have lived long enough to be pinned.
+    /// Evaluates the redispatched entries that have lived long enough to be pinned.
     pub fn prove(&mut self, now: Micros, pools: &Pools, disputes: &Disputes<'_>) {
         while let Some((proven, index)) = self.unproven.first().copied()
             && proven <= now
@@ -238,8 +237,8 @@ impl Affinities {
         }
     }
 
-    /// Looks at `count` places from `start` on with the pools of a newer plan: what is needed now, and what is over with
-    /// its endpoint. Gives where to go on.
+    /// Scans `count` slots from `start` against a new plan: updates pins, and removes idle entries whose endpoint is
+    /// gone. Returns the next slot.
     pub fn walk(&mut self, start: u32, count: u32, pools: &Pools, disputes: &Disputes<'_>) -> Option<u32> {
         let slots = self.clients.slots();
         let end = slots.min(start.saturating_add(count));
@@ -263,22 +262,22 @@ impl Affinities {
         (end < slots).then_some(end)
     }
 
-    /// Entries.
+    /// The number of entries.
     pub fn len(&self) -> usize {
         self.clients.len()
     }
 
-    /// Whether there is none.
+    /// Whether the table is empty.
     pub fn is_empty(&self) -> bool {
         self.clients.is_empty()
     }
 
-    /// Entries that ended early, or were not made, for want of room, since this was last asked.
+    /// Takes the count of entries evicted or not created because the table was full.
     pub fn take_shed(&mut self) -> u64 {
         std::mem::take(&mut self.shed)
     }
 
-    /// The entry of a client whose time is not over.
+    /// Finds a client's unexpired entry.
     fn find(&mut self, asker: &Asker<'_>, now: Micros) -> Option<Key> {
         let clients = &self.clients;
         let is = |index| clients.tenant(index).is_some_and(|client| client.key == asker.key);
@@ -291,7 +290,8 @@ impl Affinities {
         Some(key)
     }
 
-    /// The endpoint on the server of the client's newest entry in the pool's affinity group, of those that the pool can follow.
+    /// The endpoint on the server of the client's newest entry in the pool's affinity group, of those that the pool can
+    /// follow.
     fn newest_in_group(&self, asker: &Asker<'_>, now: Micros) -> Option<u16> {
         let group = asker.pool.group.as_ref()?;
         let followed = group.pools.iter().filter_map(|&pool| {
@@ -310,7 +310,7 @@ impl Affinities {
         followed.max().map(|(_, entry)| entry)
     }
 
-    /// A new entry. In a full table the idle one that would end first makes room; without an idle one there is none.
+    /// Inserts an entry. A full table evicts the idle entry that expires first, and fails if none is idle.
     fn insert(&mut self, asker: &Asker<'_>, endpoint: SocketAddr, disputes: &Disputes<'_>) -> Option<Key> {
         if self.clients.len() >= self.capacity {
             self.shed += 1;
@@ -353,7 +353,7 @@ impl Affinities {
         }
     }
 
-    /// Gives an entry another endpoint, for which no pin is needed so far.
+    /// Changes an entry's endpoint and releases its pin.
     fn move_to(&mut self, key: Key, endpoint: SocketAddr) {
         let Some(client) = self.clients.get_mut(key) else {
             return;
@@ -373,7 +373,7 @@ impl Affinities {
         }
     }
 
-    /// Finds out whether an entry needs a pin: where a table in force, or a pin of another node, would send its client elsewhere.
+    /// Updates an entry's pin. It needs one if a table or another node's pin selects a different endpoint.
     fn judge(&mut self, key: Key, pool: Option<&Pool>, disputes: &Disputes<'_>) {
         let Some(client) = self.clients.get_mut(key) else {
             return;
@@ -399,8 +399,8 @@ impl Affinities {
     }
 }
 
-/// Whether clients stay with an endpoint. No session follows a pin to one that takes nothing new, and such a pin would hide
-/// that of the node through which the client went elsewhere.
+/// Whether an endpoint keeps its clients. A pin to one that takes no new sessions is never followed, and would hide a
+/// newer pin of another node.
 fn keeps(pool: &Pool, endpoint: SocketAddr) -> bool {
     let takes_new = || pool.entry(endpoint).is_some_and(|entry| pool.keeps_clients(entry));
     matches!(pool.affinity.kind, AffinityKind::ClientIp { .. }) && takes_new()

@@ -1,15 +1,14 @@
-//! How much is answered to a UDP client that may not be who it says it is.
+//! Limits UDP amplification.
 //!
-//! A small question with a forged source address has a large answer sent to whoever has that address. A relay cannot ask
-//! the client to prove itself, since it has no word of its own in anyone's protocol. So a flow is answered at most `ratio`
-//! bytes for each byte it has sent.
+//! A small request with a spoofed source can reflect a large reply at a victim. A protocol-agnostic relay cannot
+//! validate the source, so a flow gets at most `ratio` reply bytes per request byte.
 //!
-//! Where endpoints make sure themselves of who asks, the bound can end after so many exchanges: datagrams that come after an
-//! answer to those before. They prove nothing by themselves: who forges an address can send on without seeing an answer.
+//! If endpoints validate clients themselves, the limit can be lifted after a number of exchanges, which are datagrams
+//! that follow a reply. Exchanges alone prove nothing, because a spoofer can keep sending without seeing replies.
 
 use guideway_model::plan::Amplification as Bound;
 
-/// What one flow has asked and been answered.
+/// One flow's request and reply counters.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Amplification {
     bound: Bound,
@@ -32,7 +31,7 @@ impl Amplification {
         }
     }
 
-    /// The same flow under another bound.
+    /// Changes the limit and keeps the counters.
     #[must_use]
     pub fn under(self, bound: Bound) -> Amplification {
         Amplification { bound, ..self }
@@ -47,7 +46,7 @@ impl Amplification {
         (self.received, self.answered, self.exchanges, self.awaits) = counters;
     }
 
-    /// The client has sent this many bytes.
+    /// Counts bytes from the client.
     pub fn asked(&mut self, bytes: usize) {
         self.received = self.received.saturating_add(bytes as u64);
         if std::mem::take(&mut self.awaits) {
@@ -55,8 +54,7 @@ impl Amplification {
         }
     }
 
-    /// How many of these bytes, which are cut into datagrams of `segment` bytes, may be answered: whole datagrams, from the
-    /// first on.
+    /// Returns how many reply bytes may be sent, in whole leading datagrams of size `segment`, and counts them.
     pub fn answer(&mut self, bytes: usize, segment: Option<u16>) -> usize {
         let proved = self.bound.proved_after > 0 && self.exchanges >= self.bound.proved_after;
         let passed = if proved {
@@ -75,7 +73,7 @@ impl Amplification {
     }
 }
 
-/// How many of these bytes there is room for, in whole datagrams of `segment` bytes.
+/// How many of `bytes` fit into `room`, in whole datagrams of size `segment`.
 pub fn whole(room: u64, bytes: usize, segment: Option<u16>) -> usize {
     let room = usize::try_from(room).unwrap_or(usize::MAX);
     match segment {
@@ -96,8 +94,8 @@ mod tests {
     }
 
     #[test]
-    fn no_more_is_answered_than_the_ratio_allows() {
-        // Sizes of question and answer as they are met: DNS ANY, NTP monlist, memcached stats, an ordinary DNS and NTP.
+    fn replies_are_limited_by_ratio() {
+        // Typical request and reply sizes: DNS ANY, NTP monlist, memcached stats, an ordinary DNS and NTP.
         for (question, answers, passed) in [
             (64, vec![4096], 0),
             (234, vec![482; 100], 482),
@@ -108,13 +106,13 @@ mod tests {
             let mut flow = flow(3, 8);
             flow.asked(question);
             let sum: usize = answers.into_iter().map(|answer| flow.answer(answer, None)).sum();
-            assert_eq!(sum, passed, "a question of {question} bytes");
+            assert_eq!(sum, passed, "a request of {question} bytes");
             assert!(sum <= 3 * question);
         }
     }
 
     #[test]
-    fn who_asks_the_same_again_and_again_proves_nothing_by_it() {
+    fn repeated_requests_do_not_lift_limit() {
         // NTP monlist from one forged address and port.
         let mut flow = Amplification::new(AmplificationGuard::default().bound());
         let (mut asked, mut answered) = (0, 0);
@@ -127,7 +125,7 @@ mod tests {
     }
 
     #[test]
-    fn another_bound_holds_for_all_that_was_asked_and_answered() {
+    fn limit_change_keeps_counters() {
         let mut flow = flow(10, 0);
         flow.asked(100);
         assert_eq!(flow.answer(900, None), 900);
@@ -141,21 +139,17 @@ mod tests {
     }
 
     #[test]
-    fn a_piece_is_answered_as_far_as_there_is_room() {
+    fn batch_is_truncated_to_whole_datagrams() {
         let mut flow = flow(10, 0);
         flow.asked(25);
         assert_eq!(flow.answer(1000, Some(60)), 240);
         assert_eq!(flow.answer(1000, Some(60)), 0);
-        assert_eq!(
-            flow.answer(10, Some(60)),
-            10,
-            "the last datagram of a piece may be shorter"
-        );
+        assert_eq!(flow.answer(10, Some(60)), 10, "the last segment may be shorter");
         assert_eq!(flow.answer(1, None), 0);
     }
 
     #[test]
-    fn a_flow_that_goes_on_is_bounded_no_more_where_that_is_wanted() {
+    fn exchanges_lift_limit_if_configured() {
         let mut flow = flow(1, 3);
         for _ in 0..3 {
             flow.asked(10);
@@ -167,7 +161,7 @@ mod tests {
     }
 
     #[test]
-    fn datagrams_without_answers_prove_nothing_and_neither_does_time_without_a_limit() {
+    fn limit_stays_without_exchanges_or_threshold() {
         let mut silent = flow(1, 3);
         (0..100).for_each(|_| silent.asked(1));
         assert_eq!(silent.answer(101, None), 0);

@@ -1,26 +1,27 @@
-//! Token buckets, each kept as one number: the moment at which it is full again.
+//! Token buckets, each stored as the time at which it is full again (GCRA).
 //!
-//! To take something puts that moment off by the time in which as much flows in; it may lie at most one depth ahead. One number
-//! needs no lock, and says how much of its allowance a client has used: the further ahead, the more.
+//! Taking tokens advances that time by their refill time, up to one burst ahead of now. A single number needs no lock,
+//! and orders clients by how much of their allowance they have used.
 
 use guideway_model::plan::Rate;
 
 use crate::core::time::Micros;
 
-/// The moment at which a bucket is full again: nanoseconds since the data plane started. One in the past is a full bucket.
+/// The moment at which a bucket is full again: nanoseconds since the data plane started. One in the past is a full
+/// bucket.
 pub type Full = u64;
 
-/// What buckets of one rate have in common.
+/// The parameters of a token bucket.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Bucket {
     amount: u64,
     period_ns: u64,
-    /// How far ahead the moment may lie.
+    /// The refill time of a whole burst.
     depth_ns: u64,
 }
 
 impl Bucket {
-    /// Buckets of this rate.
+    /// Derives the parameters from a rate.
     pub fn new(rate: &Rate) -> Bucket {
         let mut bucket = Bucket {
             amount: rate.amount.max(1),
@@ -31,14 +32,14 @@ impl Bucket {
         bucket
     }
 
-    /// Takes `amount` if so much is in; gives when the bucket is full then.
+    /// Takes `amount` tokens if available, and returns the bucket's new state.
     pub fn take(&self, full: Full, now: Micros, amount: u64) -> Option<Full> {
         let now = nanos(now);
         let after = full.max(now).saturating_add(self.cost(amount));
         (after - now <= self.depth_ns).then_some(after)
     }
 
-    /// How much is in.
+    /// The number of available tokens.
     pub fn room(&self, full: Full, now: Micros) -> u64 {
         let now = nanos(now);
         let free = self.depth_ns.saturating_sub(full.max(now) - now);
@@ -47,16 +48,16 @@ impl Bucket {
     }
 
     fn cost(&self, amount: u64) -> u64 {
-        // Rounded up: what costs a fraction must not be free.
+        // Round up, so that no token is free.
         let cost = (u128::from(amount) * u128::from(self.period_ns)).div_ceil(u128::from(self.amount));
         u64::try_from(cost).unwrap_or(u64::MAX)
     }
 }
 
-/// What two rates allow together.
+/// The sum of two rates.
 pub fn together(one: &Rate, other: &Rate) -> Rate {
     let period = one.period.max(other.period);
-    // Rounded up: what allows a fraction must not allow nothing.
+    // Round up, so that a small rate does not become zero.
     let amount = |rate: &Rate| (u128::from(rate.amount) * period.as_nanos()).div_ceil(rate.period.as_nanos().max(1));
     Rate {
         amount: u64::try_from(amount(one) + amount(other)).unwrap_or(u64::MAX),
@@ -65,7 +66,7 @@ pub fn together(one: &Rate, other: &Rate) -> Rate {
     }
 }
 
-/// The lesser of two rates, in what flows in and in what may be taken at once.
+/// The lower rate with the smaller burst.
 pub fn lesser(one: &Rate, other: &Rate) -> Rate {
     let flow = |rate: &Rate, other: &Rate| u128::from(rate.amount) * other.period.as_nanos();
     let slower = if flow(one, other) <= flow(other, one) {
@@ -79,7 +80,7 @@ pub fn lesser(one: &Rate, other: &Rate) -> Rate {
     }
 }
 
-/// A moment as buckets count.
+/// Converts a time to the buckets' unit.
 pub fn nanos(moment: Micros) -> Full {
     moment.0.saturating_mul(1000)
 }
@@ -99,7 +100,7 @@ mod tests {
     }
 
     #[test]
-    fn a_burst_and_then_the_rate() {
+    fn burst_is_followed_by_steady_rate() {
         let bucket = bucket(10, 5);
         let (mut full, mut taken) = (0, Vec::new());
         for step in 0..40 {
@@ -109,7 +110,7 @@ mod tests {
                 taken.push(step);
             }
         }
-        // Five at once, and one more each 100 ms, which is every fourth; those that came meanwhile took nothing.
+        // A burst of five, then one per 100 ms. Rejected attempts take no tokens.
         assert_eq!(taken, [0, 1, 2, 3, 4, 5, 8, 12, 16, 20, 24, 28, 32, 36]);
         assert_eq!(bucket.take(full, Micros(60_000_000), 6), None, "no more than the burst");
         assert!(bucket.take(full, Micros(60_000_000), 5).is_some());
@@ -130,13 +131,13 @@ mod tests {
     }
 
     #[test]
-    fn the_lesser_rate_allows_no_more_than_either() {
+    fn lesser_rate_allows_no_more_than_either() {
         assert_eq!(lesser(&rate(10, 1, 5), &rate(30, 60, 7)), rate(30, 60, 5));
         assert_eq!(lesser(&rate(600, 60, 600), &rate(9, 1, 90)), rate(9, 1, 90));
     }
 
     #[test]
-    fn the_room_is_what_can_be_taken() {
+    fn room_equals_available_tokens() {
         for (amount, burst) in [
             (1, 1),
             (3, 7),
@@ -150,9 +151,7 @@ mod tests {
             for _ in 0..5 {
                 let room = bucket.room(full, now);
                 assert_eq!(bucket.take(full, now, room + 1), None, "{amount} {burst}");
-                full = bucket
-                    .take(full, now, room.div_ceil(2))
-                    .expect("as much as there is room for");
+                full = bucket.take(full, now, room.div_ceil(2)).expect("enough tokens");
             }
         }
     }

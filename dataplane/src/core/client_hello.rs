@@ -1,10 +1,11 @@
-//! The ClientHello: bytes go in as they come, and what the client asks for comes out.
+//! An incremental ClientHello parser.
 //!
-//! The parser is rustls' own. It keeps what it has not yet parsed, so each byte is looked at once however small the
-//! pieces are in which they come. Beside it the bytes are kept as they were, to be given to the endpoint untouched.
+//! It uses rustls, which parses each byte once however the input is split. The raw bytes are also kept, for
+//! passthrough.
 //!
-//! rustls refuses a ClientHello that it could not answer: one without `signature_algorithms` (TLS 1.1 and older), or with a server
-//! name that is no DNS name. For Passthrough routes [`Hello::parse_leniently`] then looks for the name alone.
+//! rustls refuses a ClientHello that it could not answer: one without `signature_algorithms` (TLS 1.1 and older), or
+//! with a server name that is no DNS name. For Passthrough routes [`Hello::parse_leniently`] then looks for the name
+//! alone.
 
 mod lenient;
 
@@ -16,19 +17,19 @@ use rustls::{CipherSuite, Error, PeerIncompatible};
 
 use crate::core::close_reason::CloseReason;
 
-/// Bytes that a client may send before its ClientHello is whole, record headers included. A longer one is refused.
+/// Bytes that a client may send before its ClientHello is complete, record headers included. A longer one is refused.
 pub const HELLO_BYTES: usize = 64 << 10;
 /// Bytes of the offered protocol names that are kept for the access log; what is over is cut off.
 const PROTOCOL_BYTES: usize = 255;
 
-/// What a client asks for.
+/// The ClientHello fields used for routing and logging.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Hello {
     /// The server's name (SNI), lower case.
     pub name: Option<Arc<str>>,
     /// The application protocols (ALPN) that it offers, separated by commas.
     pub protocols: Option<Arc<str>>,
-    /// The newest version that it offers a cipher suite of; where TLS ends here and the handshake is done, the one agreed on.
+    /// The highest version with an offered cipher suite, or the negotiated version after TLS termination.
     pub version: Version,
 }
 
@@ -46,7 +47,7 @@ pub enum Version {
 }
 
 impl Version {
-    /// The word in the access log.
+    /// The value in the access log.
     pub const fn word(self) -> &'static str {
         match self {
             Version::Tls12 => "1.2",
@@ -57,15 +58,15 @@ impl Version {
     }
 }
 
-/// A ClientHello that is whole.
+/// A complete ClientHello.
 pub struct Greeting {
-    /// What it asks for.
+    /// The parsed fields.
     pub hello: Hello,
-    /// The connection that it begins, if TLS is to end here.
+    /// The rustls state, for terminating TLS.
     pub accepted: Accepted,
     /// Every byte that the client has sent.
     pub bytes: Vec<u8>,
-    /// Of these, the last so many are not in `accepted`.
+    /// The number of trailing bytes that `accepted` has not consumed.
     pub unread: usize,
 }
 
@@ -79,16 +80,16 @@ impl fmt::Debug for Greeting {
     }
 }
 
-/// What came is no ClientHello, or too long for one, or too old.
+/// The input is not a ClientHello, or is too long or too old.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BadHello {
-    /// What the session is closed with.
+    /// The close reason.
     pub reason: CloseReason,
-    /// The alert that tells the client; empty if there is none to tell.
+    /// The alert to send; empty if there is none.
     pub alert: Vec<u8>,
 }
 
-/// Takes the bytes of one client until its ClientHello is whole.
+/// Buffers a client's bytes until its ClientHello is complete.
 #[derive(Default)]
 pub struct HelloReader {
     acceptor: Acceptor,
@@ -104,11 +105,11 @@ impl fmt::Debug for HelloReader {
 }
 
 impl HelloReader {
-    /// Takes the next bytes; `None` means that more are needed. After a greeting or an error it takes no more.
+    /// Consumes more bytes; `None` means incomplete. Do not call again after a result or an error.
     pub fn read(&mut self, bytes: &[u8]) -> Result<Option<Greeting>, BadHello> {
         let mut unread = bytes;
         while !unread.is_empty() {
-            // Fails only when the parser holds as much as it ever will.
+            // Fails only when the parser's buffer is full.
             let taken = self.acceptor.read_tls(&mut unread);
             if taken.is_err() {
                 return Err(BadHello::too_long());
@@ -145,7 +146,7 @@ impl HelloReader {
         self.bytes.len()
     }
 
-    /// Bytes to give it at once at most: one more than it takes.
+    /// The maximum size of the next read: one byte beyond the limit, to detect overflow.
     pub fn room(&self) -> usize {
         HELLO_BYTES + 1 - self.bytes.len()
     }
@@ -171,7 +172,7 @@ impl BadHello {
     }
 }
 
-/// An alert as it is sent.
+/// Encodes an alert.
 pub fn bytes_of(mut alert: AcceptedAlert) -> Vec<u8> {
     let mut bytes = Vec::new();
     // Writing to memory does not fail.

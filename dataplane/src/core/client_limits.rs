@@ -7,11 +7,10 @@
 //!     └── last leave, bucket full
 //! ```
 //!
-//! A client that has sessions is never forgotten, and there are no more of those than there may be sessions. One without
-//! sessions matters only until its bucket is full again; of these there are at most `capacity`, and beyond it the one is
-//! forgotten whose bucket is full soonest, which has used the least of its rate. So a flood of new sources, each with a
-//! connection or two, sheds the sources of the flood. To have a client forgotten that has used up its rate, each of
-//! `capacity` other sources has to use up as much.
+//! A client with sessions is never evicted, so those are bounded by the session limit. An idle client is kept until its
+//! bucket refills. Beyond `capacity` idle clients, the one that has used the fewest tokens is evicted. A flood of new
+//! sources therefore evicts its own entries: displacing a throttled client takes `capacity` sources that each use as
+//! many tokens.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -30,30 +29,30 @@ pub struct Booker {
     pub client: IpAddr,
 }
 
-/// What a client may have.
+/// The limits of one client.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Allowance {
-    /// Sessions at a time.
+    /// Maximum concurrent sessions.
     pub sessions: Option<u32>,
-    /// New sessions in a time.
+    /// The rate limit for new sessions.
     pub rate: Option<Bucket>,
 }
 
 /// Why a client gets no further session.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Denied {
-    /// It has as many as it may.
+    /// The connection limit is reached.
     Sessions,
-    /// Too many have begun in too short a time.
+    /// The rate limit is exceeded.
     Rate,
 }
 
-/// The clients of some of the hashes. `M` is what whoever asks keeps with a client.
+/// One shard of the client table. `M` is the caller's per-client data.
 #[derive(Debug)]
 pub struct Bookings<M> {
     clients: Slab<Client<M>>,
     table: FlowTable,
-    /// Those without a session, by the moment at which they are forgotten.
+    /// Clients without sessions, ordered by expiry.
     idle: BTreeSet<(Full, u32)>,
     capacity: usize,
     shed: u64,
@@ -62,18 +61,18 @@ pub struct Bookings<M> {
 #[derive(Debug)]
 struct Client<M> {
     booker: Booker,
-    /// Finds it in the table.
+    /// The hash for the lookup table.
     hash: u64,
     sessions: u32,
     /// When its bucket is full.
     full: Full,
-    /// While it is idle: when it is forgotten.
+    /// The expiry time, while idle.
     ends: Full,
     kept: Option<M>,
 }
 
 impl<M: Clone> Bookings<M> {
-    /// No clients yet, and at most `capacity` without sessions.
+    /// Creates an empty shard for up to `capacity` idle clients.
     pub fn new(capacity: usize) -> Bookings<M> {
         Bookings {
             clients: Slab::default(),
@@ -84,10 +83,10 @@ impl<M: Clone> Bookings<M> {
         }
     }
 
-    /// Counts a new session of a client in; gives the client's place, which has to leave when the session ends.
+    /// Counts a client's new session, and returns the key to pass to [`Bookings::leave`].
     ///
     /// # Errors
-    /// It may not have another session. A refused one takes nothing of its rate.
+    /// A limit is reached. A rejected session takes no token.
     pub fn enter(&mut self, booker: Booker, hash: u64, allowance: &Allowance, now: Micros) -> Result<Key, Denied> {
         let found = self.find(booker, hash);
         let (sessions, full) = found
@@ -111,13 +110,13 @@ impl<M: Clone> Bookings<M> {
         Ok(key)
     }
 
-    /// What is kept with a client, made if there is none yet.
+    /// A client's data, created on first use.
     pub fn kept(&mut self, place: Key, make: impl FnOnce() -> M) -> Option<M> {
         let client = self.clients.get_mut(place)?;
         Some(client.kept.get_or_insert_with(make).clone())
     }
 
-    /// A session of a client is over. What is kept with it says something until `matters`.
+    /// Counts a closed session. The client's data stays relevant until `matters`.
     pub fn leave(&mut self, place: Key, matters: Full, now: Micros) {
         let Some(client) = self.clients.get_mut(place) else {
             return;
@@ -141,7 +140,7 @@ impl<M: Clone> Bookings<M> {
         }
     }
 
-    /// Forgets clients of which nothing is to be remembered, `most` at most; gives whether there may be more.
+    /// Removes up to `most` expired clients; returns whether more may remain.
     pub fn expire(&mut self, now: Micros, most: usize) -> bool {
         let now = nanos(now);
         for _ in 0..most {
@@ -156,17 +155,17 @@ impl<M: Clone> Bookings<M> {
         true
     }
 
-    /// Clients that are remembered.
+    /// The number of tracked clients.
     pub fn len(&self) -> usize {
         self.clients.len()
     }
 
-    /// Whether there is none.
+    /// Whether the table is empty.
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }
 
-    /// Clients that were forgotten before their time since this was last asked.
+    /// Takes the count of early evictions.
     pub fn take_shed(&mut self) -> u64 {
         std::mem::take(&mut self.shed)
     }

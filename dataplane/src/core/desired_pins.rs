@@ -1,8 +1,8 @@
 //! Reference counts of the pins that active sessions need.
 //!
-//! Level-triggered. For each key there is the endpoint that it must go to now, and the one that was last told to whoever
-//! asks for changes; keys whose two differ are the changes. A need that comes and goes between two questions is none, so
-//! what waits to be told never exceeds what is needed and what was told.
+//! Level-triggered: each key has a desired endpoint and a last reported one, and is pending while they differ. A pin
+//! that comes and goes between two reads is never reported, so pending changes are bounded by the desired and reported
+//! pins.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -12,34 +12,33 @@ use guideway_model::pin::PinKey;
 
 use crate::core::time::Micros;
 
-/// A session that was redispatched is pinned only when it has lived this long: most that find no endpoint at once end soon.
+/// The minimum age for pinning a redispatched session, since most of them end soon.
 pub const PROVEN: Duration = Duration::from_secs(5);
 
-/// Question and answer are over within this time.
+/// A single request and reply finish within this time.
 const ONE_QUESTION: Duration = Duration::from_secs(1);
 
-/// Whether a flow that was redispatched has lived long enough for a pin. One that had a single question has not, though its
-/// record is kept for longer.
+/// Whether a redispatched flow has been active long enough for a pin. A single exchange does not qualify, although its
+/// record lives on.
 pub fn is_proven(opened: Micros, touched: Micros, now: Micros) -> bool {
     opened.after(PROVEN) <= now && touched > opened.after(ONE_QUESTION)
 }
 
-/// A need begins, moves to another endpoint, or ends.
+/// A pin reference is added, moved or released.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Move {
-    /// Of which key.
+    /// The pinned key.
     pub key: PinKey,
-    /// Where one holder no longer needs it to go.
+    /// The endpoint that loses a reference.
     pub from: Option<SocketAddr>,
-    /// Where that holder needs it to go.
+    /// The endpoint that gains a reference.
     pub to: Option<SocketAddr>,
 }
 
-/// What one key needs.
 #[derive(Debug, Default)]
 struct Need {
-    /// Endpoints with the number of those that need them, the oldest first, which counts. One client can have two flows
-    /// with one key, since it may dial two addresses of a node.
+    /// Reference counts per endpoint; the oldest wins. Two flows share a key if a client sends to two addresses of a
+    /// node.
     wanted: Wanted,
     told: Option<SocketAddr>,
 }
@@ -51,7 +50,7 @@ struct Wanted {
     others: Vec<(SocketAddr, u32)>,
 }
 
-/// Needs by key.
+/// The desired pins, by key.
 #[derive(Debug, Default)]
 pub struct Needs {
     keys: BTreeMap<PinKey, Need>,
@@ -60,7 +59,7 @@ pub struct Needs {
 }
 
 impl Needs {
-    /// Takes a change in.
+    /// Applies a change.
     pub fn change(&mut self, change: Move) {
         if change.from == change.to {
             return;
@@ -99,13 +98,13 @@ impl Needs {
         }
     }
 
-    /// Everything that is needed.
+    /// All desired pins.
     pub fn all(&self) -> impl Iterator<Item = (PinKey, SocketAddr)> {
         let keys = self.keys.iter();
         keys.filter_map(|(key, need)| Some((*key, need.wanted.endpoint()?)))
     }
 
-    /// Keys that are needed.
+    /// The number of desired pins.
     pub fn len(&self) -> usize {
         self.needed
     }
@@ -115,7 +114,7 @@ impl Needs {
         self.needed == 0
     }
 
-    /// Changes that wait to be taken.
+    /// The number of unreported changes.
     pub fn untold(&self) -> usize {
         self.untold.len()
     }
@@ -187,7 +186,7 @@ mod tests {
     }
 
     #[test]
-    fn the_newest_value_of_each_key_is_told_once() {
+    fn latest_value_is_reported_once() {
         let mut needs = Needs::default();
         change(&mut needs, 1, None, endpoint(1));
         change(&mut needs, 2, None, endpoint(2));
@@ -203,7 +202,7 @@ mod tests {
     }
 
     #[test]
-    fn what_comes_and_goes_unasked_leaves_nothing_behind() {
+    fn transient_pins_are_not_reported() {
         let mut needs = Needs::default();
         for port in 1..100 {
             change(&mut needs, port, None, endpoint(1));
@@ -218,7 +217,7 @@ mod tests {
     }
 
     #[test]
-    fn a_need_lasts_as_long_as_the_last_that_has_it() {
+    fn pin_lasts_until_last_release() {
         let mut needs = Needs::default();
         change(&mut needs, 1, None, endpoint(1));
         change(&mut needs, 1, None, endpoint(1));
@@ -228,7 +227,7 @@ mod tests {
         assert_eq!(changes(&mut needs, 9), []);
         change(&mut needs, 1, endpoint(1), None);
         assert_eq!(changes(&mut needs, 9), [(key(1), endpoint(2))]);
-        // What no one has is not taken away from another.
+        // Releasing an unknown endpoint changes nothing.
         change(&mut needs, 1, endpoint(7), None);
         assert_eq!(needs.len(), 1);
         change(&mut needs, 1, endpoint(2), None);

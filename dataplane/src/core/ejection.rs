@@ -1,4 +1,4 @@
-//! Whether an endpoint is left out for what sessions meet there.
+//! The state machine of passive health checks (outlier ejection).
 //!
 //! ```text
 //!            failures in a row, or too many in a window; and enough others are left
@@ -7,9 +7,8 @@
 //!     └────┘ ◀──────────────────────────── its time is over ───────────────────── └─────┘
 //! ```
 //!
-//! Each ejection lasts twice as long as the one before, up to a bound; each such time of the first ejection's length that
-//! passes without another one takes a doubling back. What sessions that were sent there before meet while it is out says
-//! nothing.
+//! Each ejection lasts twice as long as the previous one, up to a maximum. Each base ejection time without an ejection
+//! undoes one doubling. Outcomes during an ejection are ignored.
 
 use std::time::Duration;
 
@@ -17,39 +16,39 @@ use guideway_model::health::{EjectionCause, Passive};
 
 use crate::core::time::Micros;
 
-/// Attempts within a window that are enough to judge their share of failures by.
+/// The minimum attempts in a window for the failure percentage to apply.
 pub const JUDGED: u32 = 20;
 
-/// Doublings that are counted; the bound of the time is reached long before.
+/// The cap on doublings. The maximum ejection time is reached much earlier.
 const DOUBLINGS: u32 = 32;
 
-/// What an attempt, or the session that came of it, met at an endpoint.
+/// The outcome of an attempt or of its session.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Event {
-    /// It did not accept: it refused, was silent, or there is no way to it.
+    /// The connect was refused, timed out or had no route.
     NotAccepted,
-    /// It accepted.
+    /// The endpoint accepted.
     Accepted,
     /// It reset a session that it had accepted, before its first byte.
     Reset,
-    /// It has said the first byte of a session.
+    /// The endpoint sent its first byte.
     Answered,
 }
 
-/// Whether it is left out.
+/// Whether an endpoint is ejected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Standing {
-    /// It is not, since then.
+    /// In service since this time.
     In(Micros),
-    /// It is, until then.
+    /// Ejected until this time.
     Out(Micros),
 }
 
-/// The machine of one endpoint of a pool.
+/// The state machine of one endpoint of a pool.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Machine {
     standing: Standing,
-    /// In a row, up to now.
+    /// Consecutive connect failures.
     not_accepted: u32,
     resets: u32,
     window: Window,
@@ -57,7 +56,6 @@ pub struct Machine {
     doublings: u32,
 }
 
-/// Attempts that are added up.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 struct Window {
     begun: Micros,
@@ -78,7 +76,7 @@ impl Default for Machine {
 }
 
 impl Machine {
-    /// Takes what was met; gives why the endpoint should be left out, if it should. Whoever asks says whether it is, by
+    /// Records an outcome, and returns a cause if the endpoint should be ejected. The caller then calls
     /// [`Machine::eject`] or [`Machine::spare`].
     pub fn on(&mut self, event: Event, passive: &Passive, now: Micros) -> Option<EjectionCause> {
         self.settle(now);
@@ -111,7 +109,7 @@ impl Machine {
         }
     }
 
-    /// Leaves it out; gives until when.
+    /// Ejects the endpoint and returns the end time.
     pub fn eject(&mut self, passive: &Passive, now: Micros) -> Micros {
         self.settle(now);
         let doublings = self.left(passive, now);
@@ -120,7 +118,7 @@ impl Machine {
         let until = now.after(lasts);
         *self = Machine {
             standing: Standing::Out(until),
-            // Beyond the bound a doubling would only have to be taken back.
+            // Doubling beyond the maximum would only delay recovery.
             doublings: if lasts < passive.longest_ejection {
                 doublings + 1
             } else {
@@ -131,7 +129,7 @@ impl Machine {
         until
     }
 
-    /// Too many others are out: it stays, and is judged by what comes from here on.
+    /// Skips an ejection because too many endpoints are ejected, and resets the failure counts.
     pub fn spare(&mut self) {
         *self = Machine {
             standing: self.standing,
@@ -140,7 +138,7 @@ impl Machine {
         };
     }
 
-    /// Whether nothing of it is to be remembered.
+    /// Whether the backoff has fully decayed, so that the state can be dropped.
     pub fn is_forgotten(&self, passive: &Passive, now: Micros) -> bool {
         match self.standing_at(now) {
             Standing::In(_) => self.left(passive, now) == 0,
@@ -159,7 +157,7 @@ impl Machine {
         }
     }
 
-    /// Doublings that time has not taken back.
+    /// The doublings that have not decayed.
     fn left(&self, passive: &Passive, now: Micros) -> u32 {
         let calm = match self.standing_at(now) {
             Standing::In(since) => now.since(since),

@@ -1,20 +1,19 @@
-//! What a session's timer means when it fires: arithmetic on when things last happened.
+//! Computes which of a session's timeouts has expired.
 //!
-//! A session has one entry in the wheel, however many limits it has. The entry is armed for the first moment at which
-//! something may have run out; whoever takes it asks here what has, and is told when to look again if nothing has. So a
-//! byte that moves only notes its time, and no limit costs anything on the way of the bytes.
+//! A session has one timer, armed for its earliest possible deadline. When it fires, this module returns the expired
+//! timeout or the next deadline. So the data path only updates a timestamp.
 
 use std::time::Duration;
 
 use crate::core::time::Micros;
 
-/// A keepalive probe comes after a second at least (tcp(7), `TCP_KEEPIDLE`), so a shorter idle timeout hears none.
+/// The minimum of `TCP_KEEPIDLE` (tcp(7)). A shorter idle timeout cannot observe a probe.
 const SHORTEST_HEARD: Duration = Duration::from_secs(1);
 
-/// How long a session may wait for what. Many sessions share one; each keeps the one it began with.
+/// A session's timeouts, fixed when it starts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Timeouts {
-    /// For a client of a TLS port to say where it wants to go, from accept; where TLS ends here, for the whole handshake.
+    /// From the accept to the ClientHello, or to the end of the handshake if TLS is terminated.
     pub handshake: Duration,
     /// For one endpoint to accept the connection.
     pub connect: Duration,
@@ -30,7 +29,7 @@ pub struct Timeouts {
     pub hears_keepalive: bool,
 }
 
-/// When things happened in a session.
+/// A session's timestamps.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Moments {
     /// It was accepted.
@@ -45,10 +44,10 @@ pub struct Moments {
     pub touched: Micros,
 }
 
-/// Which limits count.
+/// The session phase, which selects the timeouts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Phase {
-    /// The client says where it wants to go.
+    /// Reading the PROXY header or ClientHello, or handshaking with the client.
     Greeting,
     /// An endpoint is being dialed.
     Dialing,
@@ -56,26 +55,25 @@ pub enum Phase {
     Relaying,
 }
 
-/// What a session's timer means when it fires.
+/// The result of a timer check.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Expiry {
-    /// The client took too long to say where it wants to go.
+    /// The handshake timeout has expired.
     Greeting,
-    /// The endpoint took too long to accept.
+    /// The connect timeout has expired.
     Connect,
-    /// The endpoint took too long to say something.
+    /// The first-byte timeout has expired.
     FirstByte,
-    /// Nothing moved for too long.
+    /// The idle timeout has expired.
     Idle,
-    /// The session is as old as it may become.
+    /// The maximum duration is reached.
     Duration,
-    /// Nothing yet: look again.
+    /// Nothing has expired; check again at this time.
     Later(Micros),
 }
 
 impl Timeouts {
-    /// What has run out at `now`: of several the one that was due first. A limit has run out at the very moment its time
-    /// is over, not before.
+    /// The earliest timeout whose deadline is at or before `now`, or the next deadline.
     pub fn expiry(&self, phase: Phase, moments: &Moments, now: Micros) -> Expiry {
         let duration = self.duration.map(|most| (moments.opened.after(most), Expiry::Duration));
         let (waits, answers) = match phase {
@@ -101,14 +99,14 @@ impl Timeouts {
         })
     }
 
-    /// From when on in the present silence it is worth listening for keepalive probes: half way to the idle timeout, so
-    /// that a probe that comes before the timeout comes, or comes again, while someone listens. `None` if not at all.
+    /// When to start detecting keepalive probes; `None` if disabled. It is halfway to the idle timeout, so that any
+    /// shorter probe interval is observed.
     pub fn listens_from(&self, moments: &Moments) -> Option<Micros> {
         (self.hears_keepalive && self.idle >= SHORTEST_HEARD).then(|| moments.touched.after(self.idle / 2))
     }
 
-    /// When the endpoint's first byte is due, if it is waited for. Before anything was sent to it this is only when to
-    /// look again: a byte sent from now on is not due before that.
+    /// The first-byte deadline, if it applies. Before the first request, this is the earliest time at which it could
+    /// expire.
     fn answer_due(&self, moments: &Moments, now: Micros) -> Option<(Micros, Expiry)> {
         let patience = self.first_byte.filter(|_| !moments.answered)?;
         let due = match moments.asked {

@@ -10,9 +10,9 @@ use crate::core::session::Side;
 
 /// A client that waited less than this for an answer may have left for any reason.
 pub const WAITED: Duration = Duration::from_secs(1);
-/// An endpoint that ends a connection after a silence of this length does so because of the silence.
+/// An endpoint's close after this much idle time is attributed to its idle timeout.
 pub const SILENCE: Duration = Duration::from_secs(5);
-/// A client that sent as much without an answer is read by its endpoint: the protocol has no answers.
+/// Beyond this many unanswered bytes, the protocol is assumed to be one-way.
 const UNANSWERED_BYTES: u64 = 16 << 10;
 
 /// Content types of TLS records (RFC 8446, 5.1).
@@ -22,16 +22,16 @@ const HANDSHAKE: u8 = 22;
 const CLIENT_HELLO: u8 = 1;
 /// A record with an alert in the clear: header, level and description.
 const ALERT_BYTES: usize = 7;
-/// `handshake_failure`, `no_certificate`, `bad_certificate`, `certificate_required` (RFC 8446, 6.2; RFC 6101): what endpoints
-/// say to a client that shows no certificate, or a wrong one.
+/// `handshake_failure`, `no_certificate`, `bad_certificate`, `certificate_required` (RFC 8446, 6.2; RFC 6101): the
+/// alerts for a missing or invalid client certificate.
 const CERTIFICATE_ALERTS: [u8; 4] = [40, 41, 42, 116];
 
-/// What was noticed of the bytes of a session, as flags.
+/// Flags for observations about a session's traffic.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Marks(u8);
 
 impl Marks {
-    /// An endpoint accepted.
+    /// Continues after the TCP handshake with the endpoint.
     pub const CONNECTED: Marks = Marks(1);
     /// The client's first bytes are a ClientHello.
     pub const HELLO: Marks = Marks(2);
@@ -39,13 +39,13 @@ impl Marks {
     pub const ANSWERED_WITH_TLS: Marks = Marks(4);
     /// That record is an alert.
     pub const ANSWERED_WITH_ALERT: Marks = Marks(8);
-    /// After it had taken up the handshake, the endpoint sent the alert for a client without a certificate.
+    /// The endpoint sent a client certificate alert during the handshake.
     pub const CERTIFICATE_ALERT: Marks = Marks(16);
-    /// It was counted already that the endpoint does not answer.
+    /// The endpoint has already been counted as silent.
     pub const COUNTED: Marks = Marks(32);
-    /// The endpoint ended the session at once when it had got a PROXY header, without a byte of an answer.
+    /// The endpoint closed right after the PROXY header, without sending data.
     pub const HEADER_REFUSED: Marks = Marks(64);
-    /// The client still spoke when the endpoint had ended.
+    /// The client sent data after the endpoint's FIN.
     pub const TOO_LATE: Marks = Marks(128);
 
     /// The flags as the handover format has them.
@@ -57,7 +57,7 @@ impl Marks {
         Marks(bits)
     }
 
-    /// Takes flags back.
+    /// Clears the flags.
     pub fn clear(&mut self, flags: Marks) {
         self.0 &= !flags.0;
     }
@@ -72,8 +72,7 @@ impl Marks {
         self.0 |= flags.0;
     }
 
-    /// Looks at what was received from a side. Only the first bytes, and the last record that an endpoint sends to a client
-    /// that speaks TLS, are looked into.
+    /// Inspects received bytes: only each side's first bytes, and a TLS endpoint's alerts.
     pub fn look(&mut self, from: Side, is_first: bool, bytes: &[u8]) {
         match (from, is_first) {
             (Side::Client, true) => {
@@ -98,7 +97,7 @@ impl Marks {
         }
     }
 
-    /// The endpoint sent an alert after it had taken up the handshake.
+    /// Records a TLS alert that followed the ServerHello.
     pub fn note_alert(&mut self, description: u8) {
         if CERTIFICATE_ALERTS.contains(&description) {
             self.set(Marks::CERTIFICATE_ALERT);
@@ -114,22 +113,22 @@ fn is_hello(bytes: &[u8]) -> bool {
     is_record(bytes, HANDSHAKE) && bytes.get(5) == Some(&CLIENT_HELLO)
 }
 
-/// A session at its end, or while its endpoint is waited for.
+/// A summary of a closed session, or of one that waits for its endpoint.
 #[derive(Clone, Copy, Debug)]
 pub struct Course {
     /// Why it ends; `None` while it lives.
     pub reason: Option<CloseReason>,
-    /// What was noticed of its bytes.
+    /// Observations for diagnosis.
     pub marks: Marks,
-    /// From the client, from the endpoint.
+    /// Pending bytes from the client and from the endpoint.
     pub bytes: [u64; 2],
     /// Since the first byte was sent to the endpoint.
     pub asked: Duration,
-    /// From the last byte to the end of the first side that ended.
+    /// The time from the last byte to the first FIN.
     pub silence: Duration,
 }
 
-/// What is wrong with a session, as far as its course tells.
+/// The failure cause that a session suggests, if any.
 pub fn of_course(course: &Course) -> Option<Cause> {
     if let Some(cause) = course.reason.and_then(of_reason) {
         return Some(cause);
@@ -143,8 +142,7 @@ pub fn of_course(course: &Course) -> Option<Cause> {
     of_tls(course).or_else(|| of_answers(course))
 }
 
-/// What is wrong where an endpoint did not accept; `None` where this node is short of something that comes back, or a policy
-/// is the reason.
+/// The cause of a failed connect; `None` for a temporary local shortage or a policy limit.
 pub fn of_failure(failure: ConnectFailure) -> Option<Cause> {
     match failure {
         ConnectFailure::Refused => Some(Cause::ConnectRefused),
@@ -180,7 +178,7 @@ fn of_reason(reason: CloseReason) -> Option<Cause> {
     }
 }
 
-/// What TLS tells.
+/// Detects TLS mismatches.
 fn of_tls(course: &Course) -> Option<Cause> {
     let Course { marks, bytes, .. } = course;
     let answered = bytes[Side::Endpoint.index()] > 0;
@@ -194,13 +192,13 @@ fn of_tls(course: &Course) -> Option<Cause> {
             Cause::PlaintextToTlsEndpoint
         });
     }
-    // One without an answer may speak TLS, and hang, be full or be killed.
+    // An endpoint that sent nothing may still support TLS: it could be hung, full or killed.
     let in_plain_text = answered && !marks.any(Marks::ANSWERED_WITH_TLS);
     let is_tls_in_vain = marks.any(Marks::HELLO) && in_plain_text;
     is_tls_in_vain.then_some(Cause::TlsToPlaintextEndpoint)
 }
 
-/// What is told by who spoke and who did not.
+/// Detects silent endpoints and premature closes.
 fn of_answers(course: &Course) -> Option<Cause> {
     let [from_client, from_endpoint] = course.bytes;
     if from_endpoint == 0 {
@@ -210,7 +208,7 @@ fn of_answers(course: &Course) -> Option<Cause> {
         let waited = from_client > 0 && from_client < UNANSWERED_BYTES && course.asked >= WAITED;
         return waited.then_some(Cause::EndpointSilent);
     }
-    // That an endpoint ends what nobody uses is as it should be, as long as nothing is lost by it.
+    // Closing an idle connection is normal unless data is lost.
     let is_lost = course.reason == Some(CloseReason::BackendRst) || course.marks.any(Marks::TOO_LATE);
     let idle = is_lost && from_client > 0 && course.silence >= SILENCE;
     idle.then_some(Cause::EndpointClosesIdle)

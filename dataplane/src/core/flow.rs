@@ -1,4 +1,4 @@
-//! The flow machine: what a datagram, an error, a plan or the passing of time means for one UDP flow.
+//! The state machine of one UDP flow.
 //!
 //! ```text
 //!             third Error in a row ┌────────┐
@@ -14,11 +14,10 @@
 //!  every state: Unserved ─▶ Close(listener_closed), Killed(reason) ─▶ Close(reason), last Reply ─▶ DeliverLast
 //! ```
 //!
-//! An endpoint that has not answered yet has nothing of the flow that could be lost: there the first Error is enough. So it is for a
-//! one-way flow, whose client would never notice the loss.
+//! Before the first reply, the endpoint has no state to lose, so one Error is enough. The same holds for a one-way
+//! flow, whose client would never notice the loss.
 //!
-//! A flow never moves: the endpoint that it was opened with is the one that it ends with. What moves is the client,
-//! from a flow that lost its endpoint to a new one.
+//! A flow never changes its endpoint. If it loses the endpoint, the client gets a new flow.
 
 use std::time::Duration;
 
@@ -27,10 +26,10 @@ use guideway_model::plan::UdpSettings;
 use crate::core::close_reason::CloseReason;
 use crate::core::time::Micros;
 
-/// Errors in a row, with no reply between them, after which an endpoint counts as silent that has answered before.
+/// Consecutive ICMP errors after which a flow leaves an endpoint that has replied before.
 pub const ERRORS_LIMIT: u8 = 3;
 
-/// How a flow ends, from the settings of its endpoint.
+/// A flow's idle timeout and reply limit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Terms {
     /// It is closed after this long without a datagram either way.
@@ -42,7 +41,7 @@ pub struct Terms {
 }
 
 impl Terms {
-    /// The terms that `settings` make; `idle` is the node's.
+    /// Resolves `settings`; `idle` is the node's default timeout.
     pub fn new(settings: &UdpSettings, idle: Duration) -> Terms {
         Terms {
             idle: settings.idle_timeout.unwrap_or(idle),
@@ -52,7 +51,7 @@ impl Terms {
     }
 }
 
-/// Where a flow stands.
+/// The state of a flow.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum State {
     /// Its endpoint takes datagrams.
@@ -62,12 +61,12 @@ pub enum State {
     },
     /// Its endpoint refused too often, or at once: the next datagram goes elsewhere.
     Silent,
-    /// Its endpoint has left the pool, be it for a moment, or the entry is stale: the next datagram asks where it goes, since the
-    /// client may have come through another node meanwhile. Late replies are delivered.
+    /// The endpoint left the pool, even briefly, or the entry is stale. The next datagram reselects, since the client
+    /// may have used another node meanwhile. Late replies are still delivered.
     Removed,
 }
 
-/// What happens to a flow.
+/// An input to the state machine.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Event {
     /// The client sent this many datagrams.
@@ -78,7 +77,7 @@ pub enum Event {
     Error,
     /// The pool has the endpoint no more, or the entry is [stale](crate::core::stale).
     Removed,
-    /// There is no other endpoint to go to, or it is this one again.
+    /// Reselection found the same endpoint, or no other.
     Kept,
     /// The listener or the route is gone.
     Unserved,
@@ -86,7 +85,7 @@ pub enum Event {
     Killed(CloseReason),
 }
 
-/// What to do.
+/// The action that the caller must take.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Step {
     /// Nothing.
@@ -103,25 +102,25 @@ pub enum Step {
     Close(CloseReason),
 }
 
-/// Where to begin to look for another endpoint.
+/// How to select another endpoint.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Choice {
-    /// With the first of the flow.
+    /// As for a new flow.
     Anew,
-    /// With the next distinct one along the table.
+    /// By redispatch to the next distinct endpoint in the table.
     Next,
 }
 
-/// What a flow's timer means when it fires.
+/// The result of a timer check.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Expiry {
-    /// Nothing came for too long.
+    /// The idle timeout has expired.
     Idle,
-    /// Nothing yet: arm again.
+    /// Rearm the timer for this time.
     Later(Micros),
 }
 
-/// The machine of one flow.
+/// The state machine of one flow.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Flow {
     state: State,
@@ -159,7 +158,7 @@ impl Flow {
         self.heard
     }
 
-    /// Where it stands.
+    /// The current state.
     pub fn state(&self) -> State {
         self.state
     }
@@ -184,12 +183,12 @@ impl Flow {
         self.touched
     }
 
-    /// Time since the client last sent. An endpoint may go on sending to an entry that its client has left.
+    /// Time since the client last sent. An endpoint may continue sending to an entry that its client has left.
     pub fn quiet(&self, now: Micros) -> Duration {
         now.since(self.heard)
     }
 
-    /// The terms of a newer plan. Gives whether the flow may now end earlier than its timer was armed for.
+    /// Applies a new plan's settings; returns whether the timer must be armed earlier.
     pub fn set_terms(&mut self, terms: Terms) -> bool {
         let before = std::mem::replace(&mut self.idle, Micros(0).after(terms.idle));
         self.one_way = terms.one_way;
@@ -197,7 +196,7 @@ impl Flow {
         self.idle < before
     }
 
-    /// Takes an event and answers with what to do.
+    /// Handles an event and returns the action to take.
     pub fn on(&mut self, event: Event, now: Micros) -> Step {
         match (event, self.state) {
             (Event::Datagrams(count), State::Answering { .. }) => {
@@ -239,7 +238,7 @@ impl Flow {
         }
     }
 
-    /// What the timer means at `now`.
+    /// Checks the timeouts at `now`.
     pub fn expiry(&self, now: Micros) -> Expiry {
         let deadline = self.deadline();
         if now >= deadline {
@@ -249,7 +248,7 @@ impl Flow {
         }
     }
 
-    /// When the flow is idle if nothing comes.
+    /// The idle deadline.
     pub fn deadline(&self) -> Micros {
         Micros(self.touched.0.saturating_add(self.idle.0))
     }

@@ -1,4 +1,4 @@
-//! What tells one UDP flow from another.
+//! The identity of a UDP flow.
 
 use std::fmt;
 use std::net::{IpAddr, Ipv6Addr, SocketAddr, SocketAddrV6};
@@ -96,7 +96,7 @@ mod tests {
     }
 
     #[test]
-    fn both_addresses_come_back() {
+    fn addresses_round_trip() {
         for (client, dialled) in [
             ("192.0.2.7:50000", "198.51.100.1:53"),
             ("[2001:db8::1]:1", "[2001:db8::2]:65535"),
@@ -109,7 +109,7 @@ mod tests {
     }
 
     #[test]
-    fn every_part_tells_flows_apart() {
+    fn every_field_affects_hash() {
         let seed = Seed([1; 16]);
         let ids = [
             id("[fe80::1%3]:9", "[fe80::2]:53"),

@@ -1,10 +1,9 @@
-//! Where a flow is, by the hash of what it is: open addressing with linear probing.
+//! A hash table from flow hash to slab index, with open addressing and linear probing.
 //!
-//! A slot holds the lower half of the hash and the index of the flow, so a search touches one cache line of the table
-//! and, almost always, only the flow that it finds. Removal moves later entries back instead of leaving marks, so a
-//! table that has seen many flows is as quick as a new one.
+//! A slot holds the hash's lower half and the index, so a lookup usually touches one cache line and one flow. Removal
+//! shifts entries back instead of leaving tombstones, so churn does not slow the table down.
 
-/// Slots at first.
+/// The initial number of slots.
 const FIRST: usize = 64;
 const EMPTY: u32 = u32::MAX;
 
@@ -34,7 +33,7 @@ impl Default for FlowTable {
 }
 
 impl FlowTable {
-    /// The index that was put in under `hash` and that `is` recognises.
+    /// Finds the index with this hash for which `is` returns `true`.
     pub fn find(&self, hash: u64, mut is: impl FnMut(u32) -> bool) -> Option<u32> {
         let hash = short(hash);
         let mut place = self.home(hash);
@@ -50,7 +49,7 @@ impl FlowTable {
         }
     }
 
-    /// Puts an index in; it must not be in.
+    /// Inserts an index, which must not be present.
     pub fn insert(&mut self, hash: u64, index: u32) {
         // At most seven slots in eight are used: searches stay short, and there always is an empty one to end them.
         if (self.used + 1) * 8 > self.slots.len() * 7 {
@@ -63,7 +62,7 @@ impl FlowTable {
         self.used += 1;
     }
 
-    /// Takes an index out, if it is in under `hash`.
+    /// Removes an index if it is present under `hash`.
     pub fn remove(&mut self, hash: u64, index: u32) {
         let wanted = Slot {
             hash: short(hash),
@@ -93,7 +92,7 @@ impl FlowTable {
         self.used == 0
     }
 
-    /// Moves back what follows a slot that became empty, as far as it may stand nearer to its home.
+    /// Backward-shift deletion: moves later entries toward their home slots.
     fn close_gap(&mut self, mut gap: usize) {
         let mask = self.slots.len() - 1;
         let mut place = self.after(gap);
@@ -146,7 +145,7 @@ mod tests {
 
     /// Few hashes and many steps, so that runs collide, wrap around and are taken apart in every order.
     #[test]
-    fn it_agrees_with_a_map_over_many_steps() {
+    fn random_operations_match_reference_map() {
         for (hashes, indexes) in [(7, 40), (100, 400), (100_000, 4000)] {
             let mut table = FlowTable::default();
             let mut oracle: BTreeMap<u32, u64> = BTreeMap::new();

@@ -1,21 +1,21 @@
 //! A batch of datagrams for UDP segmentation offload.
 
-/// Segments at most in one piece: what Linux has taken since 4.18.
+/// Maximum segments per batch, supported since Linux 4.18.
 const SEGMENTS: usize = 64;
-/// Bytes at most in one piece, headers left room for.
+/// Maximum bytes per batch, leaving room for headers.
 const BYTES: usize = 65_000;
 
-/// Datagrams next to one another that leave together.
+/// Consecutive datagrams that are sent as one GSO batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Train {
-    /// How many.
+    /// The number of datagrams.
     pub count: usize,
     /// Bytes of each but the last, which may be shorter; `None` if there is only one.
     pub segment: Option<u16>,
 }
 
-/// The train at the head of a queue of datagrams with these lengths. Only datagrams of one size can leave together, and
-/// one shorter at the end; a datagram without a byte, or one longer than `most`, leaves alone.
+/// The first batch of a queue with these datagram lengths. Segments must have one size, except for a shorter last one.
+/// An empty datagram, or one longer than `most`, is sent alone.
 pub fn head(lengths: impl Iterator<Item = usize>, most: usize) -> Option<Train> {
     let mut lengths = lengths.peekable();
     let size = *lengths.peek()?;
@@ -63,7 +63,7 @@ mod tests {
     }
 
     #[test]
-    fn equal_datagrams_leave_together_and_a_shorter_one_ends_them() {
+    fn shorter_datagram_ends_batch() {
         assert_eq!(trains(&[]), []);
         assert_eq!(trains(&[9]), [(1, None)]);
         assert_eq!(trains(&[9, 9, 9]), [(3, Some(9))]);
@@ -72,14 +72,14 @@ mod tests {
     }
 
     #[test]
-    fn empty_and_large_datagrams_leave_alone() {
+    fn empty_and_large_datagrams_are_unbatched() {
         assert_eq!(trains(&[0, 0, 5, 0]), [(1, None), (1, None), (1, None), (1, None)]);
         assert_eq!(trains(&[1400, 1400]), [(2, Some(1400))]);
         assert_eq!(trains(&[1401, 1401, 65_507]), [(1, None), (1, None), (1, None)]);
     }
 
     #[test]
-    fn a_train_is_no_longer_than_the_kernel_takes() {
+    fn batch_respects_kernel_limits() {
         assert_eq!(trains(&[1; 130]), [(64, Some(1)), (64, Some(1)), (2, Some(1))]);
         assert_eq!(trains(&[1400; 50]), [(46, Some(1400)), (4, Some(1400))]);
     }

@@ -1,6 +1,6 @@
-//! A plan as relay threads get it: with the sockets that it changes.
+//! A plan together with the sockets that it changes.
 //!
-//! The control thread compares plans, so that no session waits while a relay thread looks at a thousand listeners that are as they were.
+//! The control thread computes the difference, so that workers do not delay traffic by comparing unchanged listeners.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -9,11 +9,11 @@ use guideway_model::Plan;
 use guideway_model::node::SocketKey;
 use guideway_model::plan::{ListenerService, OpaqueListener};
 
-/// A plan, for those who run the one before it.
+/// A plan and its difference from the previous one.
 #[derive(Debug)]
 pub(crate) struct PlanChange {
     pub(crate) plan: Arc<Plan>,
-    /// Sockets of the plan before whose listener is gone, or another.
+    /// Existing sockets whose listener was changed or removed.
     touched: BTreeSet<SocketKey>,
 }
 
@@ -32,7 +32,7 @@ impl PlanChange {
         PlanChange { plan, touched }
     }
 
-    /// Whether a socket that is open has anything to learn from it.
+    /// Whether an open socket's listener was changed or removed.
     pub(crate) fn touches(&self, socket: SocketKey) -> bool {
         self.touched.contains(&socket)
     }
@@ -43,7 +43,7 @@ impl PlanChange {
     }
 }
 
-/// What a plan makes of the sessions of a socket.
+/// The service of a socket in a plan.
 pub(crate) fn service(plan: &Plan, key: SocketKey) -> Option<&ListenerService> {
     let place = plan
         .listeners
@@ -52,7 +52,7 @@ pub(crate) fn service(plan: &Plan, key: SocketKey) -> Option<&ListenerService> {
     Some(&plan.listeners.get(place)?.service)
 }
 
-/// Pools count by address, as they do for lanes: one that is only equal is taken up, so that the old one is freed.
+/// Compares pools by pointer, so that an equal copy is adopted and the old pool is freed.
 fn is_same(old: &ListenerService, new: &ListenerService) -> bool {
     let pool = |listener: &OpaqueListener| listener.route.as_ref().map(|route| Arc::as_ptr(&route.pool));
     match (old, new) {

@@ -23,14 +23,13 @@ impl PortSet {
         }
     }
 
-    /// Leases the first free port at or after the one that `start` points at, around the range once; `barred` ports are
-    /// passed over.
+    /// Leases the first free port from offset `start`, wrapping around and skipping `barred` ports.
     pub fn lease(&mut self, start: u64, barred: impl Fn(u16) -> bool) -> Option<u16> {
         let start = start.checked_rem(u64::from(self.count))?;
         let mut step = 0;
         while step < u64::from(self.count) {
             let place = (start + step) % u64::from(self.count);
-            // A word without a free port is passed over whole.
+            // Skip a full bitmap word.
             if place % 64 == 0 && self.bits[word(place)] == u64::MAX {
                 step += 64;
                 continue;
@@ -88,7 +87,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_port_is_leased_once_and_comes_back() {
+    fn ports_are_leased_once_and_released() {
         for (range, start) in [
             (65_000..=65_535, 7),
             (1..=1, 9),
@@ -119,8 +118,8 @@ mod tests {
     }
 
     #[test]
-    fn a_range_without_ports_leases_none() {
-        #[expect(clippy::reversed_empty_ranges, reason = "an empty range is what is asked about")]
+    fn range_without_ports_leases_none() {
+        #[expect(clippy::reversed_empty_ranges, reason = "tests an empty range")]
         let mut set = PortSet::new(&(2..=1));
         assert_eq!(set.lease(0, |_| false), None);
         assert!(!set.holds(1) && !set.holds(2));

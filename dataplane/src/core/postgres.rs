@@ -1,4 +1,5 @@
-//! The messages by which a PostgreSQL client asks for encryption before its ClientHello (PostgreSQL manual, "Message Flow").
+//! The messages by which a PostgreSQL client asks for encryption before its ClientHello (PostgreSQL manual, "Message
+//! Flow").
 //!
 //! ```text
 //! start ── first byte is not 0 ──────────────────────▶ DirectTls
@@ -80,7 +81,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_sequence_of_reads_has_its_steps() {
+    fn negotiation_follows_transition_table() {
         let pipelined = [SSL_REQUEST.as_slice(), &[22]].concat();
         let startup = b"\0\0\0\x17\0\x03\0\0user\0postgres\0\0";
         let cases: [&[(&[u8], Step)]; 9] = [

@@ -1,8 +1,7 @@
-//! The PROXY protocol: a header before the first byte of a connection, or in a datagram, that says for whom the sender
-//! speaks. Source of every rule here: haproxy's `doc/proxy-protocol.txt`, "the specification" below, with its sections.
+//! The PROXY protocol, whose header conveys the original addresses of a connection or datagram. Section numbers refer
+//! to HAProxy's `doc/proxy-protocol.txt`.
 //!
-//! Reading and writing are functions of bytes. [`HeaderReader`] takes the bytes of a connection in pieces of any size and
-//! gives back the header and what came after it.
+//! The codec does no I/O. [`HeaderReader`] parses a header incrementally.
 
 use std::net::{IpAddr, SocketAddr};
 
@@ -17,7 +16,7 @@ pub use self::encode::{ClientCertificate, Message, Secured, encode};
 pub use self::reader::{HeaderReader, Reading};
 pub use self::tlv::Tlvs;
 
-/// Which form a header has.
+/// The protocol version.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Version {
     /// A line of text (section 2.1); for TCP only.
@@ -26,7 +25,7 @@ pub enum Version {
     V2,
 }
 
-/// What is carried.
+/// The transport protocol.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Transport {
     /// TCP.
@@ -35,7 +34,7 @@ pub enum Transport {
     Datagram,
 }
 
-/// The two ends of the connection that a header speaks of, both of one address family.
+/// The original source and destination, in one address family.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Addresses {
     source: SocketAddr,
@@ -43,8 +42,7 @@ pub struct Addresses {
 }
 
 impl Addresses {
-    /// Who dialled, and what it dialled. If only one of them is IPv4 it becomes the IPv6 address that stands for it (RFC
-    /// 4291, 2.5.5.2), since a header has one family.
+    /// If only one address is IPv4, it is mapped to IPv6 (RFC 4291, 2.5.5.2), since a header has one family.
     pub fn new(source: SocketAddr, destination: SocketAddr) -> Addresses {
         let (source, destination) = (canonical(source), canonical(destination));
         if source.is_ipv4() == destination.is_ipv4() {
@@ -56,12 +54,12 @@ impl Addresses {
         }
     }
 
-    /// Who dialled; an IPv4-mapped address is IPv4.
+    /// The source address, with IPv4-mapped addresses converted to IPv4.
     pub fn source(&self) -> SocketAddr {
         canonical(self.source)
     }
 
-    /// What it dialled.
+    /// The destination address.
     pub fn destination(&self) -> SocketAddr {
         canonical(self.destination)
     }
@@ -70,23 +68,23 @@ impl Addresses {
 /// A header that was read.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Header {
-    /// Its form.
+    /// The protocol version.
     pub version: Version,
-    /// For whom the sender speaks; `None` where it speaks for itself (`LOCAL`, such as a health check), or does not say
-    /// (`UNKNOWN`, `UNSPEC`, a socket of the sender's machine): the connection's own addresses count then.
+    /// The original addresses. `None` for `LOCAL` (such as a health check), `UNKNOWN`, `UNSPEC` and Unix sockets, where
+    /// the connection's own addresses apply.
     pub addresses: Option<Addresses>,
-    /// What else it says.
+    /// The header's TLVs.
     pub tlvs: Tlvs,
 }
 
-/// What becomes of bytes that begin a connection.
+/// The result of parsing a connection's first bytes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Parsed {
-    /// They can still become a header.
+    /// More bytes are needed.
     Partial,
-    /// They begin no header.
+    /// There is no header.
     Absent(Instead),
-    /// A header of this many bytes; what follows is not its own.
+    /// A complete header and its length.
     Whole(Header, usize),
 }
 
@@ -102,7 +100,7 @@ pub enum Instead {
 /// Why a header is refused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum BadHeader {
-    /// Longer than it may be.
+    /// The header exceeds the size limit.
     #[error("the header is at least {length} bytes long; the limit is {bound}")]
     TooLong {
         /// Its length, as far as it is known.
@@ -110,7 +108,7 @@ pub enum BadHeader {
         /// The bound.
         bound: usize,
     },
-    /// Version 1: not a line as section 2.1 has it.
+    /// Version 1: the line violates section 2.1.
     #[error("invalid PROXY protocol v1 header")]
     Line,
     /// Version 2: another version, command, family or transport than section 2.2 has.
@@ -118,7 +116,7 @@ pub enum BadHeader {
     Unknown {
         /// Which byte, counted from 0.
         place: usize,
-        /// What it is.
+        /// The byte's value.
         found: u8,
     },
     /// Version 2: the length does not hold the addresses.
@@ -135,10 +133,10 @@ pub enum BadHeader {
     Transport,
 }
 
-/// Reads what is there of a header of at most `bound` bytes.
+/// Parses a possibly incomplete header of at most `bound` bytes.
 ///
 /// # Errors
-/// What is there begins as a header does, and is none.
+/// The header is malformed or too long.
 pub fn parse(bytes: &[u8], transport: Transport, bound: usize) -> Result<Parsed, BadHeader> {
     if v2::begins(bytes) {
         return v2::parse(bytes, transport, bound);

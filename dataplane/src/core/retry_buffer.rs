@@ -1,38 +1,37 @@
 //! Keeps unanswered datagrams for a retry at another endpoint.
 //!
-//! Datagrams lie in a ring, where the newest takes the place of the oldest: a refusal comes back within a round trip, or after the
-//! seconds in which the endpoint's neighbour was looked for in vain. One that has been written over is lost with the refusal, as
-//! any datagram may be; an older one was taken, by an endpoint that answers nothing.
+//! A ring buffer overwrites the oldest datagrams. An ICMP error arrives within one round trip, or after ARP or NDP
+//! times out. An overwritten datagram is simply lost, and an older one is assumed to be delivered.
 
 use std::num::NonZeroUsize;
 use std::time::Duration;
 
 use crate::core::time::Micros;
 
-/// Bytes of the ring. With a hundred thousand questions to name servers in a second, each is there for 30 ms.
+/// The buffer size. At 100 000 DNS queries per second, each is kept for 30 ms.
 const ROOM: usize = 256 << 10;
-/// A longer datagram is not kept: few paths carry one, and it would take the place of many.
+/// Longer datagrams are not saved: they are rare, and each would displace many others.
 const LONGEST: usize = 2048;
-/// A refusal is of what was sent within this time. The kernel gives up a neighbour that does not answer after three seconds.
+/// The maximum age for a retry. Neighbor resolution fails after three seconds.
 const REFUSED_WITHIN: Duration = Duration::from_secs(4);
-/// Before each datagram lie its length, when it was sent, and the place of the one before it.
+/// Each entry starts with its length, its send time and the position of the flow's previous entry.
 const HEADER: usize = size_of::<u16>() + size_of::<u64>() + size_of::<usize>();
 
-/// The datagrams of one thread's flows.
+/// The datagrams of one worker's flows.
 #[derive(Debug, Default)]
 pub struct Unanswered {
-    /// Empty until there is something to keep.
+    /// Allocated on first use.
     ring: Vec<u8>,
-    /// Bytes written or passed over since the beginning.
+    /// Total bytes written or skipped.
     written: usize,
 }
 
-/// Where the last datagram of a flow lies that was kept; by default there is none.
+/// The position of a flow's last saved datagram; none by default.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Last(Option<NonZeroUsize>);
 
 impl Unanswered {
-    /// Keeps a datagram of the flow whose last one is `before`; gives which is the last then.
+    /// Saves a datagram after the flow's entry `before`, and returns the new last entry.
     pub fn keep(&mut self, datagram: &[u8], before: Last, now: Micros) -> Last {
         let Some(length) = u16::try_from(datagram.len()).ok().filter(|_| datagram.len() <= LONGEST) else {
             return before;
@@ -52,13 +51,13 @@ impl Unanswered {
         time.copy_from_slice(&now.0.to_le_bytes());
         place.copy_from_slice(&before.0.map_or(0, NonZeroUsize::get).to_le_bytes());
         bytes.copy_from_slice(datagram);
-        // One more than where it begins, since the first begins at 0.
+        // Offset by one, to be non-zero.
         let last = Last(NonZeroUsize::new(self.written + 1));
         self.written += whole;
         last
     }
 
-    /// The datagrams of a flow that are still there and may be refused now, in the order in which they came.
+    /// A flow's saved datagrams that are recent enough to retry, in arrival order.
     pub fn of(&self, last: Last, now: Micros) -> Vec<Box<[u8]>> {
         let mut found = Vec::new();
         let mut next = last;
@@ -93,7 +92,7 @@ mod tests {
     const NOW: Micros = Micros(7_000_000);
 
     #[test]
-    fn what_was_kept_comes_back_in_order_until_it_is_written_over() {
+    fn datagrams_stay_ordered_until_overwritten() {
         let mut unanswered = Unanswered::default();
         assert!(unanswered.of(Last::default(), NOW).is_empty());
         let mut flows = [Last::default(); 2];
@@ -108,7 +107,7 @@ mod tests {
         };
         assert_eq!(of(&unanswered, flows[0]), [0, 2, 4]);
         assert_eq!(of(&unanswered, flows[1]), [1, 3, 5]);
-        // As much as there is room for: the first ones go.
+        // Filling the buffer overwrites the oldest entries.
         let long = [7; LONGEST];
         let mut kept = Vec::new();
         while !of(&unanswered, flows[0]).is_empty() {
@@ -118,7 +117,7 @@ mod tests {
         for last in &kept[1..] {
             assert_eq!(unanswered.of(*last, NOW), [Box::from(long)]);
         }
-        // More than once around, in pieces that do not fit evenly.
+        // Wrap around several times with a size that does not divide the buffer.
         for number in 0..100_000_u32 {
             let bytes = number.to_le_bytes();
             let last = unanswered.keep(&bytes, Last::default(), NOW);
@@ -128,7 +127,7 @@ mod tests {
     }
 
     #[test]
-    fn a_datagram_that_is_too_long_is_not_kept() {
+    fn datagram_that_is_too_long_is_not_kept() {
         let mut unanswered = Unanswered::default();
         let last = unanswered.keep(b"short", Last::default(), NOW);
         assert_eq!(unanswered.keep(&[0; LONGEST + 1], last, NOW), last);
@@ -139,7 +138,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_sent_long_before_a_refusal_was_taken() {
+    fn old_datagrams_are_not_retried() {
         let mut unanswered = Unanswered::default();
         let taken = unanswered.keep(b"taken", Last::default(), Micros(0));
         let refused = unanswered.keep(b"refused", taken, NOW);

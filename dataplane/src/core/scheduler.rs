@@ -1,8 +1,8 @@
 //! Smooth weighted round robin and weighted least connections, for one pool on one node.
 //!
-//! In each selection every candidate gains its weight as credit, and the one with the most is selected and pays the sum. That
-//! interleaves the endpoints: weights 2 and 1 give A, B, A. Least connections does the same among the endpoints with the fewest
-//! sessions per weight. A selection looks at every endpoint of the pool.
+//! In each selection every candidate gains its weight as credit, and the one with the most is selected and pays the
+//! sum. That interleaves the endpoints: weights 2 and 1 give A, B, A. Least connections does the same among the
+//! endpoints with the fewest sessions per weight. A selection looks at every endpoint of the pool.
 
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
@@ -17,8 +17,8 @@ use crate::core::time::Micros;
 /// How long per-datagram balancing skips an endpoint that has refused a datagram.
 pub const SUSPENSION: Duration = Duration::from_secs(5);
 
-/// Turns and session counts by endpoint address, so that they outlast plans. It has the pool's endpoints, those with sessions, and
-/// at most as many again that have left.
+/// Turns and session counts by endpoint address, so that they outlast plans. It has the pool's endpoints, those with
+/// sessions, and at most as many again that have left.
 #[derive(Debug, Default)]
 pub struct Scheduler {
     loads: BTreeMap<SocketAddr, Load>,
@@ -103,10 +103,11 @@ fn by_load((sessions, weight): (u64, u64), (other_sessions, other_weight): (u64,
 }
 
 impl Rotation {
-    /// Where the next datagram goes. If every endpoint is avoided or suspended, it goes to a standby endpoint, or else to one of them.
+    /// Where the next datagram goes. If every endpoint is avoided or suspended, it goes to a standby endpoint, or else
+    /// to one of them.
     ///
     /// # Errors
-    /// It goes nowhere.
+    /// No endpoint is available, or an invalid backendRef was selected.
     pub fn select(&mut self, pool: &Pool, now: Micros, is_avoided: impl Fn(u16) -> bool) -> Result<Attempt, NoChoice> {
         self.datagrams = self.datagrams.wrapping_add(1);
         // Multiples of the golden ratio spread over the rows, so invalid backendRefs get their share.

@@ -1,4 +1,4 @@
-//! Which endpoint a session goes to, and which one next when that fails.
+//! Endpoint selection and redispatch.
 
 use std::net::{IpAddr, SocketAddr};
 
@@ -15,20 +15,20 @@ mod standby;
 pub struct Attempt {
     /// Which endpoint: an index into the pool's entries.
     pub entry: u16,
-    /// Where the first try went.
+    /// The entry of the first attempt.
     pub first: u16,
     /// Which try, counted by endpoint: 1 is the first.
     pub number: u8,
-    /// Endpoints before this one whose failure the client had to wait for.
+    /// The number of earlier slow failures.
     pub slow: u8,
     /// Source addresses given up for this endpoint.
     pub sources_tried: u8,
-    /// Why there.
+    /// The reason for the selection.
     pub why: Why,
 }
 
 impl Attempt {
-    /// The first try of a session that was chosen an endpoint.
+    /// The first attempt for a selected endpoint.
     pub fn first(choice: Choice) -> Attempt {
         Attempt {
             entry: choice.entry,
@@ -44,21 +44,20 @@ impl Attempt {
 /// How many endpoints are tried for one session.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct TryLimits {
-    /// Endpoints at most, the first included.
+    /// Maximum endpoints, including the first.
     pub tries: u8,
-    /// Of those, endpoints at most whose failure the client waits for. A refusal takes a round trip; whatever else goes
-    /// wrong may take the whole connect timeout.
+    /// Maximum slow failures. A refusal takes one round trip, while other failures may take the whole connect timeout.
     pub slow_tries: u8,
 }
 
 impl TryLimits {
-    /// As many as an attempt can count.
+    /// No limit beyond the counters' range.
     pub const NONE: TryLimits = TryLimits {
         tries: u8::MAX,
         slow_tries: u8::MAX,
     };
 
-    /// The same for a session that has tried some before `first`.
+    /// Extends the limits by the tries made before `first`.
     pub fn from(self, first: Attempt) -> TryLimits {
         TryLimits {
             tries: (first.number - 1).saturating_add(self.tries),
@@ -102,7 +101,7 @@ pub fn first(pool: &Pool, kind: KeyKind, hash: u64, pinned: Option<SocketAddr>) 
     choice.map(Attempt::first).map_err(refusal)
 }
 
-/// What a session is closed with that goes nowhere.
+/// The close reason for a failed selection.
 pub fn refusal(none: NoChoice) -> CloseReason {
     match none {
         NoChoice::NoEndpoint => CloseReason::NoEndpoint,
@@ -110,9 +109,8 @@ pub fn refusal(none: NoChoice) -> CloseReason {
     }
 }
 
-/// The attempt after `failed`: for want of local ports the next source first, then the next distinct endpoint along
-/// the table that takes new sessions; none beyond the limits, or when this process itself has run out. With why it failed comes
-/// whether the client had to wait for that.
+/// The attempt after `failed`: the next source address if ports ran out, otherwise the next distinct ready endpoint in
+/// the table. `None` beyond the limits, or if this process is out of resources.
 pub fn next(
     pool: &Pool,
     hash: u64,
@@ -156,9 +154,8 @@ fn along(pool: &Pool, hash: u64, failed: Attempt) -> Option<u16> {
     along_to(pool, hash, failed, |_| true)
 }
 
-/// The same attempt, or where its endpoint is to be avoided the first one along the tables, or else on standby, that is not.
-/// Where all are, or
-/// there is no other, it stays: rather an endpoint that may not answer than none.
+/// Replaces an avoided endpoint with the next acceptable one in the tables or on standby. If there is none, keeps the
+/// attempt, since an unhealthy endpoint is better than none.
 pub fn avoiding(pool: &Pool, hash: u64, attempt: Attempt, avoid: impl Fn(u16) -> bool) -> Attempt {
     if !avoid(attempt.entry) {
         return attempt;
@@ -174,7 +171,7 @@ pub fn avoiding(pool: &Pool, hash: u64, attempt: Attempt, avoid: impl Fn(u16) ->
     }
 }
 
-/// The first endpoint after the failed one that suits.
+/// The first endpoint after the failed one for which `suits` holds.
 fn along_to(pool: &Pool, hash: u64, failed: Attempt, suits: impl Fn(u16) -> bool) -> Option<u16> {
     let known = pool.table.targets().len();
     let prepared = pool.prepared.iter().flat_map(|phase| {
@@ -185,7 +182,7 @@ fn along_to(pool: &Pool, hash: u64, failed: Attempt, suits: impl Fn(u16) -> bool
     let takes = |entry: &u16| *entry != failed.first && pool.is_ready(*entry);
     let mut entries = pool.table.candidates(hash).chain(others).filter(takes).peekable();
     if entries.peek().is_none() {
-        // No table has those that take new sessions: they go by their addresses, beginning with the first choice.
+        // No table has a ready endpoint, so try the ready ones in address order, starting from the first choice.
         let mut ready = pool
             .ready()
             .chain(pool.ready())
@@ -197,14 +194,14 @@ fn along_to(pool: &Pool, hash: u64, failed: Attempt, suits: impl Fn(u16) -> bool
     }
     let begun = failed.entry != failed.first;
     if begun && !entries.any(|entry| entry == failed.entry) {
-        // It takes nothing new any more, so there is no telling how far the tries have come along the table.
+        // The failed endpoint is no longer ready, so its position is unknown. Restart from the top.
         let mut anew = pool.table.candidates(hash).filter(takes);
         return anew.find(|entry| suits(*entry));
     }
     entries.find(|entry| suits(*entry))
 }
 
-/// The same attempt in the pool that came after; an endpoint that is not in that has the place [`GONE`].
+/// Maps an attempt to a newer pool. A removed endpoint gets the index [`GONE`].
 pub fn carried(attempt: Attempt, from: &Pool, to: &Pool) -> Attempt {
     let place = |entry| {
         address(from, entry)
@@ -218,10 +215,10 @@ pub fn carried(attempt: Attempt, from: &Pool, to: &Pool) -> Attempt {
     }
 }
 
-/// The place of an endpoint that its pool does not know any more; no pool has so many entries.
+/// The index of a removed endpoint. No pool has this many entries.
 pub const GONE: u16 = u16::MAX;
 
-/// The address of an entry; `None` if it refuses.
+/// The address of an entry; `None` for an invalid backendRef.
 pub fn address(pool: &Pool, entry: u16) -> Option<SocketAddr> {
     match pool.entries.get(usize::from(entry))? {
         Entry::Endpoint { address, .. } => Some(*address),
@@ -273,7 +270,7 @@ mod tests {
         first(pool, KeyKind::Relayed, hash, None)
     }
 
-    /// The attempt after one that was refused, however many there were.
+    /// The next attempt after a refusal, without limits.
     fn refused(pool: &Pool, hash: u64, failed: Attempt) -> Option<Attempt> {
         let sources = Sources::default();
         next(
@@ -291,7 +288,7 @@ mod tests {
     }
 
     #[test]
-    fn the_first_choice_or_why_there_is_none() {
+    fn first_selection_returns_attempt_or_reason() {
         let first = |pool: &Pool| by_table(pool, 1);
         assert_eq!(first(&pool(&[])), Err(CloseReason::NoEndpoint));
         assert_eq!(first(&pool(&[(endpoint(1), 0)])), Err(CloseReason::NoEndpoint));
@@ -324,7 +321,7 @@ mod tests {
     }
 
     #[test]
-    fn tries_are_bounded_and_a_node_that_ran_out_does_not_try_on() {
+    fn limits_and_shortage_stop_redispatch() {
         let pool = pool(&[(endpoint(1), 1), (endpoint(2), 1), (endpoint(3), 1)]);
         let sources = Sources::default();
         let one = by_table(&pool, 77).expect("attempt");
@@ -337,7 +334,7 @@ mod tests {
     }
 
     #[test]
-    fn a_refusal_costs_no_slow_try() {
+    fn refusal_costs_no_slow_try() {
         use ConnectFailure::{HandshakeFailed, Refused, TimedOut, Unreachable};
         let shares: Vec<(Target, u64)> = (1..=20).map(|last| (endpoint(last), 1)).collect();
         let pool = pool(&shares);
@@ -360,7 +357,7 @@ mod tests {
         assert_eq!(tried(&[TimedOut]), 3);
         assert_eq!(tried(&[Refused, Refused, TimedOut]), 9);
         assert_eq!(tried(&[Unreachable, Refused, HandshakeFailed, Refused]), 5);
-        // One that has tried some before may try as many again.
+        // Earlier tries extend the limits.
         let begun = Attempt {
             number: 5,
             slow: 2,
@@ -375,7 +372,7 @@ mod tests {
     }
 
     #[test]
-    fn every_source_of_the_family_is_tried_before_the_next_endpoint() {
+    fn source_addresses_are_exhausted_before_redispatch() {
         let pool = pool(&[(endpoint(1), 1), (endpoint(2), 1)]);
         let addresses: Vec<IpAddr> = ["127.0.0.1", "::1", "127.0.0.2", "127.0.0.3"]
             .iter()
@@ -404,20 +401,20 @@ mod tests {
     }
 
     #[test]
-    fn what_is_avoided_is_passed_by_unless_there_is_nothing_else() {
+    fn avoided_endpoints_are_last_resort() {
         let shares: Vec<(Target, u64)> = (1..=5).map(|last| (endpoint(last), 1)).collect();
         let pool = pool(&shares);
         for hash in (0..500u64).map(|n| n.wrapping_mul(0x9e37_79b9_7f4a_7c15)) {
             let attempt = by_table(&pool, hash).expect("attempt");
             let same = avoiding(&pool, hash, attempt, |entry| entry != attempt.entry);
-            assert_eq!(same, attempt, "its own endpoint is as good as any");
+            assert_eq!(same, attempt, "a healthy first choice is kept");
             let mut along = pool.table.candidates(hash).filter(|entry| *entry != attempt.entry);
             let (second, third) = (along.next().expect("second"), along.next().expect("third"));
             let other = avoiding(&pool, hash, attempt, |entry| entry == attempt.entry || entry == second);
             assert_eq!((other.entry, other.why), (third, Why::Redispatch));
             assert_eq!((other.number, other.first), (attempt.number, attempt.first));
             assert_eq!(avoiding(&pool, hash, attempt, |_| true), attempt);
-            // The tries after it go on from there, and come by none twice.
+            // Later tries continue from there without repeating an endpoint.
             let again = refused(&pool, hash, other);
             let again = again.expect("attempt").entry;
             assert!(![attempt.entry, second, third].contains(&again));
@@ -425,7 +422,7 @@ mod tests {
     }
 
     #[test]
-    fn redispatch_goes_only_where_new_sessions_are_taken() {
+    fn redispatch_uses_only_ready_endpoints() {
         let shares: Vec<(Target, u64)> = (1..=6).map(|last| (endpoint(last), 1)).collect();
         let mut pool = pool(&shares);
         for (place, standing) in [(1, Standing::Draining), (3, Standing::Leaving)] {
@@ -434,7 +431,7 @@ mod tests {
             }
         }
         let pool = pool.indexed();
-        // A pin leads to any of those that take something: the tries after it visit each of the others once.
+        // After a pinned first attempt, redispatch visits each other ready endpoint once.
         for hash in (0..500u64).map(|n| n.wrapping_mul(0x9e37_79b9_7f4a_7c15)) {
             for (place, kind) in [(0u16, KeyKind::Flow), (1, KeyKind::Flow), (4, KeyKind::Client)] {
                 let pinned = address(&pool, place);
@@ -453,7 +450,7 @@ mod tests {
     }
 
     #[test]
-    fn redispatch_goes_on_in_the_pool_that_came_after() {
+    fn redispatch_continues_in_newer_pool() {
         let one = pool(&[(endpoint(1), 1), (endpoint(2), 1), (endpoint(3), 1)]);
         let other = pool(&[(endpoint(0), 1), (endpoint(2), 1), (endpoint(3), 1)]);
         for hash in (0..200u64).map(|n| n.wrapping_mul(0x9e37_79b9_7f4a_7c15)) {
@@ -475,7 +472,7 @@ mod tests {
     }
 
     #[test]
-    fn redispatch_goes_on_along_the_prepared_table() {
+    fn redispatch_continues_in_prepared_table() {
         let active = pool(&[(endpoint(1), 1)]);
         let coming = pool(&[(endpoint(2), 1), (endpoint(3), 1)]);
         let mut pool = active;

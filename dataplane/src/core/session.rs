@@ -1,4 +1,4 @@
-//! The session machine: which operation comes next, given what has completed.
+//! The state machine of one TCP session.
 //!
 //! ```text
 //!   greet ──▶ Greeting ── Refused, Ended, Reset, Killed ─▶ Closed
@@ -13,12 +13,12 @@
 //!                └── Reset, Idle, Killed ─────────▶ Closed     Receiving, Filling ── Ended ──▶ Ended
 //! ```
 //!
-//! A session of a TLS port begins with a greeting: what the client says first tells where it goes. Where TLS ends at this
-//! node, the greeting is the whole handshake, `Connect` includes the handshake with the endpoint, and the bytes that are
-//! received and sent are those inside.
+//! On a TLS port, a session starts in `Greeting` (preread), where the ClientHello selects its route. With TLS
+//! termination, that state covers the client handshake, `Connect` includes the endpoint handshake, and the relayed
+//! bytes are plaintext.
 //!
-//! The machine asks for operations ([`Op`]) and is handed completions ([`Event`]). It holds no descriptor and no
-//! bytes and never learns what carries it:
+//! The machine requests operations ([`Op`]) and receives completions ([`Event`]). It holds no sockets or data, and is
+//! independent of the driver:
 //!
 //! - A readiness driver tries each operation at once. One that would block simply stays outstanding, and the driver
 //!   asks [`Session::outstanding`] what to try again when the socket becomes ready.
@@ -26,7 +26,7 @@
 //!   before they are asked for wait in the driver, and complete the next `Receive` at once; so do the bytes of a send
 //!   that was linked to the connect.
 //!
-//! An operation is complete when all of its bytes are gone: what a short send leaves over is the driver's to repeat.
+//! An operation completes when all its bytes are sent, so the driver retries short sends.
 
 use crate::core::close_reason::CloseReason;
 use crate::core::expiry::{Expiry, Moments, Phase, Timeouts};
@@ -35,11 +35,10 @@ use crate::core::time::Micros;
 
 pub use guideway_accounting::Side;
 
-/// What the machine asks for.
+/// An operation for the driver.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Op {
-    /// Hear what the client says first, as far as it decides where the session goes; completes with `Greeted`, `Refused`,
-    /// `Ended` or `Reset`.
+    /// Preread the client's first bytes to route the session; completes with `Greeted`, `Refused`, `Ended` or `Reset`.
     Greet,
     /// Connect to an endpoint; completes with `Connected` or `ConnectFailed`.
     Connect(Attempt),
@@ -63,52 +62,52 @@ pub enum Op {
         /// The receiver.
         to: Side,
     },
-    /// Pass the end of the stream on; has no completion.
+    /// Send a FIN; has no completion.
     Shutdown {
         /// The receiver.
         to: Side,
     },
     /// Close both connections and free the session; has no completion.
     Close {
-        /// Why.
+        /// The close reason.
         reason: CloseReason,
-        /// Reset what is still open: the stream did not end in order, and a FIN would say that it did.
+        /// Send RST, because a FIN would signal a complete stream.
         reset: bool,
     },
 }
 
-/// What the machine is told.
+/// An input to the state machine.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Event {
-    /// The client has said where it wants to go.
+    /// Preread has selected an endpoint.
     Greeted(Attempt),
-    /// What the client said leads nowhere, or took too long.
+    /// Preread failed or timed out.
     Refused {
-        /// Why.
+        /// The close reason.
         reason: CloseReason,
-        /// It was told so: its connection ends in order.
+        /// The client was sent an error, so the connection closes gracefully.
         told: bool,
     },
     /// The endpoint accepted the connection.
     Connected {
-        /// Bytes of the greeting wait to be sent to it.
+        /// Preread bytes are waiting to be sent.
         greeted: bool,
     },
-    /// It did not, or not in time.
+    /// The connect failed or timed out.
     ConnectFailed {
         /// What to try next; `None` ends the session.
         next: Option<Attempt>,
         /// The reason if it ends.
         reason: CloseReason,
     },
-    /// Bytes are here.
+    /// Bytes were received.
     Received {
         /// The sender.
         from: Side,
-        /// So many at once that splicing pays.
+        /// The read was large enough to switch to splicing.
         bulk: bool,
     },
-    /// All of them are sent.
+    /// All pending bytes were sent.
     Sent {
         /// The receiver.
         to: Side,
@@ -117,27 +116,27 @@ pub enum Event {
     Filled {
         /// The sender.
         from: Side,
-        /// So many at once that splicing still pays.
+        /// Splicing should continue.
         bulk: bool,
     },
-    /// All of them are out.
+    /// The pipe is empty.
     Drained {
         /// The receiver.
         to: Side,
     },
-    /// No pipe can be had, or the splice ended with nothing, which may be an end or a reset: receive decides.
+    /// No pipe is available, or the splice returned nothing. A receive must distinguish EOF from a reset.
     Unspliced {
         /// The sender.
         from: Side,
     },
     /// The side sent its FIN, and every byte before it has been received.
     Ended {
-        /// Which.
+        /// The affected side.
         side: Side,
     },
     /// The side was reset or lost. May come without an operation outstanding on it.
     Reset {
-        /// Which.
+        /// The affected side.
         side: Side,
     },
     /// No byte moved for the idle timeout.
@@ -159,7 +158,7 @@ impl Ops {
     }
 }
 
-/// What one half does: it carries bytes from its side to the other.
+/// The state of one direction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Half {
     /// `Receive` is outstanding.
@@ -173,14 +172,14 @@ pub enum Half {
     Filling,
     /// `Drain` is outstanding.
     Draining {
-        /// Splice on.
+        /// Continue splicing.
         bulk: bool,
     },
-    /// The side ended; the end was passed on.
+    /// EOF was received and relayed.
     Ended,
 }
 
-/// Where a session stands.
+/// The state of a session.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum State {
     /// `Greet` is outstanding.
@@ -189,16 +188,16 @@ pub enum State {
     Dialing,
     /// Bytes flow.
     Relaying {
-        /// From the client, from the endpoint.
+        /// Pending bytes from the client and from the endpoint.
         halves: [Half; 2],
-        /// Whose end came first.
+        /// The side that sent the first FIN.
         first_end: Option<Side>,
     },
     /// `Close` was asked for.
     Closed,
 }
 
-/// The machine of one session.
+/// The state machine of one session.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Session {
     state: State,
@@ -211,19 +210,19 @@ impl Session {
         (session, Ops::one(Op::Connect(attempt)))
     }
 
-    /// A session that was admitted and goes where its client's greeting says.
+    /// Starts an admitted session with preread.
     pub fn greet() -> (Session, Ops) {
         let session = Session { state: State::Greeting };
         (session, Ops::one(Op::Greet))
     }
 
-    /// Where it stands.
+    /// The current state.
     pub fn state(&self) -> State {
         self.state
     }
 
-    /// Takes a completion and answers with what to do next. A completion that the state does not wait for (of an
-    /// operation overtaken by a close) changes nothing.
+    /// Handles an event and returns the next operations. An unexpected completion, such as one after a close, is
+    /// ignored.
     pub fn on(&mut self, event: Event) -> Ops {
         match self.state {
             State::Greeting => self.on_greeting(event),
@@ -233,7 +232,7 @@ impl Session {
         }
     }
 
-    /// The operations outstanding on a side: at most one that takes bytes from it and one that gives bytes to it.
+    /// The outstanding operations on a side: at most one read and one write.
     pub fn outstanding(&self, side: Side) -> Ops {
         match self.state {
             State::Greeting if side == Side::Client => Ops::one(Op::Greet),
@@ -253,7 +252,7 @@ impl Session {
         }
     }
 
-    /// Which of its timeouts count.
+    /// The phase that selects the timeouts.
     pub fn phase(&self) -> Phase {
         match self.state {
             State::Greeting => Phase::Greeting,
@@ -262,7 +261,7 @@ impl Session {
         }
     }
 
-    /// What the timer means at `now`.
+    /// Checks the timeouts at `now`.
     pub fn expiry(&self, timeouts: &Timeouts, moments: &Moments, now: Micros) -> Expiry {
         timeouts.expiry(self.phase(), moments, now)
     }
@@ -303,7 +302,8 @@ impl Session {
                     halves: [client, Half::Receiving],
                     first_end: None,
                 };
-                // The endpoint first: it may have said its last words already, and a send to it would cut them off.
+                // Read from the endpoint first: it may have sent data and closed, and a failed send would lose that
+                // data.
                 Ops(
                     Some(Op::Receive { from: Side::Endpoint }),
                     client.operation(Side::Client),
@@ -389,7 +389,6 @@ impl Session {
     }
 }
 
-/// What happens to one half.
 #[derive(Clone, Copy)]
 enum HalfEvent {
     Received { bulk: bool },

@@ -1,6 +1,5 @@
-//! Slots for sessions, in chunks that never move: growth copies nothing, and the memory in use follows the number of
-//! sessions. New values go to the first chunk that has room, so that the last ones empty after a rush; a chunk that stays
-//! empty gives its memory back.
+//! A chunked slab. Chunks never move, so growth copies nothing. Inserts use the first chunk with a free slot, so later
+//! chunks drain after a burst, and a chunk that stays empty is unmapped.
 
 mod handover;
 mod pages;
@@ -14,21 +13,21 @@ use crate::core::time::Micros;
 const CHUNK: usize = 256;
 /// How long a chunk stays empty before its memory is given back.
 const PATIENCE: Duration = Duration::from_secs(10);
-/// Time between two looks for empty chunks.
+/// The interval between scans for empty chunks.
 const LOOK: Duration = Duration::from_secs(1);
-/// Chunks that give their memory back at once; giving back is work for the kernel, and sessions wait meanwhile.
+/// Maximum chunks unmapped per call, because unmapping delays traffic.
 const AT_ONCE: usize = 8;
-/// Bits of one word of the map of chunks with room.
+/// Bits per bitmap word.
 const WORD: usize = 64;
 /// End of a free list.
 const NONE: u32 = u32::MAX;
 
-/// A slot, and which of its successive tenants is meant. A key of an earlier tenant finds nothing.
+/// A slot index with a generation, so that a stale key finds nothing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Key {
     /// The slot.
     pub index: u32,
-    /// Its tenant; wraps after 2^32 tenants of one slot.
+    /// Incremented on each removal; wraps after 2^32.
     pub generation: u32,
 }
 
@@ -36,24 +35,24 @@ pub struct Key {
 #[derive(Debug)]
 pub struct Slab<T> {
     chunks: Vec<Chunk<T>>,
-    /// A bit for each chunk, set while it has its memory and a free slot.
+    /// One bit per chunk, set if it is mapped and has a free slot.
     room: Vec<u64>,
     occupied: usize,
-    /// Chunks that have their memory.
+    /// The number of mapped chunks.
     held: usize,
-    /// Those of them that have no value.
+    /// The number of mapped chunks that are empty.
     empty: usize,
-    /// When they are looked at again.
+    /// The time of the next scan.
     next_look: Micros,
 }
 
 #[derive(Debug)]
 struct Chunk<T> {
-    /// None after the memory was given back.
+    /// Empty while unmapped.
     slots: Pages<Slot<T>>,
     free: u32,
     occupied: u32,
-    /// Where slots begin that get memory again, so that no key of an earlier tenant fits.
+    /// The initial generation after remapping, so that stale keys stay invalid.
     generation: u32,
     /// When it was first seen empty, if it has been ever since.
     empty_since: Option<Micros>,
@@ -100,13 +99,13 @@ impl<T> Slab<T> {
         Key { index, generation }
     }
 
-    /// The value, to look at, unless its tenancy has ended.
+    /// The value; `None` if the key is stale.
     pub fn get(&self, key: Key) -> Option<&T> {
         let slot = self.slot(key.index)?;
         slot.value.as_ref().filter(|_| slot.generation == key.generation)
     }
 
-    /// The value, unless its tenancy has ended.
+    /// The mutable value; `None` if the key is stale.
     pub fn get_mut(&mut self, key: Key) -> Option<&mut T> {
         let slot = self.slot_mut(key.index)?;
         if slot.generation == key.generation {
@@ -116,17 +115,17 @@ impl<T> Slab<T> {
         }
     }
 
-    /// The present tenant of a slot.
+    /// The mutable value in a slot, of any generation.
     pub fn tenant_mut(&mut self, index: u32) -> Option<&mut T> {
         self.slot_mut(index)?.value.as_mut()
     }
 
-    /// The present tenant of a slot, to look at.
+    /// The value in a slot, of any generation.
     pub fn tenant(&self, index: u32) -> Option<&T> {
         self.slot(index)?.value.as_ref()
     }
 
-    /// The key of the present tenant of a slot.
+    /// The key of an occupied slot.
     pub fn key(&self, index: u32) -> Option<Key> {
         let slot = self.slot(index)?;
         slot.value.as_ref().map(|_| Key {
@@ -135,7 +134,7 @@ impl<T> Slab<T> {
         })
     }
 
-    /// Takes the value out and ends its tenancy.
+    /// Removes a value and invalidates its key.
     pub fn remove(&mut self, key: Key) -> Option<T> {
         let (number, offset) = (key.index as usize / CHUNK, key.index as usize % CHUNK);
         let chunk = self.chunks.get_mut(number)?;
@@ -154,8 +153,7 @@ impl<T> Slab<T> {
         Some(value)
     }
 
-    /// Gives back the memory of chunks that have long been empty, of a few at once. To be called now and then; where there
-    /// is nothing to do it costs next to nothing.
+    /// Unmaps a few chunks that have been empty for a while. Call periodically; it is cheap if there are none.
     pub fn tidy(&mut self, now: Micros) {
         if self.empty == 0 || now < self.next_look {
             return;
@@ -177,7 +175,7 @@ impl<T> Slab<T> {
         self.next_look = if given == AT_ONCE { now } else { now.after(LOOK) };
     }
 
-    /// Bytes that one value takes, with what is kept beside it.
+    /// The size of a slot, including its metadata.
     pub const SLOT_BYTES: usize = size_of::<Slot<T>>();
 
     /// Bytes of memory that the slots take, free ones included.
@@ -195,18 +193,18 @@ impl<T> Slab<T> {
         self.occupied == 0
     }
 
-    /// Slots there are, free ones included; each index below it may be asked for with [`Slab::key`].
+    /// The number of slots, including free ones: the bound for [`Slab::key`].
     pub fn slots(&self) -> u32 {
         u32::try_from(self.chunks.len() * CHUNK).unwrap_or(NONE)
     }
 
-    /// The first chunk that has its memory and a free slot.
+    /// The first mapped chunk with a free slot.
     fn first_room(&self) -> Option<usize> {
         let (place, word) = self.room.iter().enumerate().find(|(_, word)| **word != 0)?;
         Some(place * WORD + word.trailing_zeros() as usize)
     }
 
-    /// Gives memory to the first chunk that has none, or to one more.
+    /// Maps the first unmapped chunk, or a new one.
     fn grow(&mut self) -> usize {
         let given_back = self.chunks.iter().position(|chunk| chunk.slots.is_empty());
         let number = given_back.unwrap_or(self.chunks.len());
@@ -273,7 +271,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_key_outlives_its_tenant_and_then_finds_nothing() {
+    fn stale_key_finds_nothing() {
         let mut slab = Slab::default();
         let first = slab.insert("first");
         assert_eq!(slab.remove(first), Some("first"));
@@ -292,7 +290,7 @@ mod tests {
     }
 
     #[test]
-    fn values_do_not_move_when_it_grows_and_freed_slots_are_used_first() {
+    fn addresses_are_stable_and_slots_reused() {
         let mut slab = Slab::default();
         let keys: Vec<Key> = (0..CHUNK * 3).map(|value| slab.insert(value)).collect();
         let place = std::ptr::from_ref(slab.tenant_mut(keys[5].index).expect("tenant"));
@@ -315,7 +313,7 @@ mod tests {
     }
 
     #[test]
-    fn after_a_rush_memory_goes_back_and_keys_of_its_time_find_nothing() {
+    fn unmapped_chunks_keep_keys_stale() {
         let mut slab = Slab::default();
         let early = slab.insert(0);
         let small = slab.bytes();
@@ -330,7 +328,7 @@ mod tests {
         assert_eq!(slab.bytes(), peak, "it has just become empty");
         now = now.after(PATIENCE);
         slab.tidy(now);
-        assert_eq!(slab.bytes(), peak - AT_ONCE * small, "a few at once");
+        assert_eq!(slab.bytes(), peak - AT_ONCE * small, "unmapping is incremental");
         for _ in 0..40 / AT_ONCE {
             slab.tidy(now);
         }
@@ -345,13 +343,13 @@ mod tests {
         assert_eq!(slab.bytes(), peak);
         assert!(
             rush.iter().all(|key| slab.get(*key).is_none()),
-            "a slot remembers its tenants"
+            "stale keys stay invalid"
         );
         assert!(again.iter().all(|key| slab.get(*key).is_some()));
     }
 
     #[test]
-    fn a_chunk_that_is_used_again_in_time_keeps_its_memory() {
+    fn reused_chunk_stays_mapped() {
         let mut slab = Slab::default();
         let mut now = Micros::default();
         for round in 0..10 {

@@ -1,16 +1,16 @@
 //! Decides when a direction switches between copying and splicing.
 //!
-//! A message costs less copied, and a transfer several times less spliced. A transfer has gaps and short ends of its sender's
-//! writes, though, and each return to copying costs it a receive of full length.
+//! Copying is cheaper for small messages, and splicing is several times cheaper for bulk transfers. Transfers also have
+//! occasional short reads, and each return to copying costs a full-size receive, so the switch has hysteresis.
 
-/// As many bytes in one receive make a transfer bulk.
+/// A receive of this size starts splicing.
 const BULK_BYTES: usize = 64 << 10;
-/// A splice that brings fewer is short.
+/// A splice below this size is short.
 const SHORT_BYTES: usize = 16 << 10;
-/// So many short splices in a row end it.
+/// This many consecutive short splices end splicing.
 const SHORT_RUN: u8 = 4;
 
-/// Whether what follows a receive of so many bytes is to be spliced.
+/// Whether to start splicing after a receive of this size.
 pub fn begins(bytes: usize) -> bool {
     bytes >= BULK_BYTES
 }
@@ -20,7 +20,7 @@ pub fn begins(bytes: usize) -> bool {
 pub struct ShortSplices(u8);
 
 impl ShortSplices {
-    /// Notes a splice; gives whether what follows it is to be spliced, too.
+    /// Records a splice; returns whether to keep splicing.
     pub fn goes_on_after(&mut self, bytes: usize) -> bool {
         let run = if bytes < SHORT_BYTES { self.0 + 1 } else { 0 };
         self.0 = run % SHORT_RUN;
@@ -33,7 +33,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn gaps_do_not_end_a_transfer_and_messages_do() {
+    fn only_consecutive_short_splices_stop_splicing() {
         let mut short = ShortSplices::default();
         for _ in 0..2 {
             for bytes in [1, 1, 1, SHORT_BYTES, 1, 1 << 20, 1, 1, SHORT_BYTES - 1] {

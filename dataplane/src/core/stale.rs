@@ -1,12 +1,12 @@
-//! Detects stale flow entries: those that a client has left behind on this node, and whose flow has since changed its endpoint on
-//! another node.
+//! Detects stale flow entries: those that a client has left behind on this node, and whose flow has since changed its
+//! endpoint on another node.
 //!
-//! ECMP or a floating address moves a client between living nodes, and the node that it leaves keeps its entry until the idle
-//! timeout. If the client came back to that entry, it would go back to the old endpoint.
+//! ECMP or a floating address moves a client between living nodes, and the node that it leaves keeps its entry until
+//! the idle timeout. If the client came back to that entry, it would go back to the old endpoint.
 //!
-//! The evidence is in the pins. A node pins a flow whenever the tables, or another node's pin, would send it elsewhere, and holds
-//! are numbered in log order. So an entry remembers the newest serial at its client's last datagram. A later hold of another node
-//! shows that the flow has been there since.
+//! The evidence is in the pins. A node pins a flow whenever the tables, or another node's pin, would send it elsewhere,
+//! and holds are numbered in log order. So an entry remembers the newest serial at its client's last datagram. A later
+//! hold of another node shows that the flow has been there since.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -22,9 +22,9 @@ pub const QUIET: Duration = Duration::from_secs(1);
 pub struct FlowEntry {
     /// Its key in its pool.
     pub key: PinKey,
-    /// What the key stands for.
+    /// The kind of the key.
     pub kind: KeyKind,
-    /// Where it sends its client.
+    /// The flow's endpoint.
     pub endpoint: SocketAddr,
     /// Time since its client's last datagram.
     pub quiet: Duration,
@@ -32,11 +32,11 @@ pub struct FlowEntry {
     pub pin_serial: u64,
 }
 
-/// Whether an entry of the node `own` must not be used again, so that its client's next datagram chooses anew.
+/// Whether an entry of the node `own` must not be used again, so that its client's next datagram chooses again.
 ///
-/// Past a drain's deadline the other node may close the flow at any moment, and the client may be back before that node's next pin is
-/// committed. So there it is enough that the flow has been elsewhere. Under client-IP affinity flows have no pins that could show it,
-/// and silence must do.
+/// Past a drain's deadline the other node may close the flow at any moment, and the client may be back before that
+/// node's next pin is committed. So there it is enough that the flow has been elsewhere. Under client-IP affinity flows
+/// have no pins that could show it, and silence must do.
 pub fn is_stale(entry: &FlowEntry, pool: &Pool, pins: &Pins, own: Holder) -> bool {
     if entry.quiet < QUIET {
         return false;
@@ -52,8 +52,8 @@ pub fn is_stale(entry: &FlowEntry, pool: &Pool, pins: &Pins, own: Holder) -> boo
     }
 }
 
-/// Whether another node has just contradicted a pin of `own`. The entry behind that pin may be stale, and while the pin lasts it hides
-/// the newer one from third nodes.
+/// Whether another node has just contradicted a pin of `own`. The entry behind that pin may be stale, and while the pin
+/// lasts it hides the newer one from third nodes.
 pub fn has_new_conflict(pins: &Pins, before: &Pins, own: Holder) -> bool {
     let conflicts = |key| {
         pins.held(&key, own)

@@ -1,33 +1,30 @@
-//! Whether each side takes the bytes that are queued for it.
+//! Detects write stalls.
 //!
-//! *Queued* for a side are the bytes that this node has taken from the other side and that the receiver's machine has not
-//! acknowledged: those held here, in a buffer or a pipe, and those in the send queue of the socket. A side makes
-//! *progress* when its machine acknowledges one. It is *stalled* when bytes have been queued for it for the whole timeout
-//! without progress. A receiver that reads slowly, however slowly, is not stalled as long as its window opens now and
-//! then.
+//! Bytes are *queued* for a side until it acknowledges them, whether in a buffer, a pipe or the socket. A side is
+//! *stalled* if it has queued bytes and acknowledges none for the whole timeout. A slow reader is not stalled as long
+//! as its window opens occasionally.
 //!
-//! Nothing is noted when bytes move. The queues are looked at four times in the length of the timeout, and a stall
-//! counts from the first look that has seen it: a side is never given less time than the timeout, and at most a quarter more
-//! (and a tick of the wheel).
+//! The data path records nothing. Queues are sampled four times per timeout, so a stall is detected no earlier than the
+//! timeout, and at most a quarter of it plus one timer tick later.
 
 use std::time::Duration;
 
 use crate::core::session::Side;
 use crate::core::time::Micros;
 
-/// Looks in the length of one timeout.
+/// Samples per timeout.
 const LOOKS: u32 = 4;
 
-/// What is queued for a side at the moment of a look.
+/// A sample of one side's send queue.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Queue {
     /// Bytes taken from the other side since the session began.
     pub offered: u64,
-    /// Those that are not acknowledged.
+    /// Unacknowledged bytes.
     pub waiting: u64,
 }
 
-/// What is remembered of a session's queues from look to look.
+/// A session's write stall detector.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct StallWatch {
     next: Micros,
@@ -35,17 +32,17 @@ pub struct StallWatch {
     sides: [Last; 2],
 }
 
-/// What the last look at one queue has found.
+/// The last sample of one queue.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 struct Last {
     waiting: bool,
     taken: u64,
-    /// The first look that has found the queue as it was.
+    /// When progress was last observed.
     since: Micros,
 }
 
 impl StallWatch {
-    /// A watch over a session in which nothing is queued yet.
+    /// Starts with empty queues.
     pub fn new(timeout: Duration, now: Micros) -> StallWatch {
         StallWatch {
             next: now.after(timeout / LOOKS),
@@ -53,12 +50,12 @@ impl StallWatch {
         }
     }
 
-    /// When to look.
+    /// The time of the next sample.
     pub fn next_look(&self) -> Micros {
         self.next
     }
 
-    /// Looks at what is queued for each side, and tells which side is stalled, if one is.
+    /// Samples both queues, and returns the stalled side, if any.
     pub fn look(&mut self, timeout: Duration, queues: [Queue; 2], now: Micros) -> Option<Side> {
         self.next = now.after(timeout / LOOKS).max(Micros(now.0.saturating_add(1)));
         Side::BOTH.into_iter().find(|side| {
@@ -87,7 +84,7 @@ mod tests {
         Micros(millis * 1000)
     }
 
-    /// Looks at one side, nothing being queued for the other.
+    /// Samples one side, with the other's queue empty.
     fn look(watch: &mut StallWatch, side: Side, offered: u64, waiting: u64, now: u64) -> Option<Side> {
         let mut queues = [Queue::default(); 2];
         queues[side.index()] = Queue { offered, waiting };
@@ -95,35 +92,35 @@ mod tests {
     }
 
     #[test]
-    fn a_queue_that_does_not_move_for_the_timeout_is_a_stall() {
+    fn no_progress_until_timeout_is_stall() {
         for side in Side::BOTH {
             let mut watch = StallWatch::new(TIMEOUT, milli(0));
             assert_eq!(watch.next_look(), milli(100));
             assert_eq!(look(&mut watch, side, 10, 10, 100), None);
             assert_eq!(look(&mut watch, side, 10, 10, 499), None);
-            // More bytes behind those that wait are no progress.
+            // Queueing more bytes is not progress.
             assert_eq!(look(&mut watch, side, 50, 50, 500), Some(side));
         }
     }
 
     #[test]
-    fn one_acknowledged_byte_is_progress_and_so_is_an_empty_queue() {
+    fn ack_or_empty_queue_resets_stall() {
         let mut watch = StallWatch::new(TIMEOUT, milli(0));
         assert_eq!(look(&mut watch, Side::Client, 10, 10, 100), None);
         assert_eq!(look(&mut watch, Side::Client, 10, 9, 450), None);
         assert_eq!(look(&mut watch, Side::Client, 10, 9, 800), None);
         assert_eq!(look(&mut watch, Side::Client, 10, 0, 849), None);
         assert_eq!(look(&mut watch, Side::Client, 10, 0, 5000), None);
-        // A queue that has just filled has its whole time before it.
+        // A newly filled queue gets the whole timeout.
         assert_eq!(look(&mut watch, Side::Client, 11, 1, 5001), None);
         assert_eq!(look(&mut watch, Side::Client, 11, 1, 5400), None);
         assert_eq!(look(&mut watch, Side::Client, 11, 1, 5401), Some(Side::Client));
     }
 
     proptest! {
-        /// Against the true history of a queue: never early, and late by no more than the distance of two looks.
+        /// Compared with the exact history, detection is never early and at most one sample interval late.
         #[test]
-        fn never_early_and_hardly_late(offers in proptest::collection::vec(0u64..3000, 0..8),
+        fn detection_delay_is_bounded(offers in proptest::collection::vec(0u64..3000, 0..8),
             takes in proptest::collection::vec((0u64..3000, 1u64..20), 0..8)) {
             let mut changes: Vec<(u64, u64, u64)> = offers.iter().map(|at| (*at, 10, 0)).collect();
             changes.extend(takes.iter().map(|(at, amount)| (*at, 0, *amount)));

@@ -1,4 +1,4 @@
-//! Time as the core sees it.
+//! The core's monotonic time.
 
 use std::time::Duration;
 

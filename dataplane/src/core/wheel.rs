@@ -2,8 +2,8 @@
 //! neighbours and allocate nothing.
 //!
 //! An entry is never late by more than one tick plus the caller's own delay, but it may be *early*: a deadline beyond
-//! the wheel's horizon is put into its last slot. Whoever takes an entry looks at the real deadline and arms again if
-//! it has not come; that is also how a session moves its deadline with each byte without touching the wheel.
+//! the wheel's horizon is put into its last slot. The caller checks the real deadline and rearms if needed; that is
+//! also how a session moves its deadline with each byte without touching the wheel.
 
 use std::cell::Cell;
 
@@ -16,7 +16,7 @@ const SLOTS: usize = 4096;
 const WORDS: usize = SLOTS / 64;
 const NONE: u32 = u32::MAX;
 
-/// A session's place in the wheel.
+/// A session's intrusive list node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Link {
     previous: u32,
@@ -41,9 +41,9 @@ impl Link {
     }
 }
 
-/// Where the links are. Every armed index has one until it is disarmed or taken.
+/// The storage of the links. An armed index must keep its link until it is disarmed or taken.
 pub trait Links {
-    /// The link of this slot; `None` if it has no tenant.
+    /// A slot's link; `None` if the slot is empty.
     fn link(&mut self, index: u32) -> Option<&mut Link>;
 }
 
@@ -54,7 +54,7 @@ pub struct Wheel {
     occupied: [u64; WORDS],
     /// The tick whose slot is taken from next.
     cursor: u64,
-    /// What a search of `occupied` would find. The wheel is asked in every round of events and changes in few of them.
+    /// Caches the search of `occupied`, which is needed every round and rarely changes.
     next: Cell<Next>,
 }
 
@@ -65,7 +65,6 @@ enum Next {
     Unknown,
     /// Every other slot is empty.
     Never,
-    /// This one.
     At(u64),
 }
 
@@ -108,7 +107,7 @@ impl Wheel {
         });
     }
 
-    /// Takes `index` out, if it is in.
+    /// Disarms `index` if it is armed.
     pub fn disarm(&mut self, links: &mut impl Links, index: u32) {
         let Some(link) = links.link(index) else { return };
         let Link { previous, next, slot } = std::mem::take(link);
@@ -215,7 +214,7 @@ mod tests {
     }
 
     #[test]
-    fn entries_come_out_after_their_deadline_and_within_a_tick() {
+    fn timers_fire_within_one_tick() {
         let start = Micros(123_456_789);
         let mut wheel = Wheel::new(start);
         let mut links = vec![Link::default(); 300];
@@ -242,7 +241,7 @@ mod tests {
     }
 
     #[test]
-    fn a_deadline_beyond_the_horizon_comes_out_early_never_late() {
+    fn distant_deadline_never_fires_late() {
         let mut wheel = Wheel::new(Micros(0));
         let mut links = vec![Link::default(); 1];
         let deadline = Micros(0).after(Duration::from_secs(3600));
@@ -277,7 +276,7 @@ mod tests {
     }
 
     #[test]
-    fn the_next_deadline_follows_every_change() {
+    fn next_deadline_follows_every_change() {
         let mut wheel = Wheel::new(Micros(0));
         let mut links = vec![Link::default(); 4];
         let next = |wheel: &Wheel| wheel.next_deadline().map(|deadline| deadline.0 / TICK);
@@ -301,7 +300,7 @@ mod tests {
     }
 
     #[test]
-    fn a_long_pause_loses_nothing() {
+    fn long_pause_loses_nothing() {
         let mut wheel = Wheel::new(Micros(0));
         let mut links = vec![Link::default(); 100];
         for index in 0..100 {

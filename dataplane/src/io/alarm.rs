@@ -1,7 +1,7 @@
 //! The timerfd that ends a worker's epoll wait at a deadline.
 //!
-//! A wait with a timeout sets a timer of the kernel and takes it back, for each message of a thread that has little to do. This
-//! one stays set over many waits, and may ring for a deadline that has gone meanwhile.
+//! An epoll timeout arms and cancels a kernel timer on every wait, which on a quiet worker is every message. This timer
+//! stays armed across waits, and may fire for an obsolete deadline.
 
 use std::os::fd::OwnedFd;
 use std::time::Duration;
@@ -19,20 +19,20 @@ use crate::io::token::Token;
 #[derive(Debug)]
 pub(crate) struct Alarm {
     timer: OwnedFd,
-    /// When it rings; `None` if it has.
+    /// The armed deadline; `None` after it has fired.
     due: Option<Micros>,
 }
 
 impl Alarm {
     pub(crate) fn new(epoll: &OwnedFd) -> Result<Alarm, Errno> {
         let timer = timerfd_create(TimerfdClockId::Monotonic, TimerfdFlags::CLOEXEC)?;
-        // Each time it rings is an edge, so it need not be read.
+        // Each expiry is an edge, so the timerfd need not be read.
         let events = EventFlags::IN | EventFlags::ET;
         epoll::add(epoll, &timer, EventData::new_u64(Token::Alarm.encode()), events)?;
         Ok(Alarm { timer, due: None })
     }
 
-    /// Has it ring after `longest`, which is not zero, or sooner.
+    /// Makes the timer fire within `longest`, which must not be zero.
     pub(crate) fn set(&mut self, now: Micros, longest: Duration) {
         let deadline = now.after(longest);
         if self.due.is_some_and(|due| due <= deadline) {
@@ -48,7 +48,7 @@ impl Alarm {
         self.due = Some(deadline);
     }
 
-    /// Its event has come: the next wait has to set it again.
+    /// Records an expiry, so that the next wait rearms the timer.
     pub(crate) fn note_ringing(&mut self) {
         self.due = None;
     }

@@ -1,4 +1,4 @@
-//! The only place that reads a clock.
+//! The monotonic clock and its per-round cache.
 
 use std::cell::Cell;
 use std::rc::Rc;
@@ -7,7 +7,7 @@ use rustix::time::{ClockId, clock_gettime};
 
 use crate::core::time::Micros;
 
-/// Monotonic time since the data plane started, and the time of day.
+/// Monotonic time since the data plane started.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Clock {
     origin: u64,
@@ -71,7 +71,7 @@ impl CachedClock {
     }
 }
 
-/// Read in each round, so without the way through the C library that `Instant` takes.
+/// Called every round, so it bypasses the libc call that `Instant` makes.
 fn monotonic_micros() -> u64 {
     let now = clock_gettime(ClockId::Monotonic);
     now.tv_sec.cast_unsigned() * 1_000_000 + now.tv_nsec.cast_unsigned() / 1000

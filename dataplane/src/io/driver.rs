@@ -1,20 +1,20 @@
-//! Which driver carries the sessions, and why that one.
+//! Selects the I/O driver.
 
 use std::io;
 
 use crate::config::Driver;
 use crate::io::uring::Ring;
 
-/// What runs.
+/// The selected driver.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Running {
     /// [`Driver::Epoll`] or [`Driver::IoUring`].
     pub driver: Driver,
-    /// Why, in a few words for people.
+    /// A human-readable reason for the selection.
     pub reason: String,
 }
 
-/// What is to run where `asked` was asked for. Fails only if io_uring was asked for by name and cannot be had.
+/// Resolves the configured driver. Fails only if io_uring is required and unavailable.
 pub(crate) fn resolve(asked: Driver) -> io::Result<Running> {
     let (driver, reason) = match asked {
         Driver::Epoll => (Driver::Epoll, "asked for".to_owned()),
@@ -27,8 +27,8 @@ pub(crate) fn resolve(asked: Driver) -> io::Result<Running> {
     Ok(Running { driver, reason })
 }
 
-/// Whether a ring can be had. It is made on a thread of its own: when a ring ends, the kernel signals the thread that made
-/// it, which interrupts whatever that thread waits for.
+/// Checks that a ring can be created. Uses a separate thread, because closing a ring interrupts the creating thread's
+/// blocking calls.
 pub(crate) fn probe() -> io::Result<()> {
     let made = std::thread::Builder::new()
         .name("probe".into())
@@ -42,7 +42,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_asked_for_by_name_runs_and_auto_says_why() {
+    fn driver_resolution_matches_availability() {
         assert_eq!(resolve(Driver::Epoll).expect("always").driver, Driver::Epoll);
         let auto = resolve(Driver::Auto).expect("always");
         match resolve(Driver::IoUring) {

@@ -25,8 +25,8 @@ pub(crate) fn pop(socket: &OwnedFd) -> Option<QueuedError> {
     message.msg_control = control.bytes.as_mut_ptr().cast();
     message.msg_controllen = Control::ROOM;
     let flags = libc::MSG_ERRQUEUE | libc::MSG_DONTWAIT;
-    // SAFETY: the descriptor is open for the duration of the call. The header points only at a control buffer, which is as long as
-    // it says, live, and not touched otherwise before the call returns.
+    // SAFETY: the descriptor is open for the duration of the call. The header points only at a control buffer, which is
+    // as long as it says, live, and not touched otherwise before the call returns.
     if unsafe { libc::recvmsg(socket.as_raw_fd(), &raw mut message, flags) } < 0 {
         return None;
     }

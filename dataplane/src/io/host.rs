@@ -1,4 +1,4 @@
-//! What the kernel of this machine says of itself, for those who look before a node runs.
+//! Kernel probes for host checks.
 
 use std::io;
 use std::mem::MaybeUninit;
@@ -6,27 +6,27 @@ use std::time::Duration;
 
 use crate::io::driver;
 
-/// Whether an io_uring with all that the relay threads need can be had.
+/// Checks that io_uring has every feature that the workers need.
 ///
 /// # Errors
-/// Why not.
+/// It is unavailable, forbidden or too old.
 pub fn io_uring() -> io::Result<()> {
     driver::probe()
 }
 
-/// How the kernel's clock is kept (adjtimex(2)).
+/// The clock's synchronization status (adjtimex(2)).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Clock {
-    /// Whether a program keeps it in step with others, and has said so lately.
+    /// Whether a time daemon has synchronized the clock recently.
     pub synchronised: bool,
-    /// How far off it is at most, as that program reckons.
+    /// The daemon's estimate of the maximum error.
     pub error_at_most: Duration,
 }
 
-/// Reads how the clock is kept; changes nothing.
+/// Reads the clock's synchronization status.
 ///
 /// # Errors
-/// A container forbids to ask.
+/// The call is forbidden, as in some containers.
 pub fn clock() -> io::Result<Clock> {
     let mut state = MaybeUninit::<libc::timex>::zeroed();
     // SAFETY: the pointer is to memory of the right size and alignment, which the call may write; all zeros is a timex
@@ -48,9 +48,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_clock_is_asked_and_not_changed() {
+    fn clock_status_is_readable() {
         match clock() {
-            // The kernel lets the bound grow without end, but counts no further than 16 s.
+            // The kernel caps the maximum error at 16 s.
             Ok(clock) => assert!(clock.error_at_most <= Duration::from_secs(16), "{clock:?}"),
             Err(error) => assert_eq!(error.kind(), io::ErrorKind::PermissionDenied, "{error}"),
         }

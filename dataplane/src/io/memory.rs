@@ -1,29 +1,29 @@
-//! What the process keeps of memory that it does not use.
+//! Returns unused memory to the system.
 
 use rustix::mm::Advice;
 
-/// Has the allocator give back what is free, also after an hour of changes; to be called before there are other threads.
+/// Makes the allocator return freed memory promptly. Call before starting other threads.
 ///
-/// glibc keeps more the larger the pieces are that have been freed: each thread that has once compiled a plan would hold tens of
-/// mebibytes for the next one. Tables are mapped by themselves instead, and a thread keeps a mebibyte.
+/// glibc raises its thresholds after large frees, so each thread that has compiled a plan would retain tens of MiB.
+/// With fixed thresholds, tables get their own mappings and a thread retains 1 MiB.
 pub fn give_back() {
     #[cfg(target_env = "gnu")]
     for (option, bytes) in [(libc::M_MMAP_THRESHOLD, 128 << 10), (libc::M_TRIM_THRESHOLD, 1 << 20)] {
-        // SAFETY: it sets a number of the allocator's, and no other thread reads it yet.
+        // SAFETY: this sets an allocator parameter, and no other thread exists yet.
         let is_set = unsafe { libc::mallopt(option, bytes) } == 1;
-        debug_assert!(is_set, "glibc takes these numbers");
+        debug_assert!(is_set, "glibc accepts these thresholds");
     }
 }
 
-/// Lets the system have the pages of a buffer until they are written again. What it held is lost.
+/// Returns a buffer's pages to the system, discarding its contents.
 pub(crate) fn release(buffer: &mut [u8]) {
     let page = rustix::param::page_size();
     let before = buffer.as_ptr().align_offset(page).min(buffer.len());
     let pages = &mut buffer[before..];
     let length = pages.len() - pages.len() % page;
-    // SAFETY: whole pages of bytes that nobody else refers to; they are zeros from here on, which bytes may be.
+    // SAFETY: the range is whole pages of an exclusively borrowed byte slice, for which zeros are valid.
     let released = unsafe { rustix::mm::madvise(pages.as_mut_ptr().cast(), length, Advice::LinuxDontNeed) };
-    // Refused where memory is locked, and then it is meant to stay.
+    // Fails for locked memory, which is meant to stay resident.
     released.ok();
 }
 
@@ -32,7 +32,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn nothing_around_a_buffer_is_released() {
+    fn release_stays_within_buffer() {
         let page = rustix::param::page_size();
         for (start, length) in [(1, 0), (1, 100), (7, 3 * page), (page - 1, 5 * page + 2)] {
             let mut all = vec![1_u8; 8 * page];

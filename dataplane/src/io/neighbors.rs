@@ -1,4 +1,5 @@
-//! The neighbors that the kernel is resolving by ARP or NDP, read from its neighbor table (rtnetlink(7), `RTM_GETNEIGH`).
+//! The neighbors that the kernel is resolving by ARP or NDP, read from its neighbor table (rtnetlink(7),
+//! `RTM_GETNEIGH`).
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -10,7 +11,8 @@ use rustix::net::{AddressFamily, RecvFlags, SendFlags, SocketFlags, SocketType};
 use crate::core::time::Micros;
 use crate::io::clock::Clock;
 
-/// After a dump, the next one waits this many times as long as it took: a thread spends 5 % of its time on dumps at most.
+/// After a dump, the next one waits this many times as long as it took: a thread spends 5 % of its time on dumps at
+/// most.
 const PAUSE_FACTOR: u32 = 20;
 /// A dump comes in parts of this size. More parts than these, some 25 000 neighbors, are not read.
 const PART_BYTES: usize = 32 << 10;
@@ -32,7 +34,8 @@ impl Unresolved {
         self.addresses.contains(&address)
     }
 
-    /// Reads the table again, unless it was just read. Where `AF_NETLINK` is forbidden, no neighbor counts as unresolved.
+    /// Reads the table again, unless it was just read. Where `AF_NETLINK` is forbidden, no neighbor counts as
+    /// unresolved.
     pub(crate) fn refresh(&mut self, clock: &Clock) {
         let start = clock.now();
         if start >= self.next_dump {

@@ -11,15 +11,14 @@ use crate::io::memory;
 use crate::io::sockaddr::{Control, Name};
 use crate::io::udp_socket::last_error;
 
-/// Datagrams, or pieces of several, taken at once.
+/// Maximum messages per call.
 pub(crate) const BATCH: usize = 32;
-/// The longest datagram, and the longest piece.
+/// The maximum size of a datagram or GRO batch.
 pub(crate) const LONGEST: usize = 64 << 10;
-/// From one datagram's place to the next: not a power of two, or the first bytes of all of them would compete for the
-/// same lines of the processor's cache.
+/// The distance between buffers. Not a power of two, to avoid cache set conflicts.
 const STRIDE: usize = LONGEST + 320;
 
-/// Room for what one call receives: 2 MiB, of which only what datagrams have filled is ever in memory.
+/// Buffers for one call: 2 MiB, of which only touched pages are resident.
 pub(crate) struct RecvBatch {
     bytes: Box<[u8]>,
     names: Box<[Name]>,
@@ -28,15 +27,15 @@ pub(crate) struct RecvBatch {
     headers: Box<[libc::mmsghdr]>,
 }
 
-/// One datagram, or a piece of several.
+/// One datagram or GRO batch.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Received {
     pub(crate) client: SocketAddr,
-    /// The address that it was sent to, where the socket was asked to tell.
+    /// The destination address, if `IP_PKTINFO` is enabled.
     pub(crate) dialled: Option<IpAddr>,
-    /// Where it is in [`RecvBatch::bytes`].
+    /// The range in [`RecvBatch::bytes`].
     pub(crate) place: Range<usize>,
-    /// The size of each datagram in a piece, the last of which may be shorter; `None` if it is one datagram.
+    /// The GRO segment size; `None` for a single datagram. The last segment may be shorter.
     pub(crate) segment: Option<u16>,
 }
 
@@ -51,7 +50,7 @@ impl RecvBatch {
         }
     }
 
-    /// Takes what waits in the socket, at most a batch; gives how many pieces.
+    /// Receives up to one batch; returns the number of messages.
     pub(crate) fn receive(&mut self, socket: &OwnedFd) -> Result<usize, Errno> {
         let places = self.bytes.chunks_exact_mut(STRIDE);
         let addresses = self.names.iter_mut().zip(&mut self.controls);
@@ -69,8 +68,8 @@ impl RecvBatch {
         }
         let count = libc::c_uint::try_from(self.headers.len()).map_err(|_| Errno::INVAL)?;
         // SAFETY: the descriptor is open for the duration of the call. Each of the `count` headers points at a name, a
-        // control buffer and one vector with memory of `LONGEST` bytes, all at least as long as the header says, owned by
-        // this value, apart from one another, and not touched otherwise before the call returns.
+        // control buffer and one vector with memory of `LONGEST` bytes, all at least as long as the header says, owned
+        // by this value, apart from one another, and not touched otherwise before the call returns.
         let count = unsafe {
             libc::recvmmsg(
                 socket.as_raw_fd(),
@@ -83,7 +82,7 @@ impl RecvBatch {
         usize::try_from(count).map_err(|_| last_error())
     }
 
-    /// One of the pieces that the last call received; `None` if it cannot be told where it came from.
+    /// One message of the last call; `None` if its source address is invalid.
     pub(crate) fn received(&mut self, index: usize) -> Option<Received> {
         let header = self.headers.get(index)?;
         let control = self.controls.get_mut(index)?;
@@ -98,19 +97,17 @@ impl RecvBatch {
         })
     }
 
-    /// The bytes of the pieces.
     pub(crate) fn bytes(&self) -> &[u8] {
         &self.bytes
     }
 
-    /// Forgets them, and gives their memory back.
+    /// Discards the data and releases its memory.
     pub(crate) fn release(&mut self) {
         memory::release(&mut self.bytes);
     }
 }
 
-/// Takes one datagram, or a piece of several, from a connected socket; gives its length and the size of each datagram in
-/// a piece.
+/// Receives one datagram or GRO batch from a connected socket; returns its length and segment size.
 pub(crate) fn receive_one(socket: &OwnedFd, bytes: &mut [u8]) -> Result<(usize, Option<u16>), Errno> {
     let mut control = Control::EMPTY;
     let mut vector = libc::iovec {
@@ -122,8 +119,9 @@ pub(crate) fn receive_one(socket: &OwnedFd, bytes: &mut [u8]) -> Result<(usize, 
     message.msg_iovlen = 1;
     message.msg_control = control.bytes.as_mut_ptr().cast();
     message.msg_controllen = Control::ROOM;
-    // SAFETY: the descriptor is open for the duration of the call. The header points at a control buffer and at one vector
-    // over `bytes`, both as long as it says, live, exclusively borrowed and not touched otherwise before the call returns.
+    // SAFETY: the descriptor is open for the duration of the call. The header points at a control buffer and at one
+    // vector over `bytes`, both as long as it says, live, exclusively borrowed and not touched otherwise before the
+    // call returns.
     let length = unsafe { libc::recvmsg(socket.as_raw_fd(), &raw mut message, libc::MSG_DONTWAIT) };
     let length = usize::try_from(length).map_err(|_| last_error())?;
     control.length = message.msg_controllen.min(Control::ROOM);
@@ -136,7 +134,7 @@ const NO_BYTES: libc::iovec = libc::iovec {
     iov_len: 0,
 };
 
-/// A message that says nothing.
+/// An empty message header.
 pub(crate) const NO_MESSAGE: libc::mmsghdr = libc::mmsghdr {
     msg_hdr: libc::msghdr {
         msg_name: null_mut(),

@@ -1,5 +1,4 @@
-//! Many datagrams to one socket with one system call (sendmmsg), those of one size to one receiver in one piece
-//! (UDP_SEGMENT).
+//! Batched UDP sends, with sendmmsg and GSO (`UDP_SEGMENT`).
 
 use std::net::{IpAddr, SocketAddr};
 use std::ops::Range;
@@ -15,21 +14,21 @@ use crate::io::udp_socket::{is_icmp, last_error};
 
 /// Messages handed to the kernel at once.
 const BATCH: usize = 64;
-/// The longest datagram that leaves together with others: what an Ethernet frame carries over IPv6. Longer ones would
-/// often have to be fragmented, which the kernel does not do for a piece of several.
+/// The maximum GSO segment: the UDP payload of an Ethernet frame over IPv6. Longer datagrams often need fragmentation,
+/// which GSO does not support.
 const LONGEST_TOGETHER: usize = 1452;
 
-/// What is to be sent from one socket, in order. Bytes lie in a buffer that is given when it is sent.
+/// The messages to send on one socket, in order. They refer to a buffer that is passed when sending.
 #[derive(Debug, Default)]
 pub(crate) struct Messages {
     messages: Vec<Message>,
     datagrams: Vec<Range<usize>>,
 }
 
-/// Datagrams that leave together.
+/// One datagram or GSO batch.
 #[derive(Clone, Debug)]
 struct Message {
-    /// Whoever called for it knows it by this number.
+    /// Identifies the message in reports.
     tag: usize,
     to: Option<SocketAddr>,
     from: Option<IpAddr>,
@@ -38,36 +37,36 @@ struct Message {
     datagrams: Range<usize>,
 }
 
-/// A message for whoever sends it otherwise than by [`SendBatch`].
+/// A view of one message, for sending through io_uring.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Outline<'a> {
     /// `None` on a connected socket.
     pub(crate) to: Option<SocketAddr>,
-    /// `None` if the socket has only one.
+    /// The source address; `None` unless the socket is bound to a wildcard.
     pub(crate) from: Option<IpAddr>,
-    /// The size into which the datagrams, sent as one, are cut.
+    /// The GSO segment size.
     pub(crate) segment: Option<u16>,
-    /// Where they are.
+    /// The byte ranges of the datagrams.
     pub(crate) datagrams: &'a [Range<usize>],
 }
 
-/// To whom datagrams go, and from which address.
+/// The addressing of a flow's datagrams.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Envelope {
     /// `None` on a connected socket.
     pub(crate) to: Option<SocketAddr>,
-    /// `None` if the socket has only one.
+    /// The source address; `None` unless the socket is bound to a wildcard.
     pub(crate) from: Option<IpAddr>,
-    /// Datagrams must leave one by one: the way to the receiver does not take pieces.
+    /// The path does not support GSO.
     pub(crate) singly: bool,
 }
 
-/// What became of a message, by its tag.
+/// A problem with sending a message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Report {
     /// An error may have come back for an earlier datagram; this one is tried again.
     Icmp,
-    /// The kernel does not take pieces toward this receiver; its datagrams are sent one by one.
+    /// The kernel rejected GSO, so the datagrams are sent individually.
     Singly,
     /// This many datagrams could not be sent.
     Failed(Errno, usize),
@@ -79,12 +78,11 @@ impl Messages {
         self.datagrams.clear();
     }
 
-    /// How many messages there are.
     pub(crate) fn len(&self) -> usize {
         self.messages.len()
     }
 
-    /// The tag of a message, and what it says.
+    /// A message and its tag.
     pub(crate) fn message(&self, number: usize) -> Option<(usize, Outline<'_>)> {
         let message = self.messages.get(number)?;
         let outline = Outline {
@@ -96,7 +94,7 @@ impl Messages {
         Some((message.tag, outline))
     }
 
-    /// Puts datagrams of one flow in, each with its place in the buffer.
+    /// Adds one flow's datagrams, grouped into GSO batches where possible.
     pub(crate) fn push(&mut self, tag: usize, envelope: Envelope, datagrams: impl Iterator<Item = Range<usize>>) {
         let mut start = self.datagrams.len();
         self.datagrams.extend(datagrams);
@@ -118,7 +116,7 @@ impl Messages {
     }
 }
 
-/// The datagrams in a piece of `place` bytes.
+/// Splits a GRO batch into the ranges of its datagrams.
 pub(crate) fn datagrams(place: Range<usize>, segment: Option<u16>) -> impl Iterator<Item = Range<usize>> {
     let size = segment.map_or(usize::MAX, usize::from);
     let mut next = Some(place.start);
@@ -130,7 +128,7 @@ pub(crate) fn datagrams(place: Range<usize>, segment: Option<u16>) -> impl Itera
     })
 }
 
-/// How many datagrams a piece has.
+/// The number of datagrams in a GRO batch.
 pub(crate) fn count(length: usize, segment: Option<u16>) -> usize {
     match segment {
         Some(segment) if segment > 0 => length.div_ceil(usize::from(segment)).max(1),
@@ -138,7 +136,7 @@ pub(crate) fn count(length: usize, segment: Option<u16>) -> usize {
     }
 }
 
-/// Sends posts; its memory is used again and again.
+/// Reusable buffers for sendmmsg.
 pub(crate) struct SendBatch {
     names: Box<[Name]>,
     controls: Box<[Control]>,
@@ -156,7 +154,7 @@ impl SendBatch {
         }
     }
 
-    /// Sends all of `post`, whose datagrams lie in `bytes`, and reports what did not go as it should.
+    /// Sends all messages, whose ranges refer to `bytes`, and reports problems.
     pub(crate) fn send(
         &mut self,
         socket: &OwnedFd,
@@ -228,7 +226,7 @@ impl SendBatch {
         }
     }
 
-    /// Hands messages, at most a batch, to the kernel; gives how many it has taken. An error is about the first.
+    /// Sends up to one batch; returns the number of messages sent. An error concerns the first message.
     fn submit(&mut self, socket: &OwnedFd, bytes: &[u8], post: &Messages, range: Range<usize>) -> Result<usize, Errno> {
         let messages = &post.messages[range];
         if let [first, ..] = messages
@@ -237,7 +235,7 @@ impl SendBatch {
             let bytes = bytes.get(place).ok_or(Errno::FAULT)?;
             return send_plain(socket, bytes, first.to).map(|()| 1);
         }
-        // Up to the next plain one.
+        // Stop before the next message that is sent with `sendto`.
         let end = messages.iter().position(|message| message.plain(post).is_some());
         let messages = &messages[..end.unwrap_or(messages.len())];
         self.vectors.clear();
@@ -279,9 +277,9 @@ impl SendBatch {
             self.headers.push(header);
         }
         let count = libc::c_uint::try_from(self.headers.len()).map_err(|_| Errno::INVAL)?;
-        // SAFETY: the descriptor is open for the duration of the call. Each of the `count` headers points at its own part of
-        // the vectors, and at a name and a control buffer of this value or at nothing, with their lengths; each vector points
-        // into `bytes`, which is borrowed until after the call, and the kernel only reads from it.
+        // SAFETY: the descriptor is open for the duration of the call. Each of the `count` headers points at its own
+        // part of the vectors, and at a name and a control buffer of this value or at nothing, with their lengths; each
+        // vector points into `bytes`, which is borrowed until after the call, and the kernel only reads from it.
         let sent = unsafe {
             libc::sendmmsg(
                 socket.as_raw_fd(),
@@ -295,8 +293,7 @@ impl SendBatch {
 }
 
 impl Message {
-    /// The place of its only datagram, if nothing but an address is to be said with it. Such a one costs less with a system
-    /// call of its own than the header costs that a batch has for it.
+    /// The range of a single datagram without control messages. For these, `sendto` is cheaper than a sendmmsg header.
     fn plain(&self, post: &Messages) -> Option<Range<usize>> {
         match &post.datagrams[self.datagrams.clone()] {
             [place] if self.from.is_none() => Some(place.clone()),
@@ -314,8 +311,7 @@ fn send_plain(socket: &OwnedFd, bytes: &[u8], to: Option<SocketAddr>) -> Result<
     .map(drop)
 }
 
-/// Whether sending one by one may succeed where a piece failed: its datagrams are too long for the way, or the interface
-/// or kernel cannot cut.
+/// Whether an error may be specific to GSO: the segments exceed the MTU, or the interface or kernel lacks support.
 fn refuses_pieces(errno: Errno) -> bool {
     matches!(
         errno,
@@ -349,7 +345,7 @@ mod tests {
     }
 
     #[test]
-    fn datagrams_of_every_size_arrive_as_they_were_and_in_order() {
+    fn all_sizes_arrive_intact_and_ordered() {
         let (client, server) = pair();
         let lengths = [0, 3, 3, 3, 1, 0, 1452, 1452, 1453, 9000, 65_507, 5];
         let bytes: Vec<u8> = (0..80_000u32).map(|number| number.to_le_bytes()[0]).collect();
@@ -364,7 +360,7 @@ mod tests {
     }
 
     #[test]
-    fn pieces_are_received_as_pieces_and_cut_where_they_were() {
+    fn gso_batch_arrives_as_gro_batch() {
         let (client, server) = pair();
         let bytes: Vec<u8> = (0..100u8).collect();
         udp_socket::receive_together(&client);
@@ -384,7 +380,7 @@ mod tests {
     }
 
     #[test]
-    fn a_wildcard_socket_tells_what_was_dialled_and_answers_from_there() {
+    fn wildcard_socket_replies_from_destination_address() {
         let listen = crate::io::sockets::Listen {
             address: "0.0.0.0:0".parse().expect("address"),
             freebind: false,
@@ -418,7 +414,7 @@ mod tests {
     }
 
     #[test]
-    fn a_refusal_is_reported_and_the_datagram_sent_again() {
+    fn icmp_error_is_reported_and_retried() {
         let (client, server) = pair();
         let address = server.local_addr().expect("address");
         drop(server);

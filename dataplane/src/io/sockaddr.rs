@@ -1,4 +1,5 @@
-//! Addresses and control messages as the kernel lays them out: plain bytes in memory, read and written without pointers.
+//! Addresses and control messages as the kernel lays them out: plain bytes in memory, read and written without
+//! pointers.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, SocketAddrV6};
 
@@ -68,7 +69,7 @@ impl Control {
         length: 0,
     };
 
-    /// Says which address a datagram leaves from.
+    /// Sets the source address.
     pub(crate) fn push_source(&mut self, source: IpAddr) {
         match source {
             // `in_pktinfo`: interface, local address, destination.
@@ -86,7 +87,7 @@ impl Control {
         }
     }
 
-    /// Says into which size the bytes are to be cut.
+    /// Sets the GSO segment size.
     pub(crate) fn push_segment(&mut self, segment: u16) {
         self.push(libc::SOL_UDP, libc::UDP_SEGMENT, &segment.to_ne_bytes());
     }
@@ -148,7 +149,7 @@ impl Control {
     }
 }
 
-/// Control messages begin where a word does.
+/// Control messages are word-aligned.
 fn aligned(length: usize) -> usize {
     length.next_multiple_of(size_of::<usize>())
 }
@@ -166,7 +167,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn addresses_come_back() {
+    fn addresses_round_trip() {
         for (text, expected) in [("192.0.2.1:53", 16), ("[2001:db8::7]:65535", 28), ("[fe80::1%9]:1", 28)] {
             let address: SocketAddr = text.parse().expect("address");
             let (name, length) = Name::of(address);
@@ -190,7 +191,7 @@ mod tests {
     }
 
     #[test]
-    fn nonsense_is_not_read_beyond_its_end() {
+    fn malformed_lengths_stay_in_bounds() {
         for length in 0..Control::ROOM {
             for said in [0, 1, 15, 16, 17, 95, 96, 97, usize::MAX] {
                 let mut control = Control::EMPTY;

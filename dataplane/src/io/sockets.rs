@@ -1,4 +1,4 @@
-//! Sockets, one function for each thing done to them. Non-blocking, close-on-exec.
+//! TCP socket operations. All sockets are non-blocking and close-on-exec.
 
 pub(crate) mod tcp_info;
 pub(crate) mod tuning;
@@ -55,8 +55,8 @@ fn bound(listen: Listen, shared: bool) -> Result<OwnedFd, Errno> {
         match listen.address {
             SocketAddr::V4(_) => {
                 sockopt::set_ip_freebind(&socket, true)?;
-                // Lets accepted connections go on sending after a floating address has left the node. IPv6 does not check the source,
-                // and a process without the capability has no floating addresses.
+                // Lets accepted connections continue sending after a floating address has left the node. IPv6 does not
+                // check the source, and a process without the capability has no floating addresses.
                 let _unprivileged = set_transparent(&socket).is_err();
             }
             SocketAddr::V6(_) => sockopt::set_ipv6_freebind(&socket, true)?,
@@ -71,8 +71,7 @@ fn set_transparent(socket: &OwnedFd) -> std::io::Result<()> {
     socket2::SockRef::from(socket).set_ip_transparent_v4(true)
 }
 
-/// Has the kernel keep a client out of the accept queue until it has said something, or has been silent for a second; or no
-/// longer (tcp(7), `TCP_DEFER_ACCEPT`).
+/// Sets or clears `TCP_DEFER_ACCEPT` (tcp(7)), which delays the accept until data arrives or one second passes.
 pub(crate) fn defer_accept(listener: &OwnedFd, defer: bool) -> Result<(), Errno> {
     let seconds = libc::c_int::from(defer);
     set_option(listener, libc::IPPROTO_TCP, libc::TCP_DEFER_ACCEPT, seconds)
@@ -87,13 +86,13 @@ pub(crate) fn accept(listener: &OwnedFd) -> Result<(OwnedFd, SocketAddr), Errno>
     Ok((socket, peer))
 }
 
-/// Whom a connection was accepted from. `SO_PEERNAME` tells it also of one that was reset since, which getpeername(2) does not.
+/// The peer's address. Unlike getpeername(2), `SO_PEERNAME` also works after a reset.
 pub(crate) fn peer_address(socket: &OwnedFd) -> Result<SocketAddr, Errno> {
     let ask = |room: usize| {
         let (mut name, mut length) = (Name::EMPTY, libc::socklen_t::try_from(room).ok()?);
         let bytes = name.0.get_mut(..room)?.as_mut_ptr().cast();
-        // SAFETY: the descriptor is open for the duration of the call, and the kernel writes `length` bytes at most, for which
-        // the name has room.
+        // SAFETY: the descriptor is open for the duration of the call, and the kernel writes `length` bytes at most,
+        // for which the name has room.
         let result = unsafe {
             libc::getsockopt(
                 socket.as_raw_fd(),
@@ -105,7 +104,7 @@ pub(crate) fn peer_address(socket: &OwnedFd) -> Result<SocketAddr, Errno> {
         };
         name.address().filter(|_| result == 0)
     };
-    // More room than the address takes is refused; less tells its family.
+    // A buffer longer than the address is rejected, while a shorter one still reveals the family.
     match ask(size_of::<libc::sockaddr_in>()) {
         Some(SocketAddr::V6(_)) => ask(size_of::<libc::sockaddr_in6>()),
         address => address,
@@ -125,12 +124,12 @@ pub(crate) fn stream(address: SocketAddr) -> Result<OwnedFd, Errno> {
 
 /// Sends small segments at once instead of waiting for acknowledgements of those before them (`TCP_NODELAY`).
 pub(crate) fn send_at_once(socket: &OwnedFd) {
-    // Only a socket that is gone already refuses this, which the next operation tells.
+    // Fails only on a dead socket, which the next operation reports.
     sockopt::set_tcp_nodelay(socket, true).ok();
 }
 
-/// Readies a socket for a connect from `source`. The last acknowledgement of its handshake is held back until [`acknowledge`], so
-/// that first bytes can carry it: a packet less, and the endpoint wakes once for both.
+/// Prepares a socket to connect from `source`. The handshake's final ACK is delayed until [`acknowledge`], so that the
+/// first data can carry it. That saves a packet and a wake-up at the endpoint.
 pub(crate) fn prepare(socket: &OwnedFd, source: Option<IpAddr>) -> Result<(), Errno> {
     sockopt::set_tcp_quickack(socket, false)?;
     if let Some(source) = source {
@@ -148,14 +147,14 @@ pub(crate) fn connect(socket: &OwnedFd, endpoint: SocketAddr) -> Result<(), Errn
     }
 }
 
-/// Sends what [`prepare`] has held back, unless bytes have carried it, and has the first answer acknowledged at once as usual (tcp(7),
-/// `TCP_QUICKACK`). Without it an endpoint that speaks first would learn of its client 200 ms late.
+/// Sends the ACK that [`prepare`] delayed, unless data has carried it, and restores `TCP_QUICKACK` (tcp(7)). Otherwise
+/// a server-first protocol would start 200 ms late.
 pub(crate) fn acknowledge(socket: &OwnedFd) {
-    // Only a socket that is gone already refuses this, which the next operation tells.
+    // Fails only on a dead socket, which the next operation reports.
     sockopt::set_tcp_quickack(socket, true).ok();
 }
 
-/// The error that a socket waits to tell, once.
+/// Reads and clears `SO_ERROR`.
 pub(crate) fn take_error(socket: &OwnedFd) -> Option<Errno> {
     match sockopt::socket_error(socket) {
         Ok(Ok(())) => None,
@@ -165,7 +164,7 @@ pub(crate) fn take_error(socket: &OwnedFd) -> Option<Errno> {
 
 /// Makes the coming close send RST and drop what is not yet sent.
 pub(crate) fn reset_on_close(socket: &OwnedFd) {
-    // Only a socket that is gone already refuses this, and then there is no one left to reset.
+    // Fails only on a dead socket, which needs no reset.
     sockopt::set_socket_linger(socket, Some(Duration::ZERO)).ok();
 }
 
@@ -176,15 +175,14 @@ pub(crate) fn refuse(socket: &OwnedFd, refusal: Refusal) {
     }
 }
 
-/// Makes the coming close tell the peer nothing (`TCP_REPAIR`, which is there to move connections: one that is taken over
-/// elsewhere must not be ended here). Needs `CAP_NET_ADMIN`.
+/// Makes the next close send nothing, by `TCP_REPAIR`. Needs `CAP_NET_ADMIN`.
 fn forget(socket: &OwnedFd) -> Result<(), Errno> {
     set_option(socket, libc::IPPROTO_TCP, libc::TCP_REPAIR, 1)
 }
 
 /// Sends FIN after what is queued.
 pub(crate) fn end_stream(socket: &OwnedFd) {
-    // Fails only if the connection is lost already, which the next receive or event tells.
+    // Fails only on a dead connection, which the next receive or event reports.
     rustix::net::shutdown(socket, Shutdown::Write).ok();
 }
 
@@ -199,7 +197,7 @@ pub(crate) fn local_address(socket: impl AsFd) -> SocketAddr {
 /// All addresses of both families.
 pub(crate) const WILDCARDS: [IpAddr; 2] = [IpAddr::V4(Ipv4Addr::UNSPECIFIED), IpAddr::V6(Ipv6Addr::UNSPECIFIED)];
 
-/// What an errno of connect means for the session.
+/// Classifies a connect error.
 pub(crate) fn connect_failure(errno: Errno, endpoint: SocketAddr) -> ConnectFailure {
     match errno {
         // The kernel has no IPv6.
@@ -217,7 +215,7 @@ pub(crate) fn connect_failure(errno: Errno, endpoint: SocketAddr) -> ConnectFail
     }
 }
 
-/// Whether the process or the machine has run out of something that comes back.
+/// Whether an error is a temporary resource shortage.
 pub(crate) fn is_shortage(errno: Errno) -> bool {
     matches!(errno, Errno::MFILE | Errno::NFILE | Errno::NOBUFS | Errno::NOMEM)
 }
@@ -231,8 +229,8 @@ fn set_bind_address_no_port(socket: &OwnedFd) -> Result<(), Errno> {
 /// Sets a socket option that rustix does not know.
 fn set_option(socket: &OwnedFd, level: libc::c_int, option: libc::c_int, value: libc::c_int) -> Result<(), Errno> {
     let length = libc::socklen_t::try_from(size_of_val(&value)).map_err(|_| Errno::INVAL)?;
-    // SAFETY: the descriptor is open for the duration of the call, and the kernel reads `length` bytes from the pointer,
-    // which points at a live integer of that size.
+    // SAFETY: the descriptor is open for the duration of the call, and the kernel reads `length` bytes from the
+    // pointer, which points at a live integer of that size.
     let result = unsafe {
         libc::setsockopt(
             socket.as_raw_fd(),

@@ -3,30 +3,29 @@
 use crate::core::session::Side;
 use crate::core::slab::Key;
 
-/// What an event is about.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Token {
     /// A socket of a session.
     Session(Key, Side),
-    /// A listening socket: its place in the thread's list.
+    /// A TCP listening socket, by index.
     Listener(u32),
-    /// Orders are waiting, or datagrams of other threads.
+    /// The eventfd that signals commands and handed-over datagrams.
     Wake,
-    /// A deadline may have come.
+    /// The timerfd.
     Alarm,
     /// The socket of a UDP flow.
     Flow(Key),
-    /// A socket that clients send datagrams to: its place in the thread's list.
+    /// A UDP listener socket, by index.
     UdpListener(u32),
-    /// A datagram that an io_uring was to send, by its number.
+    /// A UDP send in the ring, by number.
     Sent(u32),
-    /// A message on a connection that an io_uring was to send, by its number.
+    /// A TCP send in the ring, by number.
     Relayed(u32),
 }
 
-/// Bits below the slot: which kind of token.
+/// The low bits hold the token's kind.
 const KIND_BITS: u32 = 3;
-/// Bits of a slot or place; a thread has far fewer of either.
+/// The bits of the index, far more than a worker needs.
 const PLACE_MASK: u64 = (1 << (32 - KIND_BITS)) - 1;
 
 impl Token {
@@ -70,7 +69,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_token_comes_back() {
+    fn tokens_round_trip() {
         let key = Key {
             index: (1 << 29) - 1,
             generation: u32::MAX,

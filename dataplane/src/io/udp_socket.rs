@@ -1,5 +1,5 @@
-//! UDP sockets, one function for each thing done to them. Close-on-exec; each call on one says that it does not wait, since
-//! a receive of an io_uring goes on by itself only where the socket would.
+//! UDP socket operations. Sockets are close-on-exec and blocking, because io_uring's multishot receive needs that. Each
+//! system call passes `MSG_DONTWAIT`.
 
 use std::net::{IpAddr, SocketAddr};
 use std::os::fd::{AsRawFd, OwnedFd};
@@ -9,17 +9,17 @@ use rustix::net::{AddressFamily, RecvFlags, SocketFlags, SocketType, sockopt};
 
 use crate::io::sockets::Listen;
 
-/// Bytes that may wait in a socket that clients send to; the kernel counts its own overhead in. Where the kernel's limit
-/// is lower and may not be passed, that limit. What comes when it is full is lost, and counted by the kernel.
+/// The receive buffer of a listener socket, including kernel overhead. Without privileges it is capped by `rmem_max`.
+/// The kernel drops and counts overflow.
 const RECEIVE_BUFFER: usize = 4 << 20;
-/// Send buffer of a listener socket, under the same limits. Replies that wait for ARP or NDP are charged to it, up to 208 KiB for
-/// each client: as much as a socket has by default.
+/// Send buffer of a listener socket, under the same limits. Replies that wait for ARP or NDP are charged to it, up to
+/// 208 KiB for each client: as much as a socket has by default.
 const SEND_BUFFER: usize = 1 << 20;
-/// Datagrams at most that may have come to a socket between its bind and its connect.
+/// Maximum stray datagrams discarded after a connect.
 const STRAY: usize = 64;
 
-/// Fails with `EADDRINUSE` if another socket has the port there, even one that would share it. With `beside_flows` the
-/// sockets of this process's flows do not count, nor do those of others that share as freely.
+/// Fails with `EADDRINUSE` if another socket has the address, even with `SO_REUSEPORT`. With `beside_flows`, sockets
+/// with `SO_REUSEADDR`, such as those of flows, are ignored.
 pub(crate) fn probe(listen: Listen, beside_flows: bool) -> Result<(), Errno> {
     bound(listen, false, beside_flows).map(drop)
 }
@@ -37,7 +37,7 @@ pub(crate) fn listen(listen: Listen, beside_flows: bool) -> Result<OwnedFd, Errn
             SocketAddr::V6(_) => set(&socket, libc::IPPROTO_IPV6, libc::IPV6_RECVPKTINFO, 1)?,
         }
     }
-    // Passing the limit takes a privilege; without it the limit is what can be had.
+    // Exceeding the sysctl limit needs a capability; fall back to the limit.
     if sockopt::set_socket_recv_buffer_size_force(&socket, RECEIVE_BUFFER).is_err() {
         sockopt::set_socket_recv_buffer_size(&socket, RECEIVE_BUFFER)?;
     }
@@ -56,7 +56,8 @@ pub(crate) fn connect(endpoint: SocketAddr, local: SocketAddr, share: bool) -> R
     if endpoint.is_ipv6() {
         sockopt::set_ipv6_v6only(&socket, true)?;
     }
-    // Without the error queue the kernel hides "soft" errors, such as the host unreachable of a machine that is switched off.
+    // Without the error queue the kernel hides "soft" errors, such as the host unreachable of a machine that is
+    // switched off.
     match endpoint {
         SocketAddr::V4(_) => set(&socket, libc::IPPROTO_IP, libc::IP_RECVERR, 1)?,
         SocketAddr::V6(_) => set(&socket, libc::IPPROTO_IPV6, libc::IPV6_RECVERR, 1)?,
@@ -74,8 +75,8 @@ pub(crate) fn connect(endpoint: SocketAddr, local: SocketAddr, share: bool) -> R
     Ok(socket)
 }
 
-/// Whether an errno may report an ICMP error for an earlier datagram, and not a failure of this call. These are all the values that
-/// the kernel converts ICMP and ICMPv6 errors to.
+/// Whether an errno may report an ICMP error for an earlier datagram, and not a failure of this call. These are all the
+/// values that the kernel converts ICMP and ICMPv6 errors to.
 pub(crate) fn is_icmp(errno: Errno) -> bool {
     is_unreachable(errno)
         || matches!(
@@ -100,14 +101,14 @@ pub(crate) fn is_routable(destination: SocketAddr) -> Result<bool, Errno> {
 /// Bytes that are charged to the send buffer (udp(7), `SIOCOUTQ`).
 pub(crate) fn send_queue_bytes(socket: &OwnedFd) -> usize {
     let mut bytes: libc::c_int = 0;
-    // SAFETY: the descriptor is open for the duration of the call, and the kernel writes one integer through the pointer. On
-    // failure it writes nothing, which reads as an empty queue.
+    // SAFETY: the descriptor is open for the duration of the call, and the kernel writes one integer through the
+    // pointer. On failure it writes nothing, which reads as an empty queue.
     unsafe { libc::ioctl(socket.as_raw_fd(), libc::TIOCOUTQ, &raw mut bytes) };
     usize::try_from(bytes).unwrap_or(0)
 }
 
-/// Clears the DF bit, so that routers fragment. A relay cannot see whether the sender set it, and the sender never sees the ICMP
-/// error for a relayed datagram. IPv6 has no such bit: the kernel fragments once it has learned the path MTU.
+/// Clears the DF bit, so that routers fragment. A relay cannot see whether the sender set it, and the sender never sees
+/// the ICMP error for a relayed datagram. IPv6 has no such bit: the kernel fragments once it has learned the path MTU.
 fn allow_fragmentation(socket: &OwnedFd, family_of: SocketAddr) -> Result<(), Errno> {
     match family_of {
         SocketAddr::V4(_) => set(socket, libc::IPPROTO_IP, libc::IP_MTU_DISCOVER, libc::IP_PMTUDISC_DONT),
@@ -115,13 +116,13 @@ fn allow_fragmentation(socket: &OwnedFd, family_of: SocketAddr) -> Result<(), Er
     }
 }
 
-/// Lets the kernel hand over datagrams of one sender and size in one piece, where it can (UDP_GRO).
+/// Enables `UDP_GRO` where supported.
 pub(crate) fn receive_together(socket: &OwnedFd) {
-    // A kernel without it hands them over one by one.
+    // Without GRO, datagrams are received individually.
     set(socket, libc::SOL_UDP, libc::UDP_GRO, 1).ok();
 }
 
-/// Until its connect a socket takes datagrams from anyone: they must not pass for the endpoint's.
+/// Discards datagrams that arrived between bind and connect, since they may be from any source.
 fn discard_strays(socket: &OwnedFd) {
     let mut byte = [0u8; 1];
     for _ in 0..STRAY {
@@ -159,8 +160,8 @@ fn datagram(address: SocketAddr) -> Result<OwnedFd, Errno> {
 
 fn set(socket: &OwnedFd, level: libc::c_int, name: libc::c_int, value: libc::c_int) -> Result<(), Errno> {
     let length = libc::socklen_t::try_from(size_of_val(&value)).map_err(|_| Errno::INVAL)?;
-    // SAFETY: the descriptor is open for the duration of the call, and the kernel reads `length` bytes from the pointer,
-    // which points at a live integer of that size.
+    // SAFETY: the descriptor is open for the duration of the call, and the kernel reads `length` bytes from the
+    // pointer, which points at a live integer of that size.
     let result = unsafe {
         libc::setsockopt(
             socket.as_raw_fd(),

@@ -1,10 +1,8 @@
-//! An io_uring of one relay thread: accepts and receives that go on by themselves, the receives into buffers that they
-//! choose, and connects and sends that are handed over together.
+//! A worker's io_uring: multishot accepts and receives with provided buffers, and batched connects and sends.
 //!
-//! The kernel touches the ring's memory only inside of [`Ring::enter`]: completions are worked on where the thread asks for
-//! them (`IORING_SETUP_DEFER_TASKRUN`), and a send that would have to wait fails instead. So between two calls all bytes
-//! belong to the thread, and every send that was handed over is done when the call returns, but for one that is linked
-//! to a connect.
+//! The kernel touches the ring's memory only inside [`Ring::enter`], because of `IORING_SETUP_DEFER_TASKRUN` and
+//! non-blocking sends. So the worker owns all bytes between calls, and every submitted send has finished when the call
+//! returns, except one linked to a connect.
 
 mod accept_connect;
 mod buffers;
@@ -30,38 +28,38 @@ pub(crate) use self::outgoing::{Datagrams, Full, Sent};
 use crate::io::recv_batch::NO_MESSAGE;
 use crate::io::sockaddr::Control;
 
-/// Operations that are handed over together at most.
+/// The size of the submission queue.
 const SUBMISSIONS: u32 = 256;
-/// Completions that find room at once; beyond it the kernel keeps them until there is room again.
+/// The size of the completion queue. The kernel buffers any overflow.
 const COMPLETIONS: u32 = 4096;
 /// Room for an address in front of a datagram; `sockaddr_in6` has 28 bytes.
 const NAME_ROOM: u32 = 32;
 
-/// What a receive is asked to tell beside the bytes.
+/// The metadata that a receive returns.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Telling {
-    /// Where they came from, and control messages.
+    /// The source address and control messages.
     Sender,
     /// Control messages.
     Control,
 }
 
-/// What came of an operation.
+/// A completion queue entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Completion {
-    /// The word that the operation was asked for with.
+    /// The operation's user data.
     pub(crate) word: u64,
-    /// Bytes, or why there are none.
+    /// The byte count or the error.
     pub(crate) result: Result<u32, Errno>,
-    /// The buffer that holds them; it is the thread's until it is given back.
+    /// The provided buffer, which the worker owns until it is recycled.
     pub(crate) buffer: Option<u16>,
-    /// The operation goes on.
+    /// Whether the multishot operation continues.
     pub(crate) more: bool,
 }
 
-/// One thread's ring; used by the thread that made it alone.
+/// One worker's ring; used by the thread that made it alone.
 pub(crate) struct Ring {
-    // Dropped first: after it the kernel knows of none of the memory below.
+    // Declared first, so that it is dropped before the memory that the kernel refers to.
     io: IoUring,
     buffers: Buffers,
     streams: Buffers,
@@ -82,7 +80,7 @@ impl std::fmt::Debug for Ring {
 }
 
 impl Ring {
-    /// A ring of the calling thread. Fails where the kernel has none, forbids it, or lacks a part (Linux 6.1 has all).
+    /// Creates a ring for the calling thread. Fails if io_uring is missing, forbidden or too old (Linux 6.1 is enough).
     pub(crate) fn new() -> io::Result<Ring> {
         let io = IoUring::builder()
             .setup_single_issuer()
@@ -127,19 +125,19 @@ impl Ring {
         })
     }
 
-    /// Asks for every datagram that comes to a socket, each completed with `word`, until it fails, is cancelled or runs out
-    /// of buffers. The socket must stay open until the completion that says that no more follows.
+    /// Queues a multishot `recvmsg`, which runs until it fails, is cancelled or runs out of buffers. The socket must
+    /// stay open until its final completion.
     pub(crate) fn receive(&mut self, socket: &OwnedFd, telling: Telling, word: u64) -> Result<(), Full> {
         let template = &self.templates[telling as usize];
         let entry = opcode::RecvMsgMulti::new(types::Fd(socket.as_raw_fd()), template, DATAGRAMS.number)
             .build()
             .user_data(word);
-        // SAFETY: the template is on the heap and lives as long as the ring, and says that the kernel is to write nothing
-        // through it; bytes, names and control messages go to buffers of the group, which live as long.
+        // SAFETY: the template is on the heap and lives as long as the ring, and says that the kernel is to write
+        // nothing through it; bytes, names and control messages go to buffers of the group, which live as long.
         unsafe { self.push(&entry) }
     }
 
-    /// Ends what was asked for with `word`: its last completion follows, unless it has come already.
+    /// Cancels the operation with this user data. Its final completion follows, unless it has already arrived.
     pub(crate) fn cancel(&mut self, word: u64) -> Result<(), Full> {
         let entry = opcode::AsyncCancel::new(word)
             .build()
@@ -149,8 +147,8 @@ impl Ring {
         unsafe { self.push(&entry) }
     }
 
-    /// Sends datagrams, which lie in the ring's buffers, when the ring is entered next; a completion with `word` of the
-    /// message's number follows only if that fails. The socket must stay open until then.
+    /// Queues a send from the ring's buffers. Only a failure produces a completion, whose user data `word` derives from
+    /// the message number. The socket must stay open until submission.
     pub(crate) fn send(&mut self, socket: &OwnedFd, sent: &Sent, word: impl FnOnce(u32) -> u64) -> Result<(), Full> {
         if self.io.submission().is_full() {
             return Err(Full);
@@ -159,12 +157,12 @@ impl Ring {
         let (entry, number) = self.outgoing.put(socket, sent, &self.buffers)?;
         let entry = entry.flags(Flags::SKIP_SUCCESS).user_data(word(number));
         // SAFETY: the message lies in `outgoing` and its datagrams in `buffers`, where both stay as they are until they
-        // are cleared or given back, which `Ring::clear` and `Ring::give_back` allow only after the kernel has taken the
-        // entry; the kernel is done with a send when it has taken it, since the send may not wait.
+        // are cleared or given back, which `Ring::clear` and `Ring::give_back` allow only after the kernel has taken
+        // the entry; the kernel is done with a send when it has taken it, since the send may not wait.
         unsafe { self.push(&entry) }
     }
 
-    /// Asks once whether an epoll instance has events.
+    /// Queues a one-shot poll of an epoll instance.
     pub(crate) fn watch(&mut self, epoll: &OwnedFd, word: u64) -> Result<(), Full> {
         let entry = opcode::PollAdd::new(types::Fd(epoll.as_raw_fd()), libc::POLLIN.cast_unsigned().into())
             .build()
@@ -173,9 +171,8 @@ impl Ring {
         unsafe { self.push(&entry) }
     }
 
-    /// Hands over what was asked for, and lets the kernel work on what came of earlier operations; waits at most this long
-    /// for a completion if there is none. Comes back with something still [queued](Ring::queued) if completions are to be
-    /// taken first, or memory is short for the moment.
+    /// Submits, runs deferred task work, and waits up to `longest` for a completion. Operations stay
+    /// [queued](Ring::queued) if the completion queue is full or memory is short.
     pub(crate) fn enter(&mut self, longest: Duration) {
         let queued = self.queued();
         let wanted = u32::from(!longest.is_zero());
@@ -204,7 +201,7 @@ impl Ring {
         u32::try_from(self.io.submission().len()).unwrap_or(u32::MAX)
     }
 
-    /// Takes the completions that are there, the oldest first; those of accepts are kept for [`Ring::accepted`].
+    /// Drains the completion queue in order. Accept completions are kept for [`Ring::accepted`].
     pub(crate) fn reap(&mut self, taken: &mut Vec<Completion>) {
         for entry in self.io.completion() {
             if entry.user_data() == NOTHING || self.openings.take(&entry) {
@@ -221,14 +218,13 @@ impl Ring {
         }
     }
 
-    /// What was received into a buffer, and where it is in [`Ring::bytes`]; `None` if the kernel has written nonsense.
+    /// Parses a received message and locates it in [`Ring::bytes`]; `None` if it is malformed.
     pub(crate) fn received(&self, buffer: u16, length: u32, telling: Telling) -> Option<BufferPosition> {
         let template = &self.templates[telling as usize];
         self.buffers
             .message(buffer, length, template.msg_namelen as usize, template.msg_controllen)
     }
 
-    /// All buffers.
     pub(crate) fn bytes(&self) -> &[u8] {
         self.buffers.bytes()
     }
@@ -238,20 +234,20 @@ impl Ring {
         self.outgoing.sent(number)
     }
 
-    /// Forgets what was sent. Only when nothing is queued.
+    /// Clears the sent messages. Nothing may be queued.
     pub(crate) fn clear(&mut self) {
-        debug_assert_eq!(self.queued(), 0, "the kernel has yet to read what is cleared");
+        debug_assert_eq!(self.queued(), 0, "queued sends still refer to these messages");
         self.outgoing.clear();
     }
 
-    /// Gives buffers back to the kernel. Only when nothing is queued.
+    /// Returns buffers to the kernel. Nothing may be queued.
     pub(crate) fn give_back(&mut self, buffers: &mut Vec<u16>) {
-        debug_assert_eq!(self.queued(), 0, "the kernel has yet to read what is given back");
+        debug_assert_eq!(self.queued(), 0, "queued sends still refer to these buffers");
         self.lent -= buffers.len();
         self.buffers.give_all(buffers.drain(..));
     }
 
-    /// Gives the memory of all buffers back to the system, unless any of them holds something.
+    /// Releases the buffers' memory, unless any is in use.
     pub(crate) fn release(&mut self) {
         let has_unreaped = !self.io.completion().is_empty() || self.io.submission().cq_overflow();
         if self.lent == 0 && !has_unreaped {
@@ -269,7 +265,7 @@ impl Ring {
     }
 }
 
-/// The word of operations whose completions tell nothing.
+/// The user data of completions that are ignored.
 const NOTHING: u64 = u64::MAX;
 
 #[cfg(test)]

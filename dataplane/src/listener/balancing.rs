@@ -17,7 +17,6 @@ use crate::state::Shared;
 use crate::state::affinity::{self, Held};
 use crate::state::schedulers::{Counted, SharedScheduler};
 
-/// What a listener keeps for the algorithm of its pool.
 #[derive(Debug, Default)]
 pub(super) struct Balancer {
     /// Looked up for the first session.
@@ -45,7 +44,8 @@ impl ListenerState {
         self.balancer.rotation.borrow_mut().suspend(entry, now);
     }
 
-    /// The first attempt of a session with this key and hash: by its affinity entry, else by its pin, else by the algorithm.
+    /// The first attempt of a session with this key and hash: by its affinity entry, else by its pin, else by the
+    /// algorithm.
     #[inline(never)]
     pub(super) fn choose_balanced(
         &self,

@@ -9,27 +9,25 @@ use guideway_model::plan::{BackendSettings, ClientSettings, ProxyIn};
 use crate::core::expiry::Timeouts;
 use crate::listener::settings::SessionSettings;
 
-/// The gate of one listener, or of a TLS port, under one plan.
+/// The policy of one listener or TLS port under one plan.
 #[derive(Clone, Debug)]
 pub(crate) struct ProxyPolicy {
     pub(crate) settings: Arc<ProxyIn>,
-    /// Until the header is whole.
+    /// The settings that apply until the header is complete.
     pub(crate) terms: Rc<SessionSettings>,
 }
 
-/// How a connection passes.
+/// How to treat a new connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ProxyVerdict {
-    /// As it is.
     Plain,
-    /// With a header, or, where that is optional, without.
+    /// Read a header, which may be optional.
     Header,
-    /// Not at all.
+    /// Reject the untrusted source.
     Refused,
 }
 
 impl ProxyPolicy {
-    /// The gate that settings ask for.
     pub(crate) fn of(settings: Option<&Arc<ProxyIn>>, defaults: &Timeouts) -> Option<ProxyPolicy> {
         let settings = settings?;
         let waits = ClientSettings {
@@ -42,7 +40,6 @@ impl ProxyPolicy {
         })
     }
 
-    /// How a connection from `source` passes.
     pub(crate) fn pass(&self, source: IpAddr) -> ProxyVerdict {
         if self.settings.trusts(source) {
             ProxyVerdict::Header

@@ -14,17 +14,17 @@ use crate::listener::proxy_policy::ProxyPolicy;
 use crate::listener::sni_router::SniRouter;
 use crate::state::Shared;
 
-/// What becomes of the connections that a socket takes.
+/// How a socket's connections are routed.
 #[derive(Clone, Debug)]
 pub(crate) enum Service {
-    /// They are carried without a look inside.
+    /// To one listener, without inspection.
     Opaque(Rc<ListenerState>),
-    /// They say themselves where they go.
+    /// By SNI.
     Tls(Rc<SniRouter>),
 }
 
 impl Service {
-    /// What `plan` makes of a socket; what was before is taken over as far as nothing has changed.
+    /// Builds a socket's service from `plan`, reusing the unchanged parts of `previous`.
     pub(crate) fn of(plan: &Plan, key: SocketKey, previous: Option<&Service>, shared: &Shared) -> Option<Service> {
         Some(match service(plan, key)? {
             ListenerService::Opaque(listener) => {
@@ -50,7 +50,7 @@ impl Service {
         })
     }
 
-    /// What its connections count for until their listener is known.
+    /// The counters for connections whose listener is not known yet.
     pub(crate) fn tally(&self) -> &ListenerCounters {
         match self {
             Service::Opaque(lane) => &lane.tally,
@@ -58,7 +58,6 @@ impl Service {
         }
     }
 
-    /// What stands before it.
     pub(crate) fn gate(&self) -> Option<&ProxyPolicy> {
         match self {
             Service::Opaque(lane) => lane.gate.as_ref(),
@@ -66,12 +65,12 @@ impl Service {
         }
     }
 
-    /// Whether nothing can be done for a client before it has spoken.
+    /// Whether the client must send first.
     pub(crate) fn hears_first(&self) -> bool {
         matches!(self, Service::Tls(_))
     }
 
-    /// What clients are to inherit from the listening socket. Those of a TLS port are tuned when their listener is known.
+    /// The options that accepted sockets inherit. On a TLS port they are set after routing.
     pub(crate) fn client_tuning(&self) -> Tuning {
         match self {
             Service::Opaque(lane) => lane.client_tuning(),
@@ -80,7 +79,7 @@ impl Service {
     }
 }
 
-/// The listener of a socket, if its sessions are carried without a look inside.
+/// The listener of a socket, unless it is a TLS port.
 pub(crate) fn listener(plan: &Plan, key: SocketKey) -> Option<&OpaqueListener> {
     match service(plan, key)? {
         ListenerService::Opaque(listener) => Some(listener),

@@ -8,7 +8,7 @@ use crate::core::proxy_protocol::Version;
 use crate::core::slab::Key;
 use crate::state::Shared;
 
-/// What the API calls a session.
+/// The session ID as the API shows it.
 pub(crate) fn session_name(shared: &Shared, local: LocalSessionId) -> String {
     let (node, incarnation) = shared.config.identity;
     let id = SessionId {
@@ -19,7 +19,6 @@ pub(crate) fn session_name(shared: &Shared, local: LocalSessionId) -> String {
     id.to_string()
 }
 
-/// The version of a header.
 pub(crate) fn version(out: ProxyOut) -> Version {
     match out.version {
         ProxyVersion::V1 => Version::V1,
@@ -27,7 +26,7 @@ pub(crate) fn version(out: ProxyOut) -> Version {
     }
 }
 
-/// What a session is called within this start of the node.
+/// The session ID within this incarnation of the node.
 pub(crate) fn local_id(protocol: Protocol, seat: usize, key: Key) -> LocalSessionId {
     LocalSessionId {
         protocol,

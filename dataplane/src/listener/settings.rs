@@ -5,18 +5,18 @@ use guideway_model::plan::{BackendSettings, ClientSettings, ProxyOut};
 use crate::core::expiry::Timeouts;
 use crate::io::sockets::tuning::Tuning;
 
-/// What a session keeps from the plan it began with. Sessions of one lane whose endpoints have equal settings share one.
+/// The settings that a session keeps from its initial plan. Endpoints of one listener share equal settings.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct SessionSettings {
     pub(crate) timeouts: Timeouts,
-    /// For the socket toward the endpoint.
+    /// Socket options toward the endpoint.
     pub(crate) tuning: Tuning,
-    /// The header that the endpoint gets before anything else.
+    /// The outbound PROXY header.
     pub(crate) proxy: Option<ProxyOut>,
 }
 
 impl SessionSettings {
-    /// The endpoint's settings before the listener's, and those before `defaults`.
+    /// Endpoint settings override listener settings, which override `defaults`.
     pub(crate) fn new(client: &ClientSettings, backend: &BackendSettings, defaults: &Timeouts) -> SessionSettings {
         let idle = backend.tcp_idle_timeout.or(client.tcp_idle_timeout);
         SessionSettings {
@@ -27,7 +27,7 @@ impl SessionSettings {
                 idle: idle.unwrap_or(defaults.idle),
                 write_stall: backend.write_stall_timeout.or(defaults.write_stall),
                 duration: client.max_connection_duration.or(defaults.duration),
-                // The answers to probes of this node's own would be taken for probes of the client.
+                // Replies to this node's keepalive probes would be mistaken for the client's probes.
                 hears_keepalive: client.keepalive.is_none(),
             },
             tuning: Tuning {
@@ -58,14 +58,14 @@ mod tests {
     };
 
     #[test]
-    fn without_policies_the_configuration_holds() {
+    fn defaults_apply_without_policies() {
         let terms = SessionSettings::new(&ClientSettings::default(), &BackendSettings::default(), &DEFAULTS);
         assert_eq!(terms.timeouts, DEFAULTS);
         assert_eq!(terms.tuning, Tuning::default());
     }
 
     #[test]
-    fn the_endpoint_before_the_listener_before_the_configuration() {
+    fn endpoint_overrides_listener_overrides_defaults() {
         let seconds = |seconds| Some(Duration::from_secs(seconds));
         let client = ClientSettings {
             handshake_timeout: seconds(8),

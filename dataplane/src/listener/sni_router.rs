@@ -23,17 +23,17 @@ use crate::state::limits::scope::{Scope, ScopeKey};
 use crate::tls::credentials::Credentials;
 use crate::tls::server::Server;
 
-/// Where a listener stands in its port, and a route in its listener.
+/// The index of a listener in its port, and of a route in that listener.
 type Places = (usize, Option<usize>);
 
 /// A TLS port under one plan.
 #[derive(Debug)]
 pub(crate) struct SniRouter {
-    /// Counts sessions until it is known which listener they are for, and those that never tell.
+    /// Counts sessions that have not been routed to a listener.
     pub(crate) tally: Rc<ListenerCounters>,
-    /// Until it is known. A client may take as long until its ClientHello is whole as the most patient listener allows.
+    /// The settings before routing, with the longest handshake timeout of the port's listeners.
     pub(crate) terms: Rc<SessionSettings>,
-    /// Where PROXY headers are expected before the ClientHello: for all listeners of the port or for none.
+    /// The inbound PROXY protocol policy, which applies to the whole port.
     pub(crate) gate: Option<ProxyPolicy>,
     /// Whether some listener has `startTLS`. The request comes before the name, so it is answered for all of them.
     pub(crate) has_start_tls: bool,
@@ -42,17 +42,17 @@ pub(crate) struct SniRouter {
     seed: Seed,
     credentials: Arc<Credentials>,
     defaults: Timeouts,
-    /// By places of listener and route; made when they get their first session.
+    /// Built on first use.
     ways: RefCell<BTreeMap<Places, Rc<SniRoute>>>,
-    /// Made when the first session asks; `None` if there is nothing to ask before the listener is known.
+    /// Admission control before routing, built on first use.
     guard: OnceCell<Option<PortGuard>>,
-    /// What its sessions are counted by, under whichever plan they began.
+    /// The session counters for limits, shared across plans.
     scope: OnceCell<Arc<Scope>>,
-    /// The door of the port under the plan after this one.
+    /// The port's router under the next plan.
     successor: OnceCell<Rc<SniRouter>>,
 }
 
-/// Where the sessions of one route of one listener go.
+/// The state of one route of one listener.
 #[derive(Debug)]
 pub(crate) struct SniRoute {
     pub(crate) lane: Rc<ListenerState>,
@@ -61,24 +61,24 @@ pub(crate) struct SniRoute {
     pub(crate) has_start_tls: bool,
 }
 
-/// Where TLS ends.
+/// Where TLS is terminated.
 #[derive(Debug)]
 pub(crate) enum Ending {
     /// At the endpoint.
     Endpoint,
-    /// At this node; without a configuration there is no certificate to show.
+    /// At this node; `None` if there is no usable certificate.
     Here(Option<Arc<Server>>),
 }
 
-/// No route takes the session.
+/// No route matches the server name.
 #[derive(Debug)]
 pub(crate) struct Nowhere {
-    /// The listener that has the name, if one has; it counts the session.
+    /// The counters of the listener that matches the name, if any.
     pub(crate) tally: Option<Rc<ListenerCounters>>,
 }
 
 impl SniRouter {
-    /// The door of `port`; the one before is kept if nothing has changed.
+    /// Builds the router of `port`, or reuses `previous` if nothing has changed.
     pub(crate) fn of(
         socket: SocketKey,
         port: &Arc<TlsPort>,
@@ -123,7 +123,7 @@ impl SniRouter {
         door
     }
 
-    /// Makes the ways anew that had sessions, so that these learn of them.
+    /// Rebuilds the routes in use, so that connecting sessions find their successors.
     fn take_over(&self, previous: &SniRouter) {
         for (place, before) in previous.ways.borrow().iter() {
             let Some((listener, route)) = previous.at(*place) else {
@@ -152,7 +152,7 @@ impl SniRouter {
         Some((listener, route.map(|(_, route)| route)))
     }
 
-    /// What it asks of sessions before it is known for which listener they are, if anything.
+    /// The port's admission control before routing, if it has limits.
     pub(crate) fn guard(&self, shared: &Shared) -> Option<&PortGuard> {
         let scopes = &shared.guards.scopes;
         let scope = || Arc::clone(self.scope.get_or_init(|| scopes.scope(ScopeKey::Port(self.socket))));
@@ -160,7 +160,7 @@ impl SniRouter {
         self.guard.get_or_init(make).as_ref()
     }
 
-    /// The door that the port has now. One whose port is gone stays as it was.
+    /// The port's latest router. A removed port keeps its last one.
     pub(crate) fn newest(self: &Rc<SniRouter>) -> &Rc<SniRouter> {
         let mut newest = self;
         while let Some(successor) = newest.successor.get() {
@@ -169,7 +169,7 @@ impl SniRouter {
         newest
     }
 
-    /// Where the sessions go that ask for a name.
+    /// Finds the route for a server name.
     pub(crate) fn way(&self, name: Option<&str>) -> Result<Rc<SniRoute>, Nowhere> {
         match self.port.find(name) {
             Ok((listener, route)) => {
@@ -222,8 +222,8 @@ impl SniRouter {
     }
 }
 
-/// The only listener of a port stands for it. Where several share it, `*` and the port stand for all of them, under the
-/// Gateway that they have in common, if they do.
+/// The metric labels of a port: those of its only listener, or else `*:PORT` under the listeners' common Gateway, if
+/// any.
 fn names(socket: SocketKey, port: &TlsPort) -> Names {
     let common = |part: fn(&ListenerName) -> &String| {
         let mut parts = port.listeners.iter().map(|listener| part(&listener.name));

@@ -1,5 +1,5 @@
-//! Client-IP affinity over all threads of this node: [`core::affinity`](crate::core::affinity) in parts with a lock each,
-//! asked once for each new session of a pool that has it.
+//! The node's client-IP affinity table: a sharded [`core::affinity`](crate::core::affinity), consulted once per new
+//! session.
 
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -15,11 +15,11 @@ use crate::core::time::Micros;
 use crate::state::Shared;
 use crate::state::schedulers::Counted;
 
-/// Parts with a lock each, at most.
+/// The maximum number of shards.
 const SHARDS: usize = 64;
-/// Entries that a part should have room for, so that a crowded part does not shed what others have room for.
+/// Minimum entries per shard, so that uneven hashing does not cause early evictions.
 const ROOM: usize = 1024;
-/// Entries looked at under one lock.
+/// Entries processed per lock acquisition.
 const SLICE: u32 = 256;
 
 /// The affinity entries of this node.
@@ -29,7 +29,7 @@ pub(crate) struct Affinity {
     capacity: usize,
 }
 
-/// What a session holds until it ends: its part in an entry, and its place in the counts of least connections.
+/// A session's reference to its affinity entry and its least-connections count, released on drop.
 #[derive(Debug)]
 pub(crate) struct Held {
     shared: Arc<Shared>,
@@ -39,7 +39,6 @@ pub(crate) struct Held {
     counted: Option<Counted>,
 }
 
-/// How far a walk is.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Walk {
     shard: usize,
@@ -47,7 +46,7 @@ pub(crate) struct Walk {
 }
 
 impl Affinity {
-    /// Room for `capacity` entries, or a few more.
+    /// The capacity is rounded up to a multiple of the shard count.
     pub(crate) fn new(capacity: usize) -> Affinity {
         let count = (capacity / ROOM).clamp(1, SHARDS);
         let each = capacity.div_ceil(count);
@@ -57,14 +56,14 @@ impl Affinity {
         }
     }
 
-    /// Entries there are, entries there may be.
+    /// The number of entries and the capacity.
     pub(crate) fn figures(&self) -> [usize; 2] {
         let used = (0..self.shards.len()).map(|place| self.shard(place).len()).sum();
         [used, self.capacity]
     }
 
     fn of(&self, hash: u64) -> MutexGuard<'_, Affinities> {
-        // The table of a part uses the lower half of the hash.
+        // A shard's table uses the lower half of the hash.
         self.shard(usize::try_from((hash >> 32) % self.shards.len() as u64).unwrap_or(0))
     }
 
@@ -73,7 +72,7 @@ impl Affinity {
     }
 }
 
-/// The first attempt of a new session of a client, which is kept to that endpoint from here on.
+/// Selects the first attempt by the client's affinity entry, creating the entry if needed.
 pub(crate) fn take(
     shared: &Arc<Shared>,
     pool: &Pool,
@@ -94,7 +93,7 @@ pub(crate) fn take_with(
     select: impl FnOnce(Choice) -> Choice,
 ) -> Result<(Attempt, Option<Box<Held>>), NoChoice> {
     let key = pool.pin_key(flow);
-    // The same client in another pool is another one, but the entries of an affinity group must be in one shard.
+    // A client has a separate entry per pool, but the entries of an affinity group must share a shard.
     let salt = if pool.group.is_some() { 0 } else { key.pool.0 };
     let hash = choice_hash ^ u64::from(salt).wrapping_mul(0x9e37_79b9_7f4a_7c15);
     let asker = Asker {
@@ -122,7 +121,7 @@ pub(crate) fn take_with(
 }
 
 impl Held {
-    /// Adds a count to what a session holds, if anything.
+    /// Attaches a least-connections count, creating the reference if needed.
     pub(crate) fn counting(held: Option<Box<Held>>, shared: &Arc<Shared>, counted: Counted) -> Box<Held> {
         let mut held = held.unwrap_or_else(|| {
             Box::new(Held {
@@ -137,7 +136,7 @@ impl Held {
         held
     }
 
-    /// The endpoint of an attempt accepted.
+    /// Records which endpoint accepted the session.
     pub(crate) fn settle(&mut self, endpoint: SocketAddr, redispatched: bool, now: Micros) {
         if let Some(counted) = &mut self.counted {
             counted.settle(endpoint);
@@ -163,7 +162,7 @@ impl Drop for Held {
     }
 }
 
-/// Forgets what is over, and looks at what was redispatched a while ago.
+/// Expires entries, and makes deferred pin decisions for redispatched ones.
 pub(crate) fn tick(shared: &Shared, pools: &Pools, now: Micros) {
     for place in 0..shared.affinity.shards.len() {
         let mut more = true;
@@ -180,7 +179,7 @@ pub(crate) fn tick(shared: &Shared, pools: &Pools, now: Micros) {
     }
 }
 
-/// Looks at some of the entries under a new plan; gives where to go on.
+/// Scans one slice of entries against a new plan; returns the next cursor.
 pub(crate) fn walk(shared: &Shared, pools: &Pools, from: Walk) -> Option<Walk> {
     let mut shard = shared.affinity.shard(from.shard);
     let next = shard.walk(from.slot, SLICE, pools, &shared.disputes());
@@ -196,7 +195,7 @@ pub(crate) fn walk(shared: &Shared, pools: &Pools, from: Walk) -> Option<Walk> {
     }
 }
 
-/// Under the lock of the part, so that what is said of one key is said in order.
+/// Publishes pin changes under the shard's lock, so that each key's changes stay in order.
 fn pass_on(shared: &Shared, shard: &mut Affinities) {
     for change in shard.moves.drain(..) {
         shared.need(change);

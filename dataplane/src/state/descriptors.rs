@@ -1,9 +1,8 @@
-//! How many descriptors the process may have, and how many of them are promised to sessions.
+//! The file descriptor budget.
 //!
-//! A session is promised its two descriptors before its client is accepted. What may be promised is what
-//! `RLIMIT_NOFILE` leaves beside everything else in the process, and that is measured: the descriptors that are open,
-//! less those that sessions hold. Between two measurements others may open more; a margin is left for that, and a thread
-//! that still finds none has a socket in reserve (see the driver).
+//! A session reserves two descriptors before its client is accepted. The budget is `RLIMIT_NOFILE` minus the measured
+//! use by the rest of the process. A margin covers growth between measurements, and each worker has spare sockets in
+//! case that is not enough.
 
 mod count;
 
@@ -19,14 +18,14 @@ use crate::state::WorkerHandle;
 pub(crate) const OF_SESSION: u64 = 2;
 /// What a UDP flow needs: a socket toward the endpoint.
 pub(crate) const OF_FLOW: u64 = 1;
-/// Left for everything else in the process even while it has fewer, but no more than a quarter of the limit.
+/// The minimum left for the rest of the process, capped at a quarter of the limit.
 const KEPT: u64 = 400;
-/// Left beside what everything else was measured to have: a 64th of the limit, within these bounds.
+/// The margin on top of the measured use: 1/64 of the limit, within these bounds.
 const MARGIN: std::ops::RangeInclusive<u64> = 4..=64;
-/// Descriptors that the kernel's table has room for from the start, at 8 bytes each.
+/// The preallocated size of the kernel's descriptor table, at 8 bytes per entry.
 const TABLE: u64 = 1 << 18;
 
-/// How many descriptors the process may have, and who has them.
+/// The process's descriptor limit and its use.
 #[derive(Debug)]
 pub(crate) struct Descriptors {
     limit: u64,
@@ -65,19 +64,19 @@ impl Descriptors {
         }
     }
 
-    /// Descriptors that sessions may have, all together.
+    /// The total budget for sessions.
     pub(crate) fn room(&self) -> u64 {
         let margin = (self.limit / 64).clamp(*MARGIN.start(), *MARGIN.end());
         let measured = self.others.load(Ordering::Relaxed).saturating_add(margin);
         self.limit.saturating_sub(measured.max(KEPT.min(self.limit / 4)))
     }
 
-    /// Those of them that are not promised.
+    /// The unreserved part of the budget.
     pub(crate) fn spare(&self) -> u64 {
         self.room().saturating_sub(self.promised.load(Ordering::Relaxed))
     }
 
-    /// Promises `count`, if there is room.
+    /// Reserves `count` descriptors if the budget allows.
     pub(crate) fn promise(&self, count: u64) -> bool {
         let promised = self.promised.fetch_add(count, Ordering::AcqRel) + count <= self.room();
         if !promised {
@@ -91,19 +90,18 @@ impl Descriptors {
         self.promised.fetch_add(count, Ordering::AcqRel);
     }
 
-    /// Takes a promise back.
     pub(crate) fn release(&self, count: u64) {
         self.promised.fetch_sub(count, Ordering::AcqRel);
     }
 
-    /// Looks how many there are beside those that sessions hold. Without a new count the last finding stays.
+    /// Measures the descriptors not held by sessions. Keeps the last value if no fresh count is available.
     pub(crate) fn measure(&self, seats: &[WorkerHandle]) {
         if let Some(open) = self.counter.fresh() {
             self.others.store(open.saturating_sub(held(seats)), Ordering::Relaxed);
         }
     }
 
-    /// The process was refused a descriptor, so as many are open as may be.
+    /// Records `EMFILE`, which means that the process is at its limit.
     pub(crate) fn exhausted(&self, seats: &[WorkerHandle]) {
         self.others
             .store(self.limit.saturating_sub(held(seats)), Ordering::Relaxed);
@@ -111,8 +109,8 @@ impl Descriptors {
     }
 }
 
-/// Has the kernel make room for so many descriptors now. It doubles its table when that is full, and in a process with threads
-/// whoever opens one meanwhile waits for milliseconds: relay threads, just when clients come in numbers.
+/// Grows the kernel's descriptor table up front. Growing it on demand blocks a multithreaded process's opens for
+/// milliseconds, which would stall workers during a connection burst.
 fn grow_table(descriptors: u64) {
     let last = i32::try_from(descriptors).unwrap_or(i32::MAX) - 1;
     // If this fails the table grows when it has to.
@@ -128,7 +126,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_rest_of_the_process_has_its_share_and_what_it_was_measured_to_have() {
+    fn budget_excludes_other_descriptors() {
         assert_eq!(Descriptors::new(20_000).room(), 19_600);
         assert_eq!(Descriptors::new(256).room(), 192);
         let descriptors = Descriptors::new(20_000);
@@ -139,7 +137,7 @@ mod tests {
     }
 
     #[test]
-    fn no_more_is_promised_than_there_is_room_for() {
+    fn reservations_stay_within_budget() {
         let descriptors = Descriptors::new(100);
         let promised = (0..).take_while(|_| descriptors.promise(OF_SESSION)).count();
         assert_eq!(promised, 37);
@@ -148,7 +146,7 @@ mod tests {
     }
 
     #[test]
-    fn the_table_has_its_size_before_the_first_client() {
+    fn descriptor_table_is_preallocated() {
         let limit = Descriptors::of_this_process().limit;
         let status = std::fs::read_to_string("/proc/self/status").expect("status");
         let size = status.lines().find_map(|line| line.strip_prefix("FDSize:"));
@@ -157,7 +155,7 @@ mod tests {
     }
 
     #[test]
-    fn what_others_hold_is_measured() {
+    fn other_descriptors_are_measured() {
         let descriptors = Descriptors::new(20_000);
         let holders: Vec<_> = (0..30)
             .map(|_| std::fs::File::open("/dev/null").expect("file"))

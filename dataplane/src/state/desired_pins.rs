@@ -8,17 +8,17 @@ use guideway_model::pin::PinKey;
 
 use crate::core::desired_pins::{Move, Needs as Part};
 
-/// Parts with a lock each.
+/// The number of independently locked shards.
 const SHARDS: usize = 16;
 
-/// The pins that this node needs. No more than there are UDP flows and affinity entries, and touched only when one of
-/// those begins or ends to need a pin.
+/// The desired pins, bounded by the number of UDP flows and affinity entries. Touched only when one gains or loses a
+/// pin.
 #[derive(Debug)]
 pub(crate) struct Needs {
     shards: [Mutex<Part>; SHARDS],
-    /// Whoever takes changes has been told that there are some.
+    /// Whether the observer has been notified of pending changes.
     told: AtomicBool,
-    /// Where the next question begins, so that none starves.
+    /// The first shard of the next read, rotated for fairness.
     next: AtomicUsize,
 }
 
@@ -33,16 +33,16 @@ impl Default for Needs {
 }
 
 impl Needs {
-    /// Takes a change in; gives whether someone has to be told that there is something to take.
+    /// Records a change; returns whether the observer must be notified.
     pub(crate) fn change(&self, change: Move) -> bool {
         let mut shard = self.shard(place(&change.key));
         shard.change(change);
         shard.untold() > 0 && !self.told.load(Ordering::Acquire) && !self.told.swap(true, Ordering::AcqRel)
     }
 
-    /// Takes at most `most` changes out. Fewer mean that there are no more.
+    /// Takes up to `most` changes. A shorter result means that none are left.
     pub(crate) fn take_changes(&self, most: usize) -> Vec<(PinKey, Option<SocketAddr>)> {
-        // Before the look, so that what comes in during it is told of.
+        // Cleared first, so that a concurrent change notifies again.
         self.told.store(false, Ordering::Release);
         let mut changes = Vec::new();
         let first = self.next.fetch_add(1, Ordering::Relaxed);
@@ -57,7 +57,6 @@ impl Needs {
         changes
     }
 
-    /// Everything that is needed.
     pub(crate) fn all(&self) -> Vec<(PinKey, SocketAddr)> {
         let mut needs = Vec::new();
         for place in 0..SHARDS {
@@ -66,7 +65,7 @@ impl Needs {
         needs
     }
 
-    /// Keys that are needed, and changes that wait to be taken.
+    /// The numbers of desired pins and of pending changes.
     pub(crate) fn figures(&self) -> [usize; 2] {
         let mut figures = [0; 2];
         for place in 0..SHARDS {
@@ -100,7 +99,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn one_word_is_enough_until_the_changes_are_taken() {
+    fn observer_is_notified_once_per_batch() {
         let needs = Needs::default();
         let endpoint: SocketAddr = ([10, 0, 0, 1], 53).into();
         let add = |port| {
@@ -117,7 +116,7 @@ mod tests {
         assert_eq!(told.iter().filter(|told| **told).count(), 1);
         assert!(told[0]);
         assert_eq!(needs.figures(), [1000, 1000]);
-        // No part has so many that the others are not used.
+        // Keys spread evenly over the shards.
         assert!((0..SHARDS).all(|place| (30..200).contains(&needs.shard(place).len())));
         let mut taken = 0;
         loop {

@@ -1,8 +1,7 @@
 //! UDP flow state that the workers share.
 //!
-//! The kernel's choice among the sockets of a group decides which thread has a flow, and every later datagram of its
-//! client comes to the same socket as long as the group stays as it is. Should one come to another thread all the same,
-//! that thread does not know the flow, asks the [`directory`] and hands the datagram over.
+//! `SO_REUSEPORT` hashing decides which worker owns a flow, and is stable while the socket group is unchanged. A worker
+//! that still receives another's datagram looks up the owner in the [`directory`] and hands it over.
 
 pub(crate) mod counts;
 pub(crate) mod directory;
@@ -19,18 +18,18 @@ use crate::state::flows::directory::Directory;
 use crate::state::flows::handover::Ring;
 use crate::state::flows::ports::Ports;
 
-/// What the threads share about flows; touched when a flow opens or closes, never for a datagram of one that is open.
+/// Shared UDP state. Touched when a flow opens or closes, never per datagram.
 #[derive(Debug)]
 pub(crate) struct Udp {
-    /// Key of the hash under which flows are found: secret, so that no client can pile its flows up in one place. It is
-    /// this process's own, since nothing outside depends on it.
+    /// The key of the flow hash. It is secret against hash flooding, and local to the process since nothing else
+    /// depends on it.
     pub(crate) seed: Seed,
-    /// Live flows of all threads; they are counted as sessions too.
+    /// Active flows of all workers; they are counted as sessions too.
     pub(crate) flows: AtomicU64,
     pub(crate) directory: Directory,
     pub(crate) registry: Registry,
     pub(crate) ports: Ports,
-    /// One for each relay thread.
+    /// One for each worker.
     pub(crate) rings: Vec<Ring>,
 }
 

@@ -1,4 +1,4 @@
-//! What workers are told during an in-place upgrade, and what they answer.
+//! Worker commands and replies during an in-place upgrade.
 
 pub(crate) mod format;
 
@@ -17,13 +17,14 @@ use crate::state::descriptors::{OF_FLOW, OF_SESSION};
 /// One step of a handover.
 #[derive(Debug)]
 pub(crate) enum Order {
-    /// Copy some of the buffers that wait for slow receivers, from this slot on, and say where to go on. Traffic continues.
+    /// Copy some of the buffers that wait for slow receivers, from this slot on, and say where to continue. Traffic
+    /// continues.
     Copy {
         from: u32,
         reply: SyncSender<(Buffers, Option<u32>)>,
     },
-    /// Stop all I/O, export everything but the `copied` buffers, and wait. A message on `commit` releases what was exported; a
-    /// closed channel resumes it.
+    /// Stop all I/O, export everything but the `copied` buffers, and wait. A message on `commit` releases what was
+    /// exported; a closed channel resumes it.
     Freeze {
         copied: Arc<BTreeSet<BufferId>>,
         reply: SyncSender<Exported>,
@@ -59,7 +60,7 @@ impl Buffers {
     }
 }
 
-/// What a frozen worker hands over.
+/// The export of a frozen worker.
 #[derive(Debug)]
 pub(crate) struct Exported {
     pub(crate) buffers: Buffers,
@@ -84,7 +85,7 @@ impl Outgoing {
     }
 }
 
-/// What one worker of the old process has exported.
+/// The export of one worker of the old process.
 #[derive(Debug)]
 pub(crate) struct Inherited {
     pub(crate) state: WorkerState,

@@ -1,8 +1,8 @@
 //! Queries about active sessions, answered by the workers.
 //!
-//! Every thread that was asked has a [`Inquiry`]; what it finds goes into the [`Reply`] that all of them share, and whoever
-//! asked takes it out as it comes. Nothing is kept beside the sessions themselves, so a session that no one looks at
-//! costs nothing. A reply holds as many rows as there are sessions at most; one that no one waits for is not gone on with.
+//! Each worker gets an [`Inquiry`] and streams its results into a shared [`Reply`], which the caller drains. There is
+//! no index, so sessions cost nothing until queried. A reply holds at most one row per session, and an abandoned query
+//! stops.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::net::{IpAddr, SocketAddr};
@@ -14,10 +14,10 @@ use guideway_model::session::{LocalSessionId, SessionDetail, SessionRow};
 use crate::core::close_reason::CloseReason;
 use crate::state::{Shared, WorkerCommand};
 
-/// How long an answer may take; a thread that has not answered by then is counted as silent.
+/// The timeout for the workers' replies.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(2);
 
-/// What a relay thread is asked.
+/// A session query.
 #[derive(Clone, Debug)]
 pub(crate) enum Question {
     /// Every session.
@@ -26,13 +26,13 @@ pub(crate) enum Question {
     Count(Arc<BTreeSet<SocketAddr>>),
     /// The sessions whose clients dialled one of these addresses.
     At(Arc<BTreeSet<IpAddr>>),
-    /// All about one.
+    /// The details of one session.
     Detail(LocalSessionId),
     /// Close these.
     Close(Vec<LocalSessionId>, CloseReason),
 }
 
-/// A part of an answer.
+/// A partial result.
 #[derive(Debug)]
 pub(crate) enum Piece {
     Rows(Vec<SessionRow>),
@@ -41,7 +41,7 @@ pub(crate) enum Piece {
     Closed(usize),
 }
 
-/// A question as one thread has it. When it is dropped the thread has answered.
+/// One worker's share of a query. Dropping it ends that worker's reply.
 #[derive(Debug)]
 pub(crate) struct Inquiry {
     pub(crate) question: Question,
@@ -49,7 +49,7 @@ pub(crate) struct Inquiry {
     complete: bool,
 }
 
-/// What the threads have found so far.
+/// The results collected so far.
 #[derive(Debug)]
 struct Reply {
     state: Mutex<State>,
@@ -63,12 +63,12 @@ struct State {
     awaited: usize,
     /// Threads that ended before they had answered.
     broken: usize,
-    /// No one waits any more.
+    /// The caller has timed out.
     abandoned: bool,
 }
 
 impl Inquiry {
-    /// Hands a part of the answer over; `false` if no one waits for it.
+    /// Sends a partial result; returns `false` if the caller has given up.
     pub(crate) fn give(&self, piece: Piece) -> bool {
         let mut state = self.reply.state();
         if !state.abandoned {
@@ -78,7 +78,6 @@ impl Inquiry {
         !state.abandoned
     }
 
-    /// The answer is complete.
     pub(crate) fn finish(mut self) {
         self.complete = true;
     }
@@ -99,7 +98,7 @@ impl Reply {
     }
 }
 
-/// Asks the threads at these seats and takes in what they say; gives how many have not answered in time.
+/// Queries workers by index and passes their results to `take`. Returns the number that did not reply in time.
 pub(crate) fn ask(shared: &Shared, questions: Vec<(usize, Question)>, mut take: impl FnMut(Piece)) -> usize {
     let reply = Arc::new(Reply {
         state: Mutex::new(State {
@@ -114,7 +113,7 @@ pub(crate) fn ask(shared: &Shared, questions: Vec<(usize, Question)>, mut take: 
             reply: Arc::clone(&reply),
             complete: false,
         };
-        // An inquiry that no seat takes is dropped, and so answered.
+        // Dropping the request for an unknown worker ends its reply.
         if let Some(seat) = shared.seats.get(seat) {
             seat.order(WorkerCommand::Inspect(inquiry));
         }

@@ -15,7 +15,7 @@ use crate::state::limits::clients::SourceTable;
 use crate::state::limits::endpoint_slots::Endpoints;
 use crate::state::limits::scope::Scopes;
 
-/// What the threads of a node count together.
+/// Node-wide admission counters.
 #[derive(Debug)]
 pub(crate) struct SharedLimits {
     pub(crate) table: SourceTable,
@@ -25,7 +25,7 @@ pub(crate) struct SharedLimits {
 }
 
 impl SharedLimits {
-    /// Remembers at most `sources` clients without sessions, or a few more.
+    /// Tracks about `sources` clients without sessions.
     pub(crate) fn new(sources: usize) -> SharedLimits {
         SharedLimits {
             table: SourceTable::new(sources),
@@ -36,7 +36,7 @@ impl SharedLimits {
     }
 }
 
-/// The first address of the client that an address is; IPv4-mapped ones are IPv4.
+/// Masks an address to its client prefix. IPv4-mapped addresses count as IPv4.
 pub(crate) fn masked(address: IpAddr, prefix: ClientPrefix) -> IpAddr {
     match address.to_canonical() {
         IpAddr::V4(address) => {

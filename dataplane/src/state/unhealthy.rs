@@ -7,7 +7,7 @@ use std::sync::Arc;
 use guideway_model::health::{Check, Watched};
 use guideway_model::plan::Entry;
 
-/// Endpoints to pass by, each under the checks that fail here. Asked once for each new session.
+/// Unhealthy endpoints with their failing checks. Read once per new session.
 #[derive(Debug, Default)]
 pub(crate) struct UnhealthySet {
     checks: BTreeMap<SocketAddr, Vec<Arc<Check>>>,
@@ -18,7 +18,7 @@ impl UnhealthySet {
         self.checks.is_empty()
     }
 
-    /// Whether an entry of a pool is one of them, under the check that its pool asks for.
+    /// Whether a pool entry fails the check that its pool uses.
     pub(crate) fn has(&self, entry: &Entry) -> bool {
         let Entry::Endpoint { address, upstream, .. } = entry else {
             return false;
@@ -49,7 +49,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_endpoint_is_passed_by_only_for_those_whose_check_fails() {
+    fn unhealthy_status_is_per_check() {
         let check = |interval_ms| {
             Arc::new(Check {
                 interval_ms,

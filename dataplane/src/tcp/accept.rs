@@ -24,10 +24,9 @@ use crate::tcp::stats::{SessionStats, Sockets};
 use crate::tcp::tls_state::Tls;
 
 impl Sessions {
-    /// Takes in a connection that a client made; the caller has counted it into the shared number of sessions, and has
-    /// been promised its descriptors.
+    /// Starts a session for an accepted connection. The caller has reserved its capacity and file descriptors.
     pub(crate) fn take_in(&mut self, service: &Service, socket: OwnedFd, client: SocketAddr) {
-        // These are held until they have spoken, before their listener's limits are applied.
+        // These connections wait for client data before the listener's limits apply.
         let is_held = service.gate().is_some() || service.hears_first();
         if is_held && !fair_share::admits(service.tally(), &self.shared) {
             return self.refuse_unread(service, socket, client, CloseReason::ConnectionLimit);
@@ -49,7 +48,7 @@ impl Sessions {
         }
     }
 
-    /// Takes in a connection that is carried without a look inside.
+    /// Starts a session on a plain TCP listener.
     pub(super) fn admit(&mut self, lane: &Rc<ListenerState>, socket: OwnedFd, client: SocketAddr) {
         let account = self.ledger.open(&lane.tally, client);
         let (hash, choice) = lane.choose(client, None, &self.shared, self.clock.now());
@@ -71,7 +70,7 @@ impl Sessions {
         self.begin(record, ops);
     }
 
-    /// Takes in a connection to a TLS port.
+    /// Starts a session on a TLS port.
     pub(super) fn greet_client(&mut self, door: &Rc<SniRouter>, socket: OwnedFd, client: SocketAddr) {
         let account = self.ledger.await_listener(&door.tally, client);
         let guard = door.guard(&self.shared);
@@ -88,7 +87,7 @@ impl Sessions {
         let mut record = Record::new(machine, account, &door.terms, socket);
         record.pass = pass;
         record.tls = Some(Box::new(Tls::new(door, self.clock.now())));
-        // The kernel has held it back until it spoke.
+        // With `TCP_DEFER_ACCEPT`, data has usually arrived.
         record.client.ready.set(Ready::READABLE);
         self.begin(record, ops);
     }
@@ -120,7 +119,7 @@ impl Sessions {
         self.turn_away(&account, socket, reason, Refusal::Reset);
     }
 
-    /// Refuses a connection that has become no session yet.
+    /// Rejects a connection before it has a session record.
     pub(super) fn turn_away(&mut self, account: &SessionStats, socket: OwnedFd, reason: CloseReason, refusal: Refusal) {
         sockets::refuse(&socket, refusal);
         self.ledger.close(account, reason, Sockets::of_client(&socket));
@@ -128,7 +127,7 @@ impl Sessions {
         self.gone();
     }
 
-    /// Takes a session in and does its first operations.
+    /// Inserts a session and runs its first operations.
     pub(super) fn begin(&mut self, record: Record, ops: Ops) {
         let key = self.records.insert(record);
         if !self.streams.begins_in_ring(&mut self.records, key, &self.shared) {
@@ -137,7 +136,7 @@ impl Sessions {
         self.run(key, ops);
     }
 
-    /// Has clients taken in that have come in a rush: their sessions begin in the ring.
+    /// Runs `take_in` in burst mode, in which new sessions start in the ring.
     pub(crate) fn in_rush<T>(&mut self, take_in: impl FnOnce(&mut Sessions) -> T) -> T {
         self.streams.rushed = true;
         let taken = take_in(self);
@@ -145,7 +144,7 @@ impl Sessions {
         taken
     }
 
-    /// Does one step of what precedes dialing, and then what that step asks for.
+    /// Runs one preread step, then updates epoll interest and the timer as it requests.
     pub(super) fn preread(&mut self, key: Key, step: impl FnOnce(&mut Preread<'_>) -> Option<Event>) -> Option<Event> {
         let mut preread = Preread {
             record: self.records.get_mut(key)?,

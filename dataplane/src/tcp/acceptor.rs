@@ -1,4 +1,4 @@
-//! The listening sockets of one thread.
+//! The listening sockets of one worker.
 
 mod handover;
 mod multishot;
@@ -22,26 +22,26 @@ use crate::listener::service::Service;
 use crate::state::{Admission, Shared};
 use crate::tcp::sessions::Sessions;
 
-/// Connections taken from one socket before others have their turn.
+/// Maximum connections accepted from one socket per round, for fairness.
 const BATCH: usize = 64;
-/// How long a socket is left alone when there are no descriptors, or no sessions to be had.
+/// How long accepting pauses when file descriptors or session capacity run out.
 const PAUSE: Duration = Duration::from_millis(50);
 
-/// The listening sockets of one thread.
+/// The listening sockets of one worker.
 #[derive(Debug)]
 pub(crate) struct Acceptors {
     shared: Arc<Shared>,
     epoll: Arc<OwnedFd>,
     plan: Option<Arc<Plan>>,
-    /// A place keeps its number while its socket is open.
+    /// A socket keeps its index while it is open.
     places: Vec<Option<Acceptor>>,
     /// No slot before this one is free.
     first_free: usize,
-    /// Places left alone until a time, the earliest first.
+    /// Paused sockets with their resume times, earliest first.
     paused: Vec<(u32, Micros)>,
-    /// Places that have a rush.
+    /// Sockets in multishot-accept mode.
     rushed: Vec<u32>,
-    /// Rounds so far.
+    /// The event loop iteration count.
     round: u32,
 }
 
@@ -50,15 +50,15 @@ struct Acceptor {
     key: SocketKey,
     socket: OwnedFd,
     service: Service,
-    /// Connections that are likely to wait at one event; see [`Acceptors::accept`].
+    /// The estimated queue length per event; see [`Acceptors::accept`].
     expected: usize,
-    /// The round in which an event means that some were left over.
+    /// An event in this round means that the last batch did not empty the queue.
     left_over_in: Option<u32>,
     rush: Option<MultishotAccept>,
 }
 
 impl Acceptor {
-    /// The connection that has waited longest, and its client.
+    /// Accepts the oldest pending connection.
     fn next(&mut self) -> Result<(OwnedFd, SocketAddr), Errno> {
         match self.rush.as_mut().and_then(|rush| rush.waiting.pop_front()) {
             Some(socket) => sockets::peer_address(&socket).map(|client| (socket, client)),
@@ -66,7 +66,7 @@ impl Acceptor {
         }
     }
 
-    /// Sets on the socket what its service asks for, where the one before it has asked for something else.
+    /// Updates the socket options that differ from those of the previous service.
     fn tune(&self, previous: Option<&Service>) {
         let tuning = self.service.client_tuning();
         if tuning != previous.map(Service::client_tuning).unwrap_or_default()
@@ -74,7 +74,7 @@ impl Acceptor {
         {
             tracing::error!(%errno, "failed to set TCP keepalive and TCP_USER_TIMEOUT on a listening socket; its new connections run without them");
         }
-        // The thread then wakes once for a client and its first words.
+        // One wake-up then covers both the accept and the first data.
         let defer = self.service.hears_first();
         if defer != previous.is_some_and(Service::hears_first)
             && let Err(errno) = sockets::defer_accept(&self.socket, defer)
@@ -84,7 +84,7 @@ impl Acceptor {
     }
 }
 
-/// What taking connections came to.
+/// Why an accept batch ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Taken {
     /// The queue is empty.
@@ -93,7 +93,7 @@ enum Taken {
     Batch,
     /// No descriptor or memory.
     Shortage,
-    /// No session.
+    /// The node is at its session capacity.
     Full,
 }
 
@@ -111,8 +111,8 @@ impl Acceptors {
         }
     }
 
-    /// A listening socket has connections waiting. Only as many are taken as are likely to be there, since the call that
-    /// finds none costs as much as one that does; what is left over shows at the next wait.
+    /// Accepts from a readable listening socket, up to the estimated queue length, because a failing accept costs as
+    /// much as a successful one. The rest triggers another event.
     pub(crate) fn accept(&mut self, place: u32, sessions: &mut Sessions) {
         let Some(Some(acceptor)) = self.places.get_mut(place as usize) else {
             return;
@@ -129,7 +129,7 @@ impl Acceptors {
         self.pause_after(place, taken, sessions.clock.now());
     }
 
-    /// Leaves a socket alone for a while if something has run out.
+    /// Pauses a socket if a resource has run out.
     fn pause_after(&mut self, place: u32, taken: Taken, now: Micros) {
         let pauses = match taken {
             Taken::Empty | Taken::Batch => return,
@@ -145,7 +145,7 @@ impl Acceptors {
         self.paused.iter().any(|(paused, _)| *paused == place)
     }
 
-    /// The events of a round are over: watches sockets again whose pause is.
+    /// Resumes the sockets whose pause has expired.
     pub(crate) fn end_round(&mut self, now: Micros) {
         self.round = self.round.wrapping_add(1);
         while self.next_resume().is_some_and(|until| until <= now) {
@@ -161,7 +161,7 @@ impl Acceptors {
         self.paused.first().map(|(_, until)| *until)
     }
 
-    /// Takes a plan over: each socket learns where its sessions go now, and those without a listener are closed.
+    /// Updates the sockets to a new plan, and closes removed ones.
     pub(crate) fn adopt(&mut self, change: &PlanChange, sessions: &mut Sessions) {
         let plan = &change.plan;
         sessions.ledger.generation = u32::try_from(plan.generation).unwrap_or(u32::MAX);
@@ -183,7 +183,7 @@ impl Acceptors {
         self.plan = Some(Arc::clone(plan));
     }
 
-    /// Accepts on these sockets from here on.
+    /// Starts accepting on a listener's sockets.
     pub(crate) fn listen(&mut self, key: SocketKey, sockets: Vec<OwnedFd>, sessions: &Sessions) {
         let Some(plan) = &self.plan else { return };
         let Some(service) = Service::of(plan, key, None, &self.shared) else {
@@ -228,7 +228,7 @@ impl Acceptors {
         self.plan = None;
     }
 
-    /// Takes what clients have already connected, then closes the socket. It has been [recalled](Acceptors::recall).
+    /// Drains the accept queue, then closes the socket. It has been [recalled](Acceptors::recall).
     fn close(&mut self, place: usize, sessions: &mut Sessions) {
         self.first_free = self.first_free.min(place);
         let Some(mut acceptor) = self.places.get_mut(place).and_then(Option::take) else {
@@ -236,7 +236,7 @@ impl Acceptors {
         };
         self.paused.retain(|(paused, _)| *paused as usize != place);
         self.rushed.retain(|rushed| *rushed as usize != place);
-        // No more than the queue can hold: new clients must not keep a listener that is to go.
+        // Bounded by the backlog, so that new clients cannot keep the listener open.
         let queue = usize::try_from(self.shared.config.backlog).unwrap_or(usize::MAX);
         let accepted = acceptor.rush.as_ref().map_or(0, |rush| rush.waiting.len());
         take(&self.shared, &mut acceptor, queue.saturating_add(accepted), sessions);
@@ -253,7 +253,7 @@ impl Acceptors {
     }
 }
 
-/// Takes connections until the queue is empty, `most` were asked for, or something runs out; with how many were taken.
+/// Accepts until the queue is empty, `most` calls are made, or a resource runs out. Also returns the number accepted.
 fn take(shared: &Shared, acceptor: &mut Acceptor, most: usize, sessions: &mut Sessions) -> (Taken, usize) {
     let mut count = 0;
     for _ in 0..most {

@@ -20,7 +20,7 @@ use crate::tcp::tls_state::Stage;
 use crate::tcp::upstream::{Handshake, Upstream};
 use crate::tcp::wait_queue::SlotState;
 
-/// An attempt that failed sooner has cost its client no time.
+/// An attempt that fails within this time does not count as slow.
 const AT_ONCE: Duration = Duration::from_millis(50);
 
 impl Sessions {
@@ -35,7 +35,7 @@ impl Sessions {
         if record.account.tries == 0 {
             record.account.place = dial.lane.place(hash, self.ledger.generation);
         }
-        // Told when it began to wait.
+        // The attempt was already counted when it joined the wait queue.
         if record
             .place
             .as_ref()
@@ -81,7 +81,7 @@ impl Sessions {
         }
     }
 
-    /// The endpoint's socket has something to say while it is dialed.
+    /// Handles an epoll event on a connecting endpoint socket.
     pub(super) fn dialed(&mut self, key: Key, event: EventFlags) {
         let Some(record) = self.records.get_mut(key) else {
             return;
@@ -104,19 +104,19 @@ impl Sessions {
         self.after_dial(key, event);
     }
 
-    /// The socket of an attempt has told of an error.
+    /// Handles a socket error during a connect.
     pub(super) fn dial_met(&mut self, key: Key, errno: Errno) -> Option<Event> {
         if !matches!(errno, Errno::CONNRESET | Errno::PIPE) {
             return self.dial_failed(key, errno);
         }
-        // Accepted, and reset since (before, it would be a refusal): what it sent first is still relayed.
+        // The endpoint accepted and then reset, so relay any data that it sent first.
         let port = self.records.get_mut(key)?.endpoint.as_mut()?;
         port.ready.set(Ready::BROKEN);
         port.ready.set(Ready::READABLE);
         self.reached(key)
     }
 
-    /// Goes on with what has come of an attempt.
+    /// Applies an attempt's result, and sends the delayed handshake ACK.
     pub(super) fn after_dial(&mut self, key: Key, event: Option<Event>) {
         self.tell_if(key, event);
         if let Some(port) = self.records.get(key).and_then(|record| record.endpoint.as_ref()) {
@@ -124,7 +124,7 @@ impl Sessions {
         }
     }
 
-    /// An endpoint accepted, and where TLS goes on to it, the handshake is done.
+    /// Starts relaying once the connect and any TLS handshake are done.
     pub(super) fn connected(&mut self, key: Key) -> Option<Event> {
         let now = self.clock.now();
         let record = self.records.get_mut(key)?;
@@ -143,7 +143,7 @@ impl Sessions {
             identity: record.tls.as_ref().and_then(|tls| tls.identity.as_ref()),
         };
         self.ledger.connected(&mut record.account, sockets);
-        // What was taken ahead, to be linked to a connect.
+        // Count the bytes that were read early to be linked to the connect.
         if let (Pending::Kept(first), 0) = (
             &record.flights[Side::Client.index()],
             record.account.bytes[Side::Client.index()],
@@ -152,7 +152,7 @@ impl Sessions {
             self.ledger
                 .relayed(&mut record.account, Side::Client, first.bytes.len());
         }
-        // It has been sent already before a TLS handshake or an SSLRequest.
+        // With TLS or an SSLRequest, the PROXY header has been sent already.
         if record.terms.proxy.is_some()
             && !record.is_sealed(Side::Endpoint)
             && record.ssl_request() != SslRequest::Accepted
@@ -181,13 +181,13 @@ impl Sessions {
         self.dial_failed(key, Errno::TIMEDOUT)
     }
 
-    /// An attempt failed: what to try next.
+    /// Fails an attempt with an errno.
     pub(super) fn dial_failed(&mut self, key: Key, errno: Errno) -> Option<Event> {
         let endpoint = self.records.get(key)?.account.endpoint.as_ref()?.address;
         self.attempt_failed(key, sockets::connect_failure(errno, endpoint), Some(errno))
     }
 
-    /// An attempt failed, whoever says so: what to try next.
+    /// Records a failed attempt and selects the next one.
     pub(super) fn attempt_failed(&mut self, key: Key, failure: ConnectFailure, errno: Option<Errno>) -> Option<Event> {
         let record = self.records.get_mut(key)?;
         record.renew();
@@ -196,11 +196,11 @@ impl Sessions {
         if let Some(suspect) = dial.lane.suspect(dial.attempt, failure) {
             self.shared.suspect(suspect);
         }
-        // That there is no way is often known at once, as where the machine has no IPv6.
+        // Unreachability is often reported at once, for example on a host without IPv6.
         let at_once = self.clock.now().since(record.account.dialed) < AT_ONCE;
         let is_slow = match failure {
             ConnectFailure::Refused => false,
-            // It costs CPU instead.
+            // A failed handshake may be fast, but it costs CPU.
             ConnectFailure::HandshakeFailed => true,
             _ => !at_once,
         };
@@ -226,13 +226,13 @@ impl Sessions {
         })
     }
 
-    /// Gives places that have become free to those that wait for them.
+    /// Assigns freed endpoint slots to waiting sessions.
     pub(crate) fn seat_waiting(&mut self) {
         for _ in 0..self.places.len() {
             let Some(key) = self.places.try_next(&mut self.records) else {
                 continue;
             };
-            // The endpoint may take nobody new any more.
+            // The endpoint may have stopped taking new sessions.
             match self
                 .records
                 .get_mut(key)
@@ -248,18 +248,18 @@ impl Sessions {
         }
     }
 
-    /// Whether a session waits for a place.
+    /// Whether a session is waiting for an endpoint slot.
     pub(super) fn waits_for_place(&self, key: Key) -> bool {
         let place = self.records.get(key).and_then(|record| record.place.as_ref());
         place.is_some_and(|place| place.waits())
     }
 
-    /// An endpoint has no place for a session, now or for too long.
+    /// Fails an attempt because the endpoint's wait queue is full or the wait timed out.
     pub(super) fn no_place(&mut self, key: Key) -> Option<Event> {
         self.attempt_failed(key, ConnectFailure::Full, None)
     }
 
-    /// An endpoint accepted.
+    /// Continues after the TCP handshake with the endpoint.
     pub(super) fn reached(&mut self, key: Key) -> Option<Event> {
         self.handshake(key, |upstream| upstream.reached())
     }

@@ -13,19 +13,19 @@ const ARRIVALS: EventFlags = EventFlags::IN
     .union(EventFlags::PRI)
     .union(EventFlags::ET);
 
-/// What a socket is watched for, the least first.
+/// A socket's epoll interest, in increasing order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Interest {
-    /// Nothing: the ring has it, or may get it at the end of the round.
+    /// Not registered: the socket is in the ring, or may move there at the end of the round.
     Not,
-    /// Bytes, an end, a failure.
+    /// Data, EOF and errors.
     Arrivals,
-    /// Those, and room to send.
+    /// Also writability.
     Room,
 }
 
 impl Port {
-    /// Has events with `token` tell this much at least.
+    /// Raises the epoll interest to at least `wanted`.
     pub(super) fn watch(&mut self, epoll: &OwnedFd, token: Token, wanted: Interest) -> Result<(), Errno> {
         if wanted <= self.watched {
             return Ok(());
@@ -41,7 +41,7 @@ impl Port {
         Ok(())
     }
 
-    /// Has events tell nothing more.
+    /// Removes the socket from epoll.
     pub(super) fn unwatch(&mut self, epoll: &OwnedFd) -> Result<(), Errno> {
         match std::mem::replace(&mut self.watched, Interest::Not) {
             Interest::Not => Ok(()),

@@ -38,7 +38,7 @@ impl Listing<'_> {
         self.records.get(key).is_some()
     }
 
-    /// What lists show of a session.
+    /// A session's row in a listing.
     pub(crate) fn row(&self, key: Key) -> Option<SessionRow> {
         let record = self.records.get(key)?;
         let account = &record.account;
@@ -61,23 +61,22 @@ impl Listing<'_> {
         })
     }
 
-    /// Tells those who watch that an endpoint accepted.
+    /// Publishes an open event to watchers.
     pub(super) fn tell_opened(&self, key: Key) {
         self.shared.accounting.publish(None, || self.row(key));
     }
 
-    /// Tells those who watch that a session is about to be closed.
+    /// Publishes a close event to watchers. Call before removing the session.
     pub(super) fn tell_closed(&self, key: Key, reason: CloseReason) {
         self.shared.accounting.publish(Some(reason), || self.row(key));
     }
 
-    /// Where the session at a place goes.
     pub(crate) fn endpoint(&self, index: u32) -> Option<SocketAddr> {
         let record = self.records.tenant(index)?;
         record.account.endpoint.as_ref().map(|endpoint| endpoint.address)
     }
 
-    /// The local address that the client of the session at a place connected to.
+    /// The local address that the client of the session in a slot connected to.
     pub(crate) fn dialled(&self, index: u32) -> Option<SocketAddr> {
         let record = self.records.tenant(index)?;
         Some(
@@ -87,12 +86,11 @@ impl Listing<'_> {
         )
     }
 
-    /// All about a session.
     pub(crate) fn detail(&self, key: Key) -> Option<SessionDetail> {
         let mut row = self.row(key)?;
         let record = self.records.get(key)?;
         let endpoint = record.endpoint.as_ref().map(|port| &port.socket);
-        // The kernel counts them; lists do without, since it would have to be asked for each session.
+        // Packet counts cost a system call per socket, so listings omit them.
         row.packets = [Some(&record.client.socket), endpoint]
             .map(|socket| socket.and_then(tcp_info::segments_received).map_or(0, u64::from));
         let mut tcp = [None; 2];

@@ -1,4 +1,4 @@
-//! Splice pipes: leased while bytes are in them, kept ready between leases, bounded over all threads.
+//! Splice pipes: leased while bytes are in them, kept ready between leases, bounded over all workers.
 
 use std::os::fd::OwnedFd;
 use std::sync::Arc;
@@ -8,11 +8,11 @@ use rustix::pipe::PipeFlags;
 use crate::core::time::Micros;
 use crate::state::Shared;
 
-/// Room in a pipe. Smaller ones make splicing dearer than copying.
+/// The pipe size. Smaller pipes make splicing slower than copying.
 pub(super) const PIPE_BYTES: usize = 1 << 20;
-/// Empty pipes that a thread keeps until it rests; more are closed.
+/// Empty pipes that a worker pools until it is idle; further ones are closed.
 const KEPT: usize = 8;
-/// After the kernel has refused a pipe, none is asked for until this much later.
+/// The backoff after pipe creation fails.
 const REFUSAL_PAUSE: std::time::Duration = std::time::Duration::from_secs(1);
 
 /// A pipe of [`PIPE_BYTES`].
@@ -22,7 +22,7 @@ pub(super) struct Pipe {
     pub(super) write: OwnedFd,
 }
 
-/// One thread's pipes.
+/// One worker's pipes.
 #[derive(Debug)]
 pub(super) struct Pipes {
     shared: Arc<Shared>,
@@ -67,7 +67,7 @@ impl Pipes {
         }
     }
 
-    /// Closes those that are kept.
+    /// Closes the pooled pipes.
     pub(super) fn release(&mut self) {
         self.shared.pipes.give(self.kept.drain(..).count());
     }

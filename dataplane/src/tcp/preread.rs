@@ -1,8 +1,8 @@
 //! Reads the ClientHello, routes by SNI, and terminates the client's TLS handshake.
 //!
-//! Who is refused for a handshake that cannot be is told by an alert and a FIN. If he has said more in the meantime, the
-//! kernel makes a reset of it. Who asks for a name that leads nowhere, says nothing, or finds no endpoint is reset as on
-//! every other port: the Gateway API's conformance suite takes an alert for an answer, and a rejection for a FIN or reset.
+//! A failed handshake gets an alert and a FIN, which the kernel turns into a reset if data is unread. An unmatched
+//! name, a timeout or a missing endpoint gets a reset without an alert, as on other ports: the Gateway API conformance
+//! suite counts an alert as a response, and expects a FIN or a reset.
 
 use std::rc::Rc;
 use std::sync::Arc;
@@ -33,7 +33,7 @@ use crate::tls::stream::Stream;
 
 /// A fatal alert of a server that has not answered yet (RFC 8446, 5.1 and 6), less its description.
 const ALERT: [u8; 6] = [21, 3, 3, 0, 2, 2];
-/// There is nothing to make a handshake with.
+/// The alert sent when the listener has no usable certificate.
 const HANDSHAKE_FAILURE: u8 = 40;
 
 /// One session before an endpoint is dialed: its PROXY header, its ClientHello, and the TLS handshake with its client.
@@ -45,7 +45,7 @@ pub(super) struct Preread<'a> {
     pub(super) now: Micros,
     /// Set when the session's timer must be armed, or its timeout has changed.
     pub(super) needs_timer: bool,
-    /// Set when the client's socket must be watched for room to send.
+    /// Set when the client's socket must be watched for writability.
     pub(super) needs_room: bool,
 }
 
@@ -63,7 +63,7 @@ impl Preread<'_> {
         }
     }
 
-    /// The client took too long.
+    /// Handles a preread timeout.
     pub(super) fn expire(&mut self) -> Option<Event> {
         if self.record.is_entering() {
             return self.header_expired();
@@ -112,7 +112,7 @@ impl Preread<'_> {
         }
     }
 
-    /// Takes what came after a PROXY header, and goes on with the greeting.
+    /// Starts reading the ClientHello with the bytes that followed the PROXY header.
     pub(super) fn greet_after_header(&mut self, first: &[u8]) -> Option<Event> {
         let record = &mut *self.record;
         let tls = record.tls.as_mut()?;
@@ -158,7 +158,7 @@ impl Preread<'_> {
         }
     }
 
-    /// Goes where a ClientHello leads.
+    /// Routes a complete ClientHello, then passes it through or starts the handshake.
     fn follow(&mut self, greeting: Greeting) -> Option<Event> {
         let record = &mut *self.record;
         let tls = record.tls.as_mut()?;
@@ -169,7 +169,7 @@ impl Preread<'_> {
             bytes,
             unread,
         } = greeting;
-        // What has changed while the client spoke counts.
+        // The plan may have changed while the ClientHello was read.
         let way = door.newest().way(hello.name.as_deref());
         let named = hello.name.is_some();
         tls.hello = Some(Arc::new(hello));
@@ -229,7 +229,7 @@ impl Preread<'_> {
         Some(assigned)
     }
 
-    /// Lets a session in whose client has spoken already, and notes the endpoint it is to dial first; or refuses it.
+    /// Admits a session after preread, and selects its first endpoint.
     pub(super) fn assign(&mut self, lane: &Rc<ListenerState>) -> Result<(), CloseReason> {
         let record = &mut *self.record;
         let (client, earlier) = (record.account.client, record.pass.take());
@@ -251,7 +251,7 @@ impl Preread<'_> {
         Ok(())
     }
 
-    /// Goes on to the endpoint that was chosen, with what the client has said first: that is given to it as it came.
+    /// Proceeds to connect, and buffers the preread bytes for the endpoint.
     pub(super) fn pass_through(&mut self, bytes: Vec<u8>) -> Option<Event> {
         let record = &mut *self.record;
         let attempt = record.dial.as_ref()?.attempt;
@@ -264,7 +264,7 @@ impl Preread<'_> {
         Some(Event::Greeted(attempt))
     }
 
-    /// TLS ends here. The timer was set for the most patient listener of the port; this one may be less so.
+    /// Starts TLS termination. Rearms the timer, because this listener's timeout may be shorter than the port's.
     fn begin_handshake(&mut self, server: Option<Arc<Server>>) {
         if let Some(tls) = &mut self.record.tls {
             tls.stage = Stage::Handshake(server);
@@ -273,7 +273,7 @@ impl Preread<'_> {
         self.needs_timer = true;
     }
 
-    /// Answers a ClientHello, and takes what came after it.
+    /// Answers a ClientHello, and processes the bytes that followed it.
     fn answer(&mut self, hello: Accepted, after: &[u8], server: &Server) -> Option<Event> {
         let config = server.config(&hello.client_hello());
         let connection = match hello.into_connection(config) {
@@ -352,7 +352,7 @@ impl Preread<'_> {
         })
     }
 
-    /// The handshake failed for what the client said: what TLS answers is sent.
+    /// Fails the handshake after a TLS error, and sends the alert.
     fn break_off(&mut self, error: &rustls::Error) -> Option<Event> {
         tracing::debug!(%error, "TLS handshake with a client failed");
         self.count_failed_greeting(classify_error(error));

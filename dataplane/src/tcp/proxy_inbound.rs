@@ -1,9 +1,8 @@
 //! Reads the inbound PROXY protocol header.
 //!
-//! Who requires a header closes whatever comes without, and whoever is not trusted at once. Where a header is optional, a
-//! source that is not trusted is taken as it is: what looks like a header then is passed on as bytes. A trusted one that has
-//! not sent a byte until the time for a header is over is taken as it is, too, since it may wait for the server to speak
-//! first.
+//! If a header is required, connections without one are closed, and untrusted sources are closed at once. If it is
+//! optional, an untrusted source's bytes are relayed unparsed. A trusted source that sends nothing before the timeout
+//! then also proceeds without a header, since it may be waiting for the server to send first.
 
 use std::net::SocketAddr;
 use std::rc::Rc;
@@ -21,13 +20,13 @@ use crate::tcp::preread::{Preread, refused};
 use crate::tcp::record::Record;
 use crate::tcp::transfer::{Pulled, SCARCE_BYTES, pull};
 
-/// Bytes taken at once while a header is read: what comes with it is kept until the endpoint has accepted.
+/// The read size for a header. Payload read with it is buffered until the endpoint accepts.
 const TAKEN: usize = 16 << 10;
 
-/// What a session has beside others whose connection comes through a gate. In a box: few have it.
+/// A session's inbound PROXY state. Boxed, because few sessions have one.
 #[derive(Debug)]
 pub(super) struct ProxyInbound {
-    /// `None` once it has passed.
+    /// `None` once the header has been read.
     reading: Option<Passing>,
     pub(super) conveyed: Option<Arc<ProxyHeader>>,
 }
@@ -36,23 +35,23 @@ pub(super) struct ProxyInbound {
 struct Passing {
     reader: HeaderReader,
     optional: bool,
-    /// Where it goes on.
+    /// Handles the connection after the header.
     service: Service,
 }
 
-/// What a PROXY header says of a connection.
+/// The contents of an inbound PROXY header.
 #[derive(Debug)]
 pub(crate) struct ProxyHeader {
-    /// Who sent it: the other end of the connection.
+    /// The TCP peer that sent the header.
     pub(super) peer: SocketAddr,
-    /// What the client dialled there.
+    /// The original destination address.
     pub(crate) dialled: SocketAddr,
-    /// What else it says; kept for headers toward the endpoint.
+    /// Kept for the outbound header.
     pub(super) tlvs: Tlvs,
 }
 
 impl ProxyInbound {
-    /// Of an inherited session that has read these first bytes of its header.
+    /// The state of an inherited session with a partial header.
     pub(super) fn resume(service: &Service, gate: &ProxyPolicy, held: &[u8]) -> ProxyInbound {
         let mut inbound = ProxyInbound::new(service, gate);
         if let Some(passing) = inbound.reading.as_mut().filter(|_| !held.is_empty()) {
@@ -62,7 +61,7 @@ impl ProxyInbound {
         inbound
     }
 
-    /// Of an inherited session that has read its header.
+    /// The state of an inherited session with a complete header.
     pub(super) fn complete(header: ProxyHeader) -> ProxyInbound {
         ProxyInbound {
             reading: None,
@@ -83,7 +82,7 @@ impl ProxyInbound {
 }
 
 impl Record {
-    /// What a PROXY header said.
+    /// The inbound PROXY header, if any.
     pub(super) fn conveyed(&self) -> Option<&Arc<ProxyHeader>> {
         self.entrance.as_ref()?.conveyed.as_ref()
     }
@@ -93,12 +92,12 @@ impl Record {
         Some(self.entrance.as_ref()?.reading.as_ref()?.reader.held())
     }
 
-    /// Who sent it.
+    /// The TCP peer that sent the PROXY header.
     pub(super) fn conveyed_peer(&self) -> Option<SocketAddr> {
         self.conveyed().map(|conveyed| conveyed.peer)
     }
 
-    /// Whether its PROXY header is not whole yet.
+    /// Whether the PROXY header is still being read.
     pub(super) fn is_entering(&self) -> bool {
         let entrance = self.entrance.as_ref();
         entrance.is_some_and(|entrance| entrance.reading.is_some())
@@ -106,7 +105,7 @@ impl Record {
 }
 
 impl Preread<'_> {
-    /// Goes on with the header.
+    /// Reads more of the header.
     pub(super) fn read_header(&mut self) -> Option<Event> {
         loop {
             let record = &mut *self.record;
@@ -145,7 +144,7 @@ impl Preread<'_> {
         }
     }
 
-    /// The header took too long. Where it is optional, a silent client goes on without one.
+    /// The header took too long. Where it is optional, a silent client continues without one.
     pub(super) fn header_expired(&mut self) -> Option<Event> {
         let passing = self.record.entrance.as_ref()?.reading.as_ref()?;
         if passing.optional && passing.reader.held().is_empty() {
@@ -154,7 +153,7 @@ impl Preread<'_> {
         Some(refused(CloseReason::ProxyTimeout, false))
     }
 
-    /// The header is whole, or there is none and none is needed; `first` are the bytes that came after it.
+    /// Continues after a complete header, or without an optional one. `first` is the payload read so far.
     fn pass(&mut self, header: Option<Header>, first: Vec<u8>) -> Option<Event> {
         let record = &mut *self.record;
         let entrance = record.entrance.as_mut()?;
@@ -174,7 +173,7 @@ impl Preread<'_> {
         }
         match service {
             Service::Opaque(lane) => {
-                // What has changed while the header was read counts.
+                // The plan may have changed while the header was read.
                 let lane = Rc::clone(lane.newest());
                 match self.assign(&lane) {
                     Ok(()) => self.pass_through(first),

@@ -1,7 +1,7 @@
 //! Writes the PROXY protocol header toward an endpoint.
 //!
-//! It is made when the endpoint has accepted, so that each endpoint that is tried gets its own, and leaves together with what
-//! the client has sent by then.
+//! The header is built after the connect, so each attempt gets its own. It is sent together with any client data
+//! received by then.
 
 use std::net::IpAddr;
 use std::num::NonZeroU64;
@@ -18,11 +18,11 @@ use crate::tcp::record::{Pending, Record};
 use crate::tcp::transfer::{Pulled, pull, retry};
 use crate::tcp::upstream::Upstream;
 
-/// Bytes of the client that are taken to leave together with the header.
+/// Maximum client bytes sent together with the header.
 const TOGETHER: usize = 16 << 10;
 
 impl Upstream<'_> {
-    /// Puts the header before what the client has sent by now, if the endpoint is to get one.
+    /// Prepends the header to the buffered client data, if the endpoint expects one.
     pub(super) fn lead(&mut self) {
         let Some(mut bytes) = self.heading() else { return };
         let header = bytes.len();
@@ -33,7 +33,7 @@ impl Upstream<'_> {
             _ if record.is_sealed(Side::Client) => {}
             _ => {
                 let scratch = &mut self.transfer.scratch[..TOGETHER];
-                // An end, or a loss, is found again by the receive that follows.
+                // The next receive sees an EOF or error again.
                 if let Pulled::Bytes(taken) = pull(&mut record.client, scratch) {
                     bytes.extend_from_slice(&scratch[..taken]);
                     record.account.look(Side::Client, &scratch[..taken]);
@@ -69,7 +69,7 @@ impl Upstream<'_> {
     }
 }
 
-/// The certificate that the client has shown, if it was verified.
+/// The certificate that the client presented, if it was verified.
 fn certificate(record: &Record) -> Option<ClientCertificate<'_>> {
     let tls = record.tls.as_ref()?;
     let der = tls.streams[Side::Client.index()].as_ref()?.peer_certificate()?;

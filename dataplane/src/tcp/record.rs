@@ -25,7 +25,7 @@ use crate::tcp::stats::{SessionStats, Sockets};
 use crate::tcp::tls_state::Tls;
 use crate::tcp::uring::{Promotion, UringSession};
 
-/// As many bytes fit into a segment of every path (RFC 9293, 3.7.1).
+/// The default TCP MSS, which fits every path (RFC 9293, 3.7.1).
 const LEAST_SEGMENT: usize = 536;
 
 /// One session: at most 300 bytes with what the slab adds, see the test.
@@ -33,18 +33,18 @@ const LEAST_SEGMENT: usize = 536;
 pub(super) struct Record {
     pub(super) machine: Session,
     pub(super) account: SessionStats,
-    /// Those of the plan it began with.
+    /// The settings from the session's initial plan.
     pub(super) terms: Rc<SessionSettings>,
-    /// Where a write stall is a reason to close.
+    /// Set if there is a write stall timeout.
     pub(super) stall: Option<Box<StallWatch>>,
     pub(super) heard: Option<Heard>,
     pub(super) link: Link,
-    /// Whether it waits in the list of sessions that have used up their turn.
+    /// Whether the session has yielded and is in the run queue.
     pub(super) queued: bool,
     pub(super) client: Port,
     /// `None` between two attempts.
     pub(super) endpoint: Option<Port>,
-    /// From the client, from the endpoint.
+    /// Pending bytes from the client and from the endpoint.
     pub(super) flights: [Pending; 2],
     /// `None` once connected.
     pub(super) dial: Option<Dial>,
@@ -52,26 +52,26 @@ pub(super) struct Record {
     pub(super) tls: Option<Box<Tls>>,
     /// `None` where no PROXY header came, or is expected.
     pub(super) entrance: Option<Box<ProxyInbound>>,
-    /// Its part in the affinity entry of its client, in pools that have those.
+    /// The reference to the client's affinity entry, if the pool has any.
     pub(super) held: Option<Box<Held>>,
-    /// What it counts for, where its listener limits sessions.
+    /// The admission permit, if the listener has limits.
     pub(super) pass: Option<Box<Permit>>,
-    /// Its place at its endpoint, where that gets only so many sessions.
+    /// The endpoint slot, if the endpoint has a connection limit.
     pub(super) place: Option<Box<EndpointSlot>>,
     pub(super) inclination: Promotion,
-    /// What it has in the ring, while that carries it.
+    /// Set while the session is in the ring.
     pub(super) carried: Option<Box<UringSession>>,
 }
 
-/// Segments of the client up to a moment in a silence.
+/// A sample of the client's segment count, for detecting keepalive probes.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Heard {
-    /// Which silence.
+    /// Identifies the idle period of the sample.
     pub(super) silence: u32,
     pub(super) segments: NonZeroU32,
 }
 
-/// What is needed while an endpoint is sought.
+/// The state needed only while connecting.
 #[derive(Debug)]
 pub(super) struct Dial {
     pub(super) lane: Rc<ListenerState>,
@@ -80,7 +80,6 @@ pub(super) struct Dial {
 }
 
 impl Record {
-    /// A session that has done nothing yet.
     pub(super) fn new(machine: Session, account: SessionStats, terms: &Rc<SessionSettings>, client: OwnedFd) -> Record {
         Record {
             machine,
@@ -104,7 +103,7 @@ impl Record {
         }
     }
 
-    /// The port of a side, if it has one at this moment.
+    /// A side's socket, if it currently has one.
     pub(super) fn port(&mut self, side: Side) -> Option<&mut Port> {
         match side {
             Side::Client => Some(&mut self.client),
@@ -129,24 +128,23 @@ impl Links for Slab<Record> {
     }
 }
 
-/// Bytes of one half between their receive and the end of their send.
+/// Bytes of one direction that were received and not yet sent.
 #[derive(Debug, Default)]
 pub(super) enum Pending {
-    /// None.
     #[default]
     Empty,
-    /// This many in the thread's scratch buffer; only until the operation that follows the receive.
+    /// This many in the worker's scratch buffer; only until the operation that follows the receive.
     Scratch(usize),
-    /// What a slow receiver has not taken. It is elsewhere, since most sessions never have any.
+    /// Buffered for a slow receiver. Boxed, because few sessions need it.
     Kept(Box<Kept>),
-    /// This many, which TLS with the receiver has sealed and not yet sent.
+    /// This many bytes are encrypted and wait in the TLS stream.
     Sealed(usize),
     /// In a pipe.
     Piped(Pipe, NonZeroU32),
 }
 
 impl Pending {
-    /// Bytes that are kept for the receiver.
+    /// Buffers bytes for the receiver.
     pub(super) fn keep(bytes: Box<[u8]>) -> Pending {
         Pending::Kept(Box::new(Kept { bytes, sent: 0 }))
     }
@@ -169,18 +167,18 @@ pub(super) struct Kept {
     pub(super) sent: usize,
 }
 
-/// One socket of a session and what is known of its readiness.
+/// One socket of a session, with its cached readiness.
 #[derive(Debug)]
 pub(super) struct Port {
     pub(super) socket: OwnedFd,
     pub(super) ready: Ready,
     pub(super) watched: Interest,
-    /// Of what it receives.
+    /// Consecutive short splices from this socket.
     pub(super) short_splices: ShortSplices,
 }
 
 impl Port {
-    /// Toward a client; the socket has inherited `TCP_NODELAY`. A new connection has room, and most never run out of it.
+    /// An accepted socket. It inherits `TCP_NODELAY` and starts out writable.
     pub(super) fn client(socket: OwnedFd) -> Port {
         Port {
             socket,
@@ -190,7 +188,6 @@ impl Port {
         }
     }
 
-    /// Toward an endpoint.
     pub(super) fn endpoint(socket: OwnedFd) -> Port {
         Port {
             socket,
@@ -200,8 +197,8 @@ impl Port {
         }
     }
 
-    /// To be called before `bytes` are sent. Nothing is in flight on a new connection, so a first segment leaves at once
-    /// in any case: a session of one question needs no `TCP_NODELAY`.
+    /// Sets `TCP_NODELAY` lazily; call before each send. Nagle's algorithm never delays the first segment, so a session
+    /// with one small request saves the system call.
     pub(super) fn before_send(&mut self, bytes: usize, first: bool) {
         let leaves_at_once = self.ready.any(Ready::PROMPT) || (first && bytes <= LEAST_SEGMENT);
         if !leaves_at_once {
@@ -211,34 +208,34 @@ impl Port {
     }
 }
 
-/// What the last events said of a socket, less what has been used up since.
+/// Cached edge-triggered readiness.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Ready(u8);
 
 impl Ready {
-    /// A receive may find something.
+    /// A receive may succeed.
     pub(super) const READABLE: Ready = Ready(1);
-    /// A send may find room.
+    /// A send may succeed.
     pub(super) const WRITABLE: Ready = Ready(2);
     /// The FIN was there at the last event.
     pub(super) const HUNG_UP: Ready = Ready(4);
-    /// The FIN was there before a receive that took all there was: the next one would find the end.
+    /// All data before the FIN has been read, so the next receive would return EOF.
     pub(super) const AT_END: Ready = Ready(8);
-    /// The socket has an error to tell.
+    /// The socket has a pending error.
     pub(super) const FAULT: Ready = Ready(16);
-    /// A send failed: once what was received before is out, the socket is lost, whatever a receive says.
+    /// A send failed. After the remaining data is read, the connection counts as reset even if a receive returns EOF.
     pub(super) const BROKEN: Ready = Ready(32);
     /// Urgent data was announced: a receive stops at its mark, so a short one does not mean that there is no more.
     pub(super) const MARKED: Ready = Ready(64);
 
-    /// Small segments are sent at once.
+    /// `TCP_NODELAY` is set.
     pub(super) const PROMPT: Ready = Ready(128);
 
-    /// Something else than bytes is to be expected of the socket.
+    /// An EOF, an error or urgent data is pending.
     pub(super) const UNUSUAL: Ready =
         Ready(Self::HUNG_UP.0 | Self::AT_END.0 | Self::FAULT.0 | Self::BROKEN.0 | Self::MARKED.0);
 
-    /// A short receive does not tell that the socket is drained.
+    /// A short receive does not prove that the socket is drained.
     pub(super) const DOUBTFUL: Ready = Ready(Self::FAULT.0 | Self::BROKEN.0 | Self::MARKED.0);
 
     pub(super) const fn any(self, flags: Ready) -> bool {
@@ -253,9 +250,9 @@ impl Ready {
         self.0 &= !flags.0;
     }
 
-    /// Notes what an event says.
+    /// Merges an epoll event into the flags.
     pub(super) fn note(&mut self, event: EventFlags) {
-        // A lost socket is readable: the receive tells how.
+        // A failed socket counts as readable, so that a receive reports the error.
         if event.intersects(EventFlags::IN | EventFlags::RDHUP | EventFlags::HUP | EventFlags::ERR | EventFlags::PRI) {
             self.set(Ready::READABLE);
         }
@@ -279,7 +276,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_session_is_small() {
+    fn session_record_fits_300_bytes() {
         let slot = Slab::<Record>::SLOT_BYTES;
         assert!(slot <= 300, "a session has grown to {slot} bytes");
     }

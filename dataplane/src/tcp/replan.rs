@@ -10,7 +10,7 @@ use crate::state::Shared;
 use crate::tcp::record::Record;
 
 impl Record {
-    /// The first attempt of a session that was chosen an endpoint a while ago, and dials it only now.
+    /// The first attempt of a session whose connect was delayed. Reselects if the endpoint no longer takes sessions.
     pub(super) fn first_attempt(&mut self, shared: &Arc<Shared>, now: Micros) -> Option<Result<Attempt, CloseReason>> {
         self.renew();
         let dial = self.dial.as_mut()?;
@@ -24,7 +24,7 @@ impl Record {
         }))
     }
 
-    /// Takes over what has changed since the endpoint was chosen.
+    /// Maps the attempt to the listener's latest state.
     pub(super) fn renew(&mut self) {
         let Some(dial) = &mut self.dial else { return };
         let newest = dial.lane.newest();

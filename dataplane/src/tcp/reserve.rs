@@ -1,6 +1,6 @@
-//! A socket of each family in reserve: a client is accepted only while its thread has them, so that the endpoint of a
-//! client that was accepted can be dialed even when the process has no descriptor left. A descriptor that is merely set
-//! free for the purpose could be taken by another thread first.
+//! One spare socket per address family, so that an accepted client can be connected even when file descriptors run out.
+//! A worker accepts only while it has its spares. Closing a placeholder would not do, because another thread could take
+//! the descriptor.
 
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::os::fd::OwnedFd;
@@ -9,7 +9,7 @@ use rustix::io::Errno;
 
 use crate::io::sockets;
 
-/// One thread's reserve.
+/// One worker's reserve.
 #[derive(Debug, Default)]
 pub(super) struct Reserve {
     v4: Option<OwnedFd>,
@@ -19,7 +19,7 @@ pub(super) struct Reserve {
 }
 
 impl Reserve {
-    /// Whether there is one of each; makes what is missing.
+    /// Creates missing spares; returns whether all exist.
     pub(super) fn fill(&mut self) -> bool {
         if self.v4.is_none() {
             self.v4 = sockets::stream(SocketAddr::from((Ipv4Addr::UNSPECIFIED, 0))).ok();

@@ -1,4 +1,5 @@
-//! The sessions of one thread: what an event, a timer or an order means for one of them, and the operations that follow.
+//! A worker's TCP sessions: feeds events, timers and commands to their state machines, and runs the resulting
+//! operations.
 
 use std::collections::VecDeque;
 use std::os::fd::OwnedFd;
@@ -26,13 +27,12 @@ use crate::tcp::transfer::{SCRATCH_BYTES, Transfer};
 use crate::tcp::uring::Streams;
 use crate::tcp::wait_queue::WaitQueue;
 
-/// Operations that one session may do before the others have their turn. A pipe that is filled, with up to a mebibyte, counts
-/// for all of them.
+/// Operations that a session may run before it yields. Filling a pipe, with up to 1 MiB, uses the whole budget.
 const TURN: usize = 32;
 /// Copied bytes that count as one more operation, so that a full scratch buffer also ends the turn.
 const BYTES_PER_OPERATION: usize = SCRATCH_BYTES / TURN;
 
-/// The sessions of one thread, and what they need to move.
+/// The TCP sessions of one worker, with their I/O resources.
 #[derive(Debug)]
 pub(crate) struct Sessions {
     pub(crate) shared: Arc<Shared>,
@@ -43,12 +43,12 @@ pub(crate) struct Sessions {
     pub(crate) clock: CachedClock,
     pub(super) transfer: Transfer,
     pub(crate) ledger: TcpStats,
-    /// Sessions that have used up their turn; each at most once.
+    /// The run queue of sessions that have yielded, without duplicates.
     waiting: VecDeque<Key>,
     pub(super) reserve: Reserve,
     pub(crate) streams: Streams,
     pub(super) places: WaitQueue,
-    /// Sockets toward endpoints.
+    /// The number of endpoint sockets.
     pub(super) dialed: u64,
 }
 
@@ -79,7 +79,7 @@ impl Sessions {
         }
     }
 
-    /// Whether there are sockets in reserve; makes them if they can be had again.
+    /// Refills the spare sockets; returns whether all exist.
     pub(super) fn has_reserve(&mut self) -> bool {
         self.reserve.fill()
     }
@@ -89,7 +89,7 @@ impl Sessions {
         self.records.len() as u64 + self.dialed
     }
 
-    /// A socket of a session is ready for something.
+    /// Handles an epoll event on a session's socket.
     pub(crate) fn ready(&mut self, key: Key, side: Side, event: EventFlags) {
         let Some(record) = self.records.get_mut(key) else {
             return;
@@ -110,7 +110,7 @@ impl Sessions {
             (State::Dialing, Side::Endpoint) => self.dialed(key, event),
             (State::Greeting | State::Dialing | State::Relaying { .. } | State::Closed, _) => {
                 let ops = machine.outstanding(side);
-                // A receive that is outstanding finds the error after the bytes before it; no one else would.
+                // An outstanding receive reports the error after the remaining data. Without one, report it here.
                 if event.contains(EventFlags::ERR) && ops.0.is_none() {
                     self.tell(key, Event::Reset { side });
                 } else if !waits_for_turn {
@@ -120,7 +120,7 @@ impl Sessions {
         }
     }
 
-    /// Gives each session that had used up its turn another one.
+    /// Runs each session that has yielded.
     pub(crate) fn resume(&mut self) {
         for _ in 0..self.waiting.len() {
             let Some(key) = self.waiting.pop_front() else { return };
@@ -138,7 +138,7 @@ impl Sessions {
         }
     }
 
-    /// Whether a session waits for its turn.
+    /// Whether a session is ready to run.
     pub(crate) fn has_waiting(&self) -> bool {
         !self.waiting.is_empty() || self.streams.has_waiting(&self.records)
     }
@@ -166,10 +166,10 @@ impl Sessions {
         }
     }
 
-    /// Does operations, and those that their completions ask for, until all that are left would block.
+    /// Runs operations and their follow-ups until all would block.
     pub(crate) fn run(&mut self, key: Key, ops: Ops) {
-        // The operation that a completion asks for is done before any other, since received bytes lie in the scratch
-        // buffer until they are sent. Each operation leads to two at most, and only a connect to two: four places.
+        // Follow-ups run first, because received bytes stay in the scratch buffer until sent. Only a connect has two
+        // follow-ups, so four slots are enough.
         let mut stack = [ops.1, ops.0, None, None];
         let mut top = 2;
         let mut turn = TURN;
@@ -219,7 +219,7 @@ impl Sessions {
                 return;
             };
             let Some(event) = event else {
-                // What TLS has opened so far is no whole record, and the socket holds more.
+                // TLS has only a partial record, and the socket has more data.
                 if let Op::Receive { from } = op
                     && record
                         .port(from)
@@ -243,7 +243,7 @@ impl Sessions {
         }
     }
 
-    /// Puts a session among those that have used up their turn.
+    /// Adds a session to the run queue.
     fn wait_for_turn(&mut self, key: Key) {
         if let Some(record) = self.records.get_mut(key)
             && !record.queued
@@ -292,7 +292,8 @@ impl Sessions {
         self.shared.session_over();
     }
 
-    /// Has events tell all of the endpoint, and this much at least of the client. Ends the session if they cannot.
+    /// Registers the endpoint socket for all events, and the client socket for at least `client`. Closes the session on
+    /// failure.
     pub(super) fn watch(&mut self, key: Key, client: Interest) {
         let Some(record) = self.records.get_mut(key) else {
             return;
@@ -306,13 +307,13 @@ impl Sessions {
         }
     }
 
-    /// The client's socket is full, or may become so where nobody waits for a send: from here on events tell when it has
-    /// room. Without it every session would begin with an event that says what goes without saying.
+    /// Adds write interest on the client socket. This is done lazily, because every session would otherwise start with
+    /// a useless writable event.
     pub(super) fn watch_room(&mut self, key: Key) {
         self.watch(key, Interest::Room);
     }
 
-    /// When [`Sessions::expire`] has something to do.
+    /// The next deadline for [`Sessions::expire`].
     pub(crate) fn next_deadline(&self) -> Option<Micros> {
         self.timers.next_deadline()
     }
@@ -337,7 +338,7 @@ impl Sessions {
         }
     }
 
-    /// Handles every session whose timer may have run out.
+    /// Handles every session whose timer may have expired.
     pub(crate) fn expire(&mut self) {
         while let Some(key) = self.timers.take_due(&mut self.records) {
             self.look(key);
@@ -393,8 +394,7 @@ impl Sessions {
     }
 }
 
-/// What follows a send that failed. The reset that its receiver sent may have overtaken the receiver's last bytes: those
-/// are received first, as far as they can be passed on at once.
+/// Handles a failed send. The peer may have sent data before its reset, so that is relayed first if it does not block.
 fn after_failed_send(record: &mut Record, side: Side) -> Ops {
     if let Some(receive) = record.machine.outstanding(side).0
         && let Some(port) = record.port(side)

@@ -1,4 +1,5 @@
-//! PostgreSQL's SSLRequest on a TLS port: answers the client's before its ClientHello, and sends one to an endpoint that gets TLS.
+//! PostgreSQL's SSLRequest on a TLS port: answers the client's before its ClientHello, and sends one to an endpoint
+//! that gets TLS.
 
 use guideway_accounting::Outcome;
 
@@ -24,7 +25,6 @@ pub(super) enum ClientStart {
     Requested,
 }
 
-/// What a client's bytes were.
 #[derive(Debug)]
 pub(super) enum Preamble {
     /// Part of its ClientHello.
@@ -35,7 +35,7 @@ pub(super) enum Preamble {
     Failed(Event),
 }
 
-/// The SSLRequest toward the endpoint of the present attempt.
+/// The SSLRequest toward the endpoint of the current attempt.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum SslRequest {
     /// The listener has no `startTLS`.
@@ -108,7 +108,7 @@ impl Upstream<'_> {
         self.read_ssl_response()
     }
 
-    /// Goes on to TLS once the endpoint has accepted the request.
+    /// Continues to TLS once the endpoint has accepted the request.
     pub(super) fn read_ssl_response(&mut self) -> Option<Handshake> {
         // One byte more than the response, so that plaintext behind it is noticed.
         let mut response = [0; 2];

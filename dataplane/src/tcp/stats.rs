@@ -32,43 +32,42 @@ use crate::state::Shared;
 use crate::telemetry::ejections::Ejections;
 use crate::telemetry::{Counters, EndpointCounters};
 
-/// Counters and log lines are handed on this often.
+/// How often counters and log lines are flushed.
 const FLUSH_INTERVAL: Duration = Duration::from_millis(250);
-/// An endpoint that closes within this time of a PROXY header does so for the header: it is likely to expect none.
+/// An endpoint that closes within this time of a PROXY header probably does not expect one.
 const AT_ONCE: Duration = Duration::from_millis(10);
 
-/// What is known of one session.
+/// The statistics of one session.
 #[derive(Debug)]
 pub(crate) struct SessionStats {
     pub(crate) listener: Rc<ListenerCounters>,
     pub(crate) endpoint: Option<Rc<EndpointCounters>>,
     pub(crate) client: SocketAddr,
     pub(super) opened: Micros,
-    /// When the present attempt began.
+    /// When the current attempt began.
     pub(super) dialed: Micros,
-    /// When the first byte was sent to the endpoint; says nothing before one was.
+    /// When the first byte was sent to the endpoint; meaningless before that.
     pub(super) asked: Micros,
     /// When a byte last moved.
     pub(super) touched: Micros,
-    /// Taken from the client, from the endpoint.
+    /// Bytes received from the client and from the endpoint.
     pub(super) bytes: [u64; 2],
     pub(super) tries: u8,
     /// Why the session goes to its endpoint.
     pub(super) why: Option<Why>,
-    /// Where its key lay when its endpoint was first chosen; says nothing before.
+    /// The table row and generation of the first endpoint selection; meaningless before that.
     pub(super) place: TablePlace,
     pub(super) connect_errno: Option<NonZeroU16>,
-    /// What was noticed of its bytes.
+    /// Observations for diagnosis.
     pub(super) marks: Marks,
-    /// From the last byte to the end of the first side that ended, in tenths of a second; at most 109 minutes.
+    /// The time from the last byte to the first FIN, in tenths of a second; at most 109 minutes.
     quiet_ds: Option<NonZeroU16>,
     /// When the endpoint got a PROXY header, in [`Micros`].
     pub(super) led: Option<NonZeroU64>,
 }
 
 impl SessionStats {
-    /// This end of the connection `client`, on a node with `data_address`. Only where the listener has all addresses must the
-    /// kernel be asked which one was dialed.
+    /// The local address of the client connection. Only a wildcard listener needs a system call for it.
     pub(crate) fn local_address(&self, data_address: Option<IpAddr>, client: &OwnedFd) -> SocketAddr {
         let socket = self.listener.names.socket;
         match socket.address.resolve(data_address) {
@@ -77,19 +76,20 @@ impl SessionStats {
         }
     }
 
-    /// Looks at bytes that a side has sent, before they are counted.
+    /// Inspects received bytes for diagnosis. Call before counting them.
     pub(super) fn look(&mut self, from: Side, bytes: &[u8]) {
         let is_first = self.bytes[from.index()] == 0;
         self.marks.look(from, is_first, bytes);
     }
 
-    /// Whether an endpoint that ends the session now does so for the PROXY header that it got: at once, and without a word.
+    /// Whether a close at `now` suggests that the endpoint rejected the PROXY header: it is immediate, and no data
+    /// came.
     fn resents_header(&self, now: Micros) -> bool {
         let at_once = self.led.is_some_and(|led| now.since(Micros(led.get())) <= AT_ONCE);
         at_once && self.bytes[Side::Endpoint.index()] == 0
     }
 
-    /// How it has run up to now.
+    /// A summary of the session for failure classification.
     fn course(&self, reason: Option<CloseReason>, now: Micros) -> Course {
         let mut marks = self.marks;
         if reason == Some(CloseReason::BackendRst) && self.resents_header(now) {
@@ -107,7 +107,7 @@ impl SessionStats {
         }
     }
 
-    /// When things happened, for the session's timer.
+    /// The timestamps for the session's timer.
     pub(super) fn moments(&self) -> Moments {
         let [from_client, from_endpoint] = self.bytes;
         Moments {
@@ -120,21 +120,21 @@ impl SessionStats {
     }
 }
 
-/// The two sockets of a session, for the addresses in its log lines, and what its client asked for.
+/// A session's sockets and TLS details, for its log lines.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Sockets<'a> {
     pub(crate) client: &'a OwnedFd,
     pub(crate) endpoint: Option<&'a OwnedFd>,
-    /// What the client asked for, on a TLS port.
+    /// The ClientHello, on a TLS port.
     pub(super) hello: Option<&'a Arc<Hello>>,
-    /// The other end of the client's connection, where a PROXY header says who the client is.
+    /// The TCP peer, if a PROXY header supplied the client's address.
     pub(super) peer: Option<SocketAddr>,
-    /// Whom the certificate is for that the client has shown.
+    /// The identity in the client's certificate.
     pub(super) identity: Option<&'a Arc<ClientIdentity>>,
 }
 
 impl<'a> Sockets<'a> {
-    /// Of a session that has come no further.
+    /// For a connection that is rejected right after the accept.
     pub(super) fn of_client(client: &'a OwnedFd) -> Sockets<'a> {
         Sockets {
             client,
@@ -146,21 +146,21 @@ impl<'a> Sockets<'a> {
     }
 }
 
-/// Counts the sessions of one relay thread and writes their lines.
+/// One worker's TCP counters and access log buffer.
 #[derive(Debug)]
 pub(crate) struct TcpStats {
     clock: CachedClock,
-    /// Generation of the plan that the thread has.
+    /// The generation of the worker's plan.
     pub(crate) generation: u32,
     tallies: Counters,
     log: Option<Batch>,
     open_lines: bool,
-    /// Of listeners without an address of their own.
+    /// The default address of listeners.
     data_address: Option<IpAddr>,
     flushed: Micros,
     ejections: Arc<Ejections>,
-    /// The endpoints that did not accept a live session, by its client and its start. Few sessions have any, so they are not
-    /// part of every session's record. A session's entry goes when it closes.
+    /// The endpoints that did not accept a active session, by its client and its start. Few sessions have any, so they
+    /// are not part of every session's record. A session's entry goes when it closes.
     failed_attempts: BTreeMap<(SocketAddr, Micros), Vec<SocketAddr>>,
 }
 
@@ -179,30 +179,29 @@ impl TcpStats {
         }
     }
 
-    /// A connection was accepted.
     pub(super) fn open(&mut self, listener: &Rc<ListenerCounters>, client: SocketAddr) -> SessionStats {
         self.tallies.accepted(listener);
         self.account(listener, client)
     }
 
-    /// A connection was taken of which it is not known yet which listener accepts it.
+    /// Counts a connection whose listener is not known yet.
     pub(super) fn await_listener(&mut self, port: &Rc<ListenerCounters>, client: SocketAddr) -> SessionStats {
         self.tallies.awaited(port);
         self.account(port, client)
     }
 
-    /// The listener of such a connection is known.
+    /// Moves a connection to the listener that its SNI selected.
     pub(super) fn routed(&mut self, account: &mut SessionStats, listener: &Rc<ListenerCounters>) {
         self.tallies.routed(&account.listener, listener);
         account.listener = Rc::clone(listener);
     }
 
-    /// Such a connection ends before it was.
+    /// Counts a connection that closes before routing.
     pub(super) fn unrouted(&mut self, account: &SessionStats) {
         self.tallies.unrouted(&account.listener);
     }
 
-    /// A TLS handshake is over that began at `since`.
+    /// Counts a finished TLS handshake that began at `since`.
     pub(super) fn handshaken(&mut self, account: &SessionStats, side: Side, outcome: Outcome, since: Micros) {
         let took = self.clock.now().since(since);
         self.tallies.handshaken(&account.listener, side, outcome, took);
@@ -228,7 +227,6 @@ impl TcpStats {
         }
     }
 
-    /// An endpoint is being dialed.
     pub(super) fn dialing(&mut self, account: &mut SessionStats, endpoint: Rc<EndpointCounters>, attempt: Attempt) {
         if attempt.number > account.tries.max(1) {
             self.tallies.redispatched(&account.listener);
@@ -244,21 +242,20 @@ impl TcpStats {
         account.endpoint = Some(endpoint);
     }
 
-    /// A local port toward the endpoint is in use from here on.
+    /// Counts an ephemeral port as in use.
     pub(super) fn port_taken(&mut self, account: &SessionStats) {
         if let Some(endpoint) = &account.endpoint {
             self.tallies.port_taken(endpoint);
         }
     }
 
-    /// The local port is free again.
     pub(super) fn port_freed(&mut self, account: &SessionStats) {
         if let Some(endpoint) = &account.endpoint {
             self.tallies.port_freed(endpoint);
         }
     }
 
-    /// The endpoint did not accept; `errno` is what the kernel said, if it was the kernel.
+    /// Counts a failed attempt; `errno` is set if the kernel reported the failure.
     pub(super) fn dial_failed(&mut self, account: &mut SessionStats, failure: ConnectFailure, errno: Option<Errno>) {
         account.connect_errno = errno
             .and_then(|errno| u16::try_from(errno.raw_os_error()).ok())
@@ -295,12 +292,12 @@ impl TcpStats {
         }
     }
 
-    /// The header of a connection was read, or found to be missing where it may be.
+    /// Counts an inbound PROXY header, or the absence of an optional one.
     pub(super) fn header_read(&mut self, account: &SessionStats, kind: HeaderKind) {
         self.tallies.header_read(&account.listener, kind);
     }
 
-    /// Bytes were taken from a side.
+    /// Counts bytes received from one side.
     pub(super) fn relayed(&mut self, account: &mut SessionStats, from: Side, bytes: usize) {
         let bytes = bytes as u64;
         if from == Side::Client && account.bytes[from.index()] == 0 {
@@ -308,13 +305,13 @@ impl TcpStats {
         }
         if from == Side::Endpoint && account.bytes[from.index()] == 0 {
             self.met(account, Event::Answered);
-            // What was counted before the first byte is that there was none.
+            // The endpoint was counted as silent, and has now responded.
             if account.marks.any(Marks::COUNTED) {
                 account.marks.clear(Marks::COUNTED);
                 self.tallies.take_back(&account.listener, Cause::EndpointSilent);
             }
         }
-        // Who speaks has not ended, so the first end was the endpoint's.
+        // The client is still sending, so the first FIN was the endpoint's.
         if from == Side::Client && account.quiet_ds.is_some() {
             account.marks.set(Marks::TOO_LATE);
         }
@@ -343,8 +340,7 @@ impl TcpStats {
         }
     }
 
-    /// A session that goes on is looked at now and then: one whose endpoint answers nothing is counted when it has waited
-    /// for long, not only when it ends.
+    /// Called from the session's timer, so that a silent endpoint is counted before the session closes.
     pub(super) fn looked_at(&mut self, account: &mut SessionStats) {
         if let Some(cause) = failure_patterns::of_course(&account.course(None, self.clock.now())) {
             self.saw(account, cause);
@@ -357,7 +353,7 @@ impl TcpStats {
         self.tallies.saw(&account.listener, cause, endpoint);
     }
 
-    /// The session is over; its sockets are about to be closed.
+    /// Counts and logs a closed session. Its sockets must still be open.
     pub(crate) fn close(&mut self, account: &SessionStats, reason: CloseReason, sockets: Sockets<'_>) {
         let lasted = self.clock.now().since(account.opened);
         self.tallies.closed(&account.listener, reason, lasted);
@@ -414,20 +410,20 @@ impl TcpStats {
             .record(&account.listener, account.endpoint.as_ref(), record);
     }
 
-    /// A session has met something at its endpoint.
+    /// Reports an outcome to the endpoint's passive health check.
     fn met(&self, account: &SessionStats, event: Event) {
         if let Some(conduct) = account.endpoint.as_ref().and_then(|endpoint| endpoint.conduct.as_ref()) {
             self.ejections.tell(conduct, event, self.clock.now());
         }
     }
 
-    /// When [`TcpStats::flush`] is due; `None` while there is nothing to hand on.
+    /// When [`TcpStats::flush`] is due; `None` if there is nothing to flush.
     pub(crate) fn flush_deadline(&self) -> Option<Micros> {
         let waiting = self.tallies.is_dirty() || self.log.as_ref().is_some_and(|log| !log.is_empty());
         waiting.then(|| self.flushed.after(FLUSH_INTERVAL))
     }
 
-    /// Hands counters and lines on.
+    /// Flushes counters and log lines.
     pub(crate) fn flush(&mut self) {
         self.flushed = self.clock.now();
         self.tallies.flush();

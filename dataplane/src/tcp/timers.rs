@@ -1,4 +1,4 @@
-//! Timers of the sessions of one thread: what is looked at when one fires, and when it fires next.
+//! The timers of a worker's TCP sessions.
 
 use std::num::NonZeroU32;
 use std::time::Duration;
@@ -13,7 +13,7 @@ use crate::io::clock::CachedClock;
 use crate::io::sockets::tcp_info;
 use crate::tcp::record::{Heard, Record};
 
-/// How long a session stays in the ring while nothing there would tell of the reset of a side.
+/// How long a session stays in the ring in a state in which a reset would go unnoticed.
 const STAY: Duration = Duration::from_millis(50);
 
 /// One timer for each of a worker's TCP sessions.
@@ -31,7 +31,7 @@ impl Timers {
         }
     }
 
-    /// The next session whose timer may have run out.
+    /// The next session whose timer may have expired.
     pub(super) fn take_due(&mut self, records: &mut Slab<Record>) -> Option<Key> {
         loop {
             let index = self.wheel.take(records, self.clock.now())?;
@@ -50,12 +50,12 @@ impl Timers {
         self.wheel.next_deadline()
     }
 
-    /// The timer of a session whose client says where it wants to go.
+    /// Arms the preread timeout.
     pub(super) fn time_greeting(&mut self, records: &mut Slab<Record>, key: Key) {
         self.time(records, key, Phase::Greeting);
     }
 
-    /// The timer of a session that dials: it fires when the attempt, or the session, has taken too long.
+    /// Arms the connect timeout, or the maximum duration if that is earlier.
     pub(super) fn time_dial(&mut self, records: &mut Slab<Record>, key: Key) {
         self.time(records, key, Phase::Dialing);
     }
@@ -72,13 +72,13 @@ impl Timers {
             .write_stall
             .map(|patience| Box::new(StallWatch::new(patience, now)));
         let deadline = record.look_at(Phase::Relaying, now);
-        // The wheel may be early but never late, and it is armed for the end of the dialing.
+        // The timer may fire early but never late, and it is still armed for the connect timeout.
         if deadline < armed {
             self.rearm(records, key, deadline);
         }
     }
 
-    /// The timer of a session in the ring that dials, or of which one side has ended: if it still does so then, it departs.
+    /// Arms the timer that demotes a connecting or half-closed session from the ring.
     pub(super) fn time_stay(&mut self, records: &mut Slab<Record>, key: Key) {
         let now = self.clock.now();
         let Some(record) = records.get(key) else { return };
@@ -102,7 +102,7 @@ impl Timers {
 }
 
 impl Record {
-    /// When to look at the session for the first time in this phase.
+    /// The first deadline in a phase.
     fn look_at(&self, phase: Phase, now: Micros) -> Micros {
         let deadline = match self.terms.timeouts.expiry(phase, &self.account.moments(), now) {
             Expiry::Later(deadline) => deadline,
@@ -112,7 +112,7 @@ impl Record {
         stall.map_or(deadline, |look| look.min(deadline))
     }
 
-    /// Whether a side has not taken what is queued for it for too long.
+    /// Whether the write stall timeout has expired for either side.
     pub(super) fn is_stalled(&mut self, now: Micros) -> bool {
         let Some(patience) = self.terms.timeouts.write_stall else {
             return false;
@@ -125,7 +125,7 @@ impl Record {
         stalled.is_some()
     }
 
-    /// What is queued for a side, here and in its socket.
+    /// The bytes queued for a side, in user space and in its socket.
     fn queue(&self, side: Side) -> Queue {
         let from = side.other().index();
         let port = match side {
@@ -138,8 +138,8 @@ impl Record {
         }
     }
 
-    /// Half way to the idle timeout, notes how many segments the client has sent: if they have become more by then,
-    /// though no byte has moved, the client sends keepalive probes.
+    /// Samples the client's segment count halfway to the idle timeout. If it then grows without data, the client is
+    /// sending keepalive probes.
     pub(super) fn listen(&mut self, now: Micros) {
         let moments = self.account.moments();
         let silence = silence(moments.touched);
@@ -155,7 +155,7 @@ impl Record {
         }
     }
 
-    /// Whether the client has sent segments without data in this silence.
+    /// Whether the client has sent segments without data in this idle period.
     pub(super) fn hears_keepalive(&self) -> bool {
         let silence = silence(self.account.touched);
         self.heard
@@ -166,11 +166,8 @@ impl Record {
     }
 }
 
-/// A name for the silence since `touched`; the low bits differ for each within 71 minutes.
-#[expect(
-    clippy::cast_possible_truncation,
-    reason = "a name of few bits is enough to tell silences apart"
-)]
+/// Identifies the idle period that began at `touched`. The low bits are unique within 71 minutes.
+#[expect(clippy::cast_possible_truncation, reason = "32 bits distinguish idle periods")]
 fn silence(touched: Micros) -> u32 {
     touched.0 as u32
 }

@@ -1,7 +1,6 @@
 //! TLS shutdown: sends close_notify before the FIN.
 //!
-//! The last words of a session whose TLS ends here: a side that finds no close_notify before the FIN must take the stream
-//! for cut off, so a full socket is waited for even when the session is otherwise over.
+//! A peer treats a FIN without close_notify as truncation, so a finished session lingers until its socket is writable.
 
 use crate::core::close_reason::CloseReason;
 use crate::core::session::Side;
@@ -10,7 +9,7 @@ use crate::tcp::record::{Ready, Record};
 use crate::tcp::tls_transfer::{self, Flushed, flush};
 
 impl Record {
-    /// A side has room again for what TLS has to say to it; returns why the session ends if that was its close_notify.
+    /// Flushes TLS output to a writable side. Returns the close reason if the session was only lingering for that.
     pub(super) fn send_last_words(&mut self, side: Side) -> Option<CloseReason> {
         let (stream, port) = self.sealed(side)?;
         if flush(stream, port) == Flushed::Some {
@@ -25,7 +24,7 @@ impl Record {
         self.leaving()
     }
 
-    /// Whether a session that ends in order still has to say so to a side.
+    /// Starts a graceful shutdown; returns whether the session must linger to send close_notify.
     pub(super) fn lingers(&mut self, reason: CloseReason) -> bool {
         if self.is_spliceable() {
             return false;
@@ -41,7 +40,7 @@ impl Record {
     }
 }
 
-/// Says to a side that nothing follows; `false` if that has to wait.
+/// Shuts down the write direction of a side; returns `false` if that would block.
 fn end(record: &mut Record, side: Side) -> bool {
     if record.is_sealed(side) {
         let lost = record.port(side).is_none_or(|port| port.ready.any(Ready::BROKEN));

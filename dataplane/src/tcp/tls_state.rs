@@ -17,36 +17,35 @@ use crate::tcp::start_tls::{ClientStart, SslRequest};
 use crate::tls::server::Server;
 use crate::tls::stream::Stream;
 
-/// What a session of a TLS port has beside others.
+/// The TLS state of one session.
 #[derive(Debug)]
 pub(super) struct Tls {
     pub(super) stage: Stage,
     pub(super) client_start: ClientStart,
     pub(super) ssl_request: SslRequest,
-    /// What the client asked for, once it has.
+    /// The ClientHello, once read.
     pub(super) hello: Option<Arc<Hello>>,
-    /// Whom the certificate is for that the client has shown.
+    /// The identity in the client's certificate.
     pub(super) identity: Option<Arc<ClientIdentity>>,
-    /// Where TLS ends here: with the client, with the endpoint.
+    /// The terminated TLS connections with the client and with the endpoint.
     pub(super) streams: [Option<Box<Stream>>; 2],
-    /// The end of the stream is to be passed on when its last words are out.
+    /// Whether a FIN must follow the pending close_notify.
     fin_due: [bool; 2],
-    /// When the present handshake began.
+    /// When the current handshake began.
     pub(super) since: Micros,
-    /// The session is over but for its last words.
+    /// The close reason, while the session lingers to send close_notify.
     pub(super) leaving: Option<CloseReason>,
 }
 
-/// How far the greeting is.
 #[derive(Debug)]
 pub(super) enum Stage {
-    /// The ClientHello is read.
+    /// Reading the ClientHello.
     Hello(Rc<SniRouter>, Box<HelloReader>),
-    /// The handshake with the client is made.
+    /// Handshaking with the client.
     Handshake(Option<Arc<Server>>),
-    /// An endpoint is sought for plaintext, which a BackendTLSPolicy encrypts.
+    /// Connecting with a plaintext stream, to which a BackendTLSPolicy may apply.
     Dialing,
-    /// Nothing is left to decide.
+    /// Setup is complete.
     Settled,
 }
 
@@ -75,7 +74,7 @@ impl Tls {
 }
 
 impl Record {
-    /// TLS with a side that ends here, and the socket under it.
+    /// A side's TLS stream and socket, if its TLS is terminated here.
     pub(super) fn sealed(&mut self, side: Side) -> Option<(&mut Stream, &mut Port)> {
         let stream = self.tls.as_mut()?.streams[side.index()].as_mut()?;
         let port = match side {
@@ -85,30 +84,31 @@ impl Record {
         Some((stream, port))
     }
 
-    /// The BackendTLSPolicy that applies to the present attempt. None applies in Passthrough, where the client's own TLS goes on.
+    /// The BackendTLSPolicy that applies to the current attempt. None applies in Passthrough, where the client's own
+    /// TLS continues.
     pub(super) fn endpoint_tls(&self) -> Option<&BackendTls> {
         let is_plaintext = (self.tls.as_ref()).is_none_or(|tls| matches!(tls.stage, Stage::Dialing));
         let dial = self.dial.as_ref().filter(|_| is_plaintext)?;
         dial.lane.upstream_tls(dial.attempt)
     }
 
-    /// Whether TLS with a side ends here.
+    /// Whether a side's TLS is terminated here.
     pub(super) fn is_sealed(&self, side: Side) -> bool {
         let tls = self.tls.as_ref();
         tls.is_some_and(|tls| tls.streams[side.index()].is_some())
     }
 
-    /// Whether bytes can pass through a pipe, unseen.
+    /// Whether bytes can be spliced without decryption.
     pub(super) fn is_spliceable(&self) -> bool {
         Side::BOTH.into_iter().all(|side| !self.is_sealed(side))
     }
 
-    /// Why the session is over, if only its last words keep it.
+    /// The close reason of a lingering session.
     pub(super) fn leaving(&self) -> Option<CloseReason> {
         self.tls.as_ref()?.leaving
     }
 
-    /// Bytes held of its ClientHello, if it is not known which listener the session is for.
+    /// The buffered size of the ClientHello, if the session has not been routed yet.
     pub(super) fn unrouted(&self) -> Option<usize> {
         match &self.tls.as_ref()?.stage {
             Stage::Hello(_, reader) => Some(reader.taken()),
@@ -116,7 +116,7 @@ impl Record {
         }
     }
 
-    /// The end of what is sent to a side waits for what is before it; gives whether it did so far.
+    /// The flag for a FIN that waits for pending TLS output.
     pub(super) fn fin_due(&mut self, side: Side) -> Option<&mut bool> {
         Some(&mut self.tls.as_mut()?.fin_due[side.index()])
     }

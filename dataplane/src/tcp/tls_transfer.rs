@@ -1,8 +1,7 @@
 //! Relays bytes where a side's TLS is terminated.
 //!
-//! A peer that ends its stream says so first inside of TLS (close_notify). That is passed on like a FIN, and a FIN to it is
-//! passed on as close_notify and FIN. A FIN alone may be anyone's who wants the other side to believe in an end that is
-//! none, so it counts as a reset.
+//! A close_notify is relayed as a FIN, and a FIN as close_notify and FIN. A TLS peer's FIN without close_notify could
+//! be a truncation attack, so it counts as a reset.
 
 use std::io::{self, IoSlice, Write};
 
@@ -18,22 +17,20 @@ use crate::tls::stream::Stream;
 
 /// Ciphertext taken from a socket at once.
 const SEALED_BYTES: usize = 64 << 10;
-/// Receives that bring no whole record until the others have their turn.
+/// Receives without a complete record before the session yields.
 const ROUNDS: usize = 8;
 
-/// What became of ciphertext that was to be sent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Flushed {
-    /// All of it is out.
     All,
-    /// Some waits for room.
+    /// The socket is full.
     Some,
-    /// The socket is lost.
+    /// The connection has failed.
     Lost,
 }
 
 impl Transfer {
-    /// Takes bytes from a side into the scratch buffer, opened.
+    /// Receives from a side and decrypts into the scratch buffer.
     pub(super) fn receive_sealed(&mut self, record: &mut Record, from: Side, ledger: &mut TcpStats) -> Option<Event> {
         let limit = if self.shared.buffers.is_spent() {
             SCARCE_BYTES
@@ -74,13 +71,13 @@ impl Transfer {
                 Pulled::Nothing => return None,
                 Pulled::End | Pulled::Lost => return Some(Event::Reset { side: from }),
             }
-            // Answers of TLS itself; what does not go out now goes with the next that does.
+            // Send TLS control messages. Any remainder goes out with the next write.
             flush(stream, port);
         }
         None
     }
 
-    /// Gives a side the bytes that the other half received, sealed.
+    /// Encrypts and sends the other side's pending bytes.
     pub(super) fn send_sealed(&mut self, record: &mut Record, to: Side) -> Option<Event> {
         let half = to.other().index();
         let flight = std::mem::take(&mut record.flights[half]);
@@ -118,7 +115,7 @@ impl Transfer {
     }
 }
 
-/// Sends what TLS has to send, as far as the socket takes it.
+/// Writes pending ciphertext until the socket is full.
 pub(super) fn flush(stream: &mut Stream, port: &mut Port) -> Flushed {
     if !stream.has_ciphertext() {
         return Flushed::All;
@@ -135,7 +132,7 @@ pub(super) fn flush(stream: &mut Stream, port: &mut Port) -> Flushed {
     }
 }
 
-/// Says to a side that nothing follows; `false` if that has to wait.
+/// Shuts down the write direction of a side; returns `false` if that would block.
 pub(super) fn end(record: &mut Record, to: Side) -> bool {
     let Some((stream, port)) = record.sealed(to) else {
         return true;
@@ -151,7 +148,7 @@ pub(super) fn end(record: &mut Record, to: Side) -> bool {
     !waits
 }
 
-/// A socket as a place to write to.
+/// Adapts a socket to `Write`.
 struct Outlet<'a>(&'a mut Port);
 
 impl Write for Outlet<'_> {

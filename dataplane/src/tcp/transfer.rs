@@ -20,12 +20,12 @@ use crate::tcp::stats::TcpStats;
 
 /// The scratch buffer of a thread, and so the most that one receive takes.
 pub(super) const SCRATCH_BYTES: usize = 256 << 10;
-/// The most that one receive takes when the buffers for slow receivers are used up.
+/// The receive size once the buffer budget is exhausted.
 pub(super) const SCARCE_BYTES: usize = 4 << 10;
 
 const SPLICE: SpliceFlags = SpliceFlags::MOVE.union(SpliceFlags::NONBLOCK);
 
-/// What one thread moves bytes with.
+/// One worker's scratch buffer and splice pipes.
 #[derive(Debug)]
 pub(super) struct Transfer {
     pub(super) shared: Arc<Shared>,
@@ -42,7 +42,7 @@ impl Transfer {
         }
     }
 
-    /// Takes bytes from a side into the scratch buffer. The send that follows must be the next operation.
+    /// Receives from a side into the scratch buffer. The send that follows must be the next operation.
     pub(super) fn receive(&mut self, record: &mut Record, from: Side, ledger: &mut TcpStats) -> Option<Event> {
         if record.is_sealed(from) {
             return self.receive_sealed(record, from, ledger);
@@ -71,7 +71,7 @@ impl Transfer {
         }
     }
 
-    /// Gives a side the bytes that the other half received; what it does not take is kept for it.
+    /// Sends the other side's pending bytes, and buffers what the socket does not accept.
     pub(super) fn send(&mut self, record: &mut Record, to: Side) -> Option<Event> {
         if record.is_sealed(to) {
             return self.send_sealed(record, to);
@@ -88,13 +88,13 @@ impl Transfer {
                 let kept = (left > 0).then(|| self.keep(length - left, length));
                 (kept, outcome.map(|_| left))
             }
-            // They were linked to the connect.
+            // These bytes were already sent with the connect.
             Pending::Kept(kept) if kept.sent == kept.bytes.len() => {
                 self.shared.buffers.give(kept.sent);
                 (None, Ok(0))
             }
             Pending::Kept(mut kept) => {
-                // What is kept can be all that there was to send so far, in front of it a PROXY header.
+                // The buffer may be the connection's first data, including a PROXY header.
                 let first = kept.sent == 0 && received > 0 && received <= kept.bytes.len() as u64;
                 port.before_send(kept.bytes.len(), first);
                 let outcome = push(port, &kept.bytes[kept.sent..]);
@@ -120,7 +120,7 @@ impl Transfer {
         }
     }
 
-    /// Takes bytes from a side into a pipe.
+    /// Splices from a side into a pipe.
     pub(super) fn fill(
         &mut self,
         record: &mut Record,
@@ -147,7 +147,7 @@ impl Transfer {
                 record.flights[from.index()] = Pending::Piped(pipe, bytes);
                 Some(Event::Filled { from, bulk })
             }
-            // An end, a reset, or urgent data in the way.
+            // EOF, a reset or urgent data.
             Ok(None) => {
                 self.pipes.give_back(pipe);
                 Some(Event::Unspliced { from })
@@ -168,7 +168,7 @@ impl Transfer {
         }
     }
 
-    /// Gives a side what is in the pipe.
+    /// Splices from the pipe to a side.
     pub(super) fn drain(&mut self, record: &mut Record, to: Side) -> Option<Event> {
         let half = to.other().index();
         let flight = std::mem::take(&mut record.flights[half]);
@@ -211,7 +211,7 @@ impl Transfer {
         }
     }
 
-    /// Gives back the scratch buffer's memory, and the pipes that nobody has leased.
+    /// Releases the scratch buffer's memory and the pooled pipes.
     pub(crate) fn release(&mut self) {
         memory::release(&mut self.scratch);
         self.pipes.release();
@@ -223,20 +223,18 @@ impl Transfer {
     }
 }
 
-/// What a receive found.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Pulled {
-    /// This many bytes.
     Bytes(usize),
-    /// Nothing yet.
+    /// The receive would block.
     Nothing,
-    /// The end, in order.
+    /// EOF.
     End,
     /// A reset, or a connection that is lost.
     Lost,
 }
 
-/// Receives what there is, as much as the buffer takes.
+/// Receives into `buffer` and updates the cached readiness.
 pub(super) fn pull(port: &mut Port, buffer: &mut [u8]) -> Pulled {
     if port.ready.any(Ready::AT_END) {
         return end(port);
@@ -248,7 +246,7 @@ pub(super) fn pull(port: &mut Port, buffer: &mut [u8]) -> Pulled {
         Ok((_, 0)) => end(port),
         Ok((_, bytes)) => {
             if bytes < buffer.len() && !port.ready.any(Ready::DOUBTFUL) {
-                // All there was, and if the FIN was there too, then nothing can follow it.
+                // A short read has drained the socket. If a FIN was seen, EOF is next.
                 port.ready.clear(Ready::READABLE);
                 if port.ready.any(Ready::HUNG_UP) {
                     port.ready.set(Ready::AT_END);
@@ -264,7 +262,7 @@ pub(super) fn pull(port: &mut Port, buffer: &mut [u8]) -> Pulled {
     }
 }
 
-/// Sends what the socket takes; a full socket takes 0.
+/// Sends as much as possible; returns 0 if the socket is full.
 pub(super) fn push(port: &mut Port, bytes: &[u8]) -> Result<usize, Errno> {
     if !port.ready.any(Ready::WRITABLE) {
         return Ok(0);
@@ -284,7 +282,7 @@ pub(super) fn push(port: &mut Port, bytes: &[u8]) -> Result<usize, Errno> {
     }
 }
 
-/// A receive found nothing more: an end in order, unless the socket has an error to tell or a send on it failed.
+/// Classifies a zero-length read: EOF, unless an error is pending or a send has failed.
 fn end(port: &Port) -> Pulled {
     let lost =
         port.ready.any(Ready::BROKEN) || (port.ready.any(Ready::FAULT) && sockets::take_error(&port.socket).is_some());

@@ -31,7 +31,6 @@ pub(super) struct Upstream<'a> {
     pub(super) now: Micros,
 }
 
-/// How a handshake with an endpoint ended.
 pub(super) enum Handshake {
     /// Also where none was needed.
     Done,
@@ -39,7 +38,7 @@ pub(super) enum Handshake {
 }
 
 impl Upstream<'_> {
-    /// An endpoint accepted: done, unless TLS goes on to it.
+    /// Starts the SSLRequest or TLS handshake with a connected endpoint, if either is needed.
     pub(super) fn reached(&mut self) -> Option<Handshake> {
         if self.record.owes_ssl_request() {
             return self.send_ssl_request();
@@ -73,7 +72,7 @@ impl Upstream<'_> {
         self.secure()
     }
 
-    /// Goes on with the handshake with an endpoint.
+    /// Advances the TLS handshake with the endpoint.
     pub(super) fn secure(&mut self) -> Option<Handshake> {
         loop {
             let record = &mut *self.record;

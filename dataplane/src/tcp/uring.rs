@@ -1,17 +1,14 @@
 //! The io_uring driver for TCP sessions.
 //!
-//! Connections that an io_uring carries: those of sessions that have begun in a crowd, and of those that have exchanged a few
-//! messages on a thread that finds several of them ready at a time. Each is a *newcomer* until the end of the round, when it is
-//! given to the ring or, if it is none for it, to readiness events.
+//! The ring takes sessions that start in a burst, and sessions that exchange small messages on a busy worker. Such a
+//! session is a *candidate* until the end of the round, when it is promoted to the ring or left to epoll.
 //!
-//! Both sockets of such a session have a receive outstanding, which goes on by itself; what comes is sent to the other side
-//! with the next call into the ring, which brings the next messages, and an end is passed on after them. Whatever else happens
-//! (a reset, a receiver without room, bulk, a half that stays closed, the end of the session by a timer or an order) sends the
-//! session back to readiness events, where it is dealt with. A session comes back when its receives have ended and everything
-//! that they brought has left or is kept in its flights; until then it is *departing*.
+//! Both sockets have a multishot receive. Data is sent to the other side by the next `io_uring_enter`, which also
+//! fetches the next messages, and EOF is relayed after the data. Anything else demotes the session to epoll: a reset, a
+//! full socket, a bulk transfer, a lasting half-close, a timeout or a command. It is *demoting* until its receives have
+//! ended and their data is sent or buffered.
 //!
-//! Of one half of a session, one message at most is handed over in a round: a second would overtake the rest of a first
-//! that found too little room.
+//! At most one message per direction is submitted in a round, because a second would overtake the rest of a short send.
 
 mod connect;
 mod demotion;
@@ -31,39 +28,39 @@ use crate::tcp::interest::Interest;
 use crate::tcp::record::{Port, Ready, Record};
 use crate::tcp::sessions::Sessions;
 
-/// Events of a round that make it worth while to hand things over together: a message alone costs less by system calls.
+/// The number of events in a round at which batching pays off. A single message is cheaper by system calls.
 const CROWD: usize = 4;
-/// Receives in a row that fill their buffers before bytes are taken for a bulk transfer.
+/// Consecutive full buffers that indicate a bulk transfer.
 const BULK_RUN: u8 = 2;
 
-/// What a thread has in its ring for connections.
+/// A worker's io_uring state for TCP.
 #[derive(Debug)]
 pub(crate) struct Streams {
-    /// Messages that a session exchanges before the ring carries it; `None` where there is no ring.
+    /// Messages before a session is promoted; `None` without a ring.
     threshold: Option<u8>,
-    /// So many things happened in this round that others are likely to leave together with a message.
+    /// This round has enough events for batching.
     crowded: bool,
-    /// The clients that are taken in at this moment have come in a rush.
+    /// The connections being accepted are part of a burst.
     pub(super) rushed: bool,
-    /// Of those, so many are to begin with readiness events nevertheless.
+    /// How many burst connections must still bypass the ring.
     passed_over: u16,
-    /// Which wait of the thread is the last.
+    /// Counts the worker's waits.
     round: u32,
-    /// What was handed over since the last wait.
+    /// The sends queued since the last wait.
     sends: Vec<Sending>,
-    /// Messages that came while another of their half was leaving, the oldest first.
+    /// Messages deferred behind another send in the same direction, oldest first.
     early: VecDeque<Message>,
-    /// Sides that have ended, until their last messages have left.
+    /// EOFs that wait for earlier messages to be sent.
     ends: VecDeque<(Key, Side)>,
-    /// Sessions that may be for the ring, the first first.
+    /// Promotion candidates, oldest first.
     newcomers: VecDeque<Key>,
-    /// Sessions that are to go back to readiness events.
+    /// Sessions being demoted to epoll.
     departing: Vec<Key>,
     /// Receives that ran out of buffers.
     starved: Vec<(Key, Side)>,
-    /// Buffers that nobody looks at any more.
+    /// Buffers that are ready to be recycled.
     spent: Vec<u16>,
-    /// Sessions in the ring, and how many the gauge has of this thread.
+    /// Sessions in the ring; `shown` is the count last added to the gauge.
     count: u32,
     shown: u32,
     carried: Gauge,
@@ -78,32 +75,31 @@ struct Message {
     length: u32,
 }
 
-/// A message on its way out.
 type Sending = Message;
 
-/// What a session has in the ring.
+/// A session's io_uring state.
 #[derive(Debug, Default)]
 pub(crate) struct UringSession {
-    /// A receive from the side is outstanding, or the connect to it.
+    /// Whether a receive or connect is outstanding, per side.
     armed: [bool; 2],
     connecting: Option<Connecting>,
-    /// The last round in which a message of the half was handed over, or put off.
+    /// The last round in which a send was queued or deferred, per direction.
     busy: [u32; 2],
     /// Receives in a row that filled their buffers.
     full: [u8; 2],
     departing: Option<Demotion>,
 }
 
-/// How close a session is to being carried by the ring.
+/// The state of the promotion heuristic.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Promotion {
-    /// Messages in a row that were none of bulk.
+    /// Consecutive small messages.
     messages: u8,
-    /// How often it was sent back.
+    /// The number of demotions, which is the backoff exponent.
     reluctance: u8,
-    /// It is among the newcomers.
+    /// The session is in the candidate queue.
     asked: bool,
-    /// It began in the ring, and was never sent back.
+    /// The session started in the ring and was never demoted.
     is_native: bool,
 }
 
@@ -128,7 +124,7 @@ impl Streams {
         }
     }
 
-    /// Whether the thread has to wait in the ring.
+    /// Whether the worker has to wait in the ring.
     pub(crate) fn waits_in_ring(&self) -> bool {
         self.count > 0
     }
@@ -138,27 +134,27 @@ impl Streams {
         !self.departing.is_empty() || !self.newcomers.is_empty()
     }
 
-    /// A round begins in which so many sockets are ready.
+    /// Starts a round with this many ready sockets.
     pub(crate) fn begin_round(&mut self, events: usize) {
         self.crowded = self.is_crowd(events);
     }
 
-    /// Whether so many things at once are worth the ring.
+    /// Whether this many events make a burst.
     pub(super) fn is_crowd(&self, count: usize) -> bool {
         self.threshold.is_some() && count >= CROWD || self.is_all_for_ring()
     }
 
-    /// Whether the ring is to have whatever it can carry, crowd or not.
+    /// Whether the ring is used even without a burst.
     pub(super) fn is_all_for_ring(&self) -> bool {
         self.threshold == Some(0)
     }
 
-    /// Gives the ring those of its buffers that nobody looks at any more.
+    /// Recycles consumed buffers.
     pub(crate) fn give_back_spent(&mut self, ring: &mut Ring) {
         ring.give_back_streams(&mut self.spent);
     }
 
-    /// Makes a newcomer of a session that begins, if it is to begin in the ring.
+    /// Makes a new session a candidate if it should start in the ring.
     pub(super) fn begins_in_ring(&mut self, records: &mut Slab<Record>, key: Key, shared: &Shared) -> bool {
         if !self.rushed {
             return false;
@@ -169,7 +165,7 @@ impl Streams {
             return false;
         }
         if let Some(record) = records.get_mut(key) {
-            // Who has waited in a crowd has likely spoken.
+            // A client that queued during a burst has probably sent data already.
             record.client.ready.set(Ready::READABLE);
             record.inclination.is_native = true;
         }
@@ -177,7 +173,7 @@ impl Streams {
         true
     }
 
-    /// Puts a session among the newcomers.
+    /// Adds a session to the candidates.
     pub(super) fn enlist(&mut self, records: &mut Slab<Record>, key: Key) {
         if let Some(record) = records.get_mut(key)
             && !std::mem::replace(&mut record.inclination.asked, true)
@@ -186,7 +182,7 @@ impl Streams {
         }
     }
 
-    /// Whether there is something to do for the ring's sessions before anything new comes.
+    /// Whether work is pending, so that the worker must not block.
     pub(super) fn has_waiting(&self, records: &Slab<Record>) -> bool {
         let is_back = |key: &Key| {
             let carried = records.get(*key).and_then(|record| record.carried.as_ref());
@@ -196,7 +192,7 @@ impl Streams {
             || self.departing.iter().any(is_back)
     }
 
-    /// A session has received a message, or is connected: it may be one for the ring.
+    /// Considers a session for promotion after a message or a connect.
     pub(super) fn consider(&mut self, records: &mut Slab<Record>, key: Key, bytes: usize) {
         let Some(threshold) = self.threshold else {
             return;
@@ -219,7 +215,7 @@ impl Streams {
         }
     }
 
-    /// Asks again for what comes from a side.
+    /// Resubmits a side's multishot receive.
     fn receive_on(&mut self, records: &mut Slab<Record>, key: Key, side: Side, ring: &mut Ring) {
         let Some(record) = records.get_mut(key) else {
             return;
@@ -236,7 +232,7 @@ impl Streams {
         }
     }
 
-    /// The ring has got an operation for these sides of a session.
+    /// Marks a session as in the ring, with operations outstanding on the `armed` sides.
     fn enter<'a>(&mut self, record: &'a mut Record, armed: [bool; 2]) -> &'a mut UringSession {
         self.count += 1;
         record.carried.insert(Box::new(UringSession {
@@ -246,7 +242,7 @@ impl Streams {
         }))
     }
 
-    /// Brings the gauge up to date, which all threads share.
+    /// Brings the gauge up to date, which all workers share.
     fn show(&mut self) {
         if self.count != self.shown {
             self.carried.increment(f64::from(self.count) - f64::from(self.shown));
@@ -262,7 +258,7 @@ pub(crate) struct RingRelay<'a> {
 }
 
 impl RingRelay<'_> {
-    /// Hands to the ring what was decided in this round. The next wait has to be in the ring.
+    /// Queues this round's promotions and cancellations. The next wait must be in the ring.
     #[inline(never)]
     pub(crate) fn hand_over(&mut self) {
         while let Some(key) = self.sessions.streams.newcomers.pop_front() {
@@ -287,7 +283,7 @@ impl RingRelay<'_> {
             if departure.cancelled {
                 continue;
             }
-            // What it holds grows until then.
+            // Cancel promptly: the session's buffered data grows until then.
             self.ring.make_room(2);
             let armed = Side::BOTH.into_iter().filter(|side| carried.armed[side.index()]);
             departure.cancelled = armed
@@ -296,7 +292,7 @@ impl RingRelay<'_> {
         }
     }
 
-    /// Takes what the ring says of connections after a wait, in which everything handed over before was done.
+    /// Handles TCP completions after a wait, by which time all earlier sends have finished.
     #[inline(never)]
     pub(crate) fn carry(&mut self, completions: &mut Vec<Completion>) {
         self.sessions.streams.round = self.sessions.streams.round.wrapping_add(1);
@@ -332,26 +328,26 @@ impl RingRelay<'_> {
         self.sessions.streams.show();
     }
 
-    /// Gives a session to the ring, if it is still one for it.
+    /// Promotes a candidate if it is still eligible.
     fn take_up(&mut self, key: Key) {
         let Some(record) = self.sessions.records.get_mut(key) else {
             return;
         };
-        debug_assert!(record.carried.is_none(), "nobody enlists a session that the ring has");
+        debug_assert!(record.carried.is_none(), "a candidate is not in the ring");
         record.inclination.asked = false;
         record.inclination.messages = 0;
         if record.is_to_be_dialed() {
             let event = self.dial(key);
             return self.sessions.tell_if(key, event);
         }
-        // The ring receives whether or not the other side has room.
+        // Multishot receives have no backpressure, so they need buffer budget.
         let carries = record.is_plain() && self.ring.room() >= 2 && !self.sessions.shared.buffers.is_spent();
         let (true, Some(endpoint)) = (carries, &mut record.endpoint) else {
             return self.sessions.watch(key, Interest::Arrivals);
         };
         let mut armed = [false; 2];
         for (side, port) in [(Side::Client, &mut record.client), (Side::Endpoint, endpoint)] {
-            // Readiness events would only be in the way.
+            // Epoll events would only cause spurious wake-ups.
             let deleted = port.unwatch(&self.sessions.epoll);
             let asked = self
                 .ring
@@ -362,7 +358,7 @@ impl RingRelay<'_> {
         self.sessions.streams.enter(record, armed);
     }
 
-    /// An operation of the ring has something to say of a side.
+    /// Handles a receive or connect completion.
     fn received(&mut self, key: Key, from: Side, completion: Completion) {
         if let Some(buffer) = completion.buffer {
             let length = completion.result.unwrap_or(0);
@@ -396,11 +392,11 @@ impl RingRelay<'_> {
                 self.sessions.shared.metrics.ring_buffers_exhausted.increment(1);
                 self.sessions.streams.starved.push((key, from));
             }
-            // Ended by itself after a message: it is asked for again.
+            // The multishot receive stopped after a message, so resubmit it.
             Ok(1..) => self.sessions.streams.starved.push((key, from)),
             Err(Errno::CANCELED) => {}
             Ok(0) => self.sessions.streams.ends.push_back((key, from)),
-            // A failure, which a receive does not find again.
+            // Remember the error, because another receive would not report it.
             Err(_) => {
                 if let Some(port) = record.port(from) {
                     port.ready.set(Ready::BROKEN);
@@ -410,7 +406,7 @@ impl RingRelay<'_> {
         }
     }
 
-    /// Hands a message over for the other side, or keeps it for later.
+    /// Queues a message for the other side, or defers it.
     fn pass_on(&mut self, message: Message) {
         let Message {
             key,
@@ -457,7 +453,7 @@ impl RingRelay<'_> {
         }
     }
 
-    /// Passes the end of a side on, or keeps it until its messages have left. A session that departs finds it again.
+    /// Relays an EOF once earlier messages are sent. A demoted session reads the EOF again by itself.
     fn pass_end(&mut self, key: Key, side: Side) {
         let Some(record) = self.sessions.records.get_mut(key) else {
             return;
@@ -480,7 +476,7 @@ impl RingRelay<'_> {
 }
 
 impl Record {
-    /// Whether both sides may still send, and what they have sent has left.
+    /// Whether both directions are open and have no pending bytes.
     pub(super) fn receives_both(&self) -> bool {
         matches!(
             self.machine.state(),
@@ -491,7 +487,7 @@ impl Record {
         )
     }
 
-    /// Whether nothing but messages is to be expected of the session, and they pass through unseen.
+    /// Whether the session is eligible for the ring: no TLS termination, EOF, error or urgent data.
     fn is_plain(&self) -> bool {
         let is_quiet = |port: &Port| !port.ready.any(Ready::UNUSUAL);
         self.receives_both()

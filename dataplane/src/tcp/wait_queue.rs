@@ -1,7 +1,7 @@
 //! The queue of sessions that wait for a slot at an endpoint with a connection limit.
 //!
-//! They wait in the order in which they came, each thread's by themselves. A place that is given back by any thread wakes all,
-//! and the first of one of them gets it. Whoever has waited as long as a connection may take tries the next endpoint.
+//! Each worker has its own FIFO queue. Freeing a slot wakes all workers, and one of them wins it. A session that waits
+//! for the whole connect timeout tries the next endpoint.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -11,28 +11,25 @@ use crate::state::Shared;
 use crate::state::limits::endpoint_slots::{EndpointLimit, EndpointSlot, Full};
 use crate::tcp::record::Record;
 
-/// Sessions of one thread that wait, the longest first. One that has ended meanwhile is passed over, and taken out when
-/// these have become more than the others.
+/// One worker's waiting sessions, oldest first. Closed sessions are skipped and pruned lazily.
 #[derive(Debug, Default)]
 pub(super) struct WaitQueue {
     keys: VecDeque<Key>,
-    /// How many there may be before those that have ended are taken out.
+    /// The length that triggers the next pruning.
     pruned_at: usize,
 }
 
-/// What a session that wants to dial has.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum SlotState {
-    /// A place, or it needs none.
+    /// The session has a slot or needs none.
     Placed,
-    /// It waits for one.
     Waiting,
-    /// None, and nowhere to wait.
+    /// The wait queue is full.
     Refused,
 }
 
 impl WaitQueue {
-    /// Gets a session a place at the endpoint that it is about to dial.
+    /// Acquires an endpoint slot for a session, or queues it.
     pub(super) fn place(
         &mut self,
         records: &mut Slab<Record>,

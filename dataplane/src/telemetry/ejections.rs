@@ -1,7 +1,7 @@
 //! Passive health checks: endpoints that this node has ejected.
 //!
-//! Endpoints that this node leaves out for what its own sessions meet there: the machines of
-//! [`core::ejection`](crate::core::ejection), told once for each attempt, and once for what came of its session.
+//! Each endpoint has a [`core::ejection`](crate::core::ejection) state machine, which gets one event per attempt and
+//! one for the session's outcome.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -15,21 +15,21 @@ use crate::core::ejection::{Event, Machine};
 use crate::core::time::Micros;
 use crate::telemetry::metrics as list;
 
-/// Endpoints of pools that have it asked, with those that are out.
+/// The passive health checks of all pools.
 #[derive(Debug, Default)]
 pub(crate) struct Ejections {
-    /// As many as threads have endpoints of such pools, and those of which something is to be remembered.
+    /// The checks that a worker refers to or that still have back-off state.
     known: Mutex<BTreeMap<(PoolId, SocketAddr), Arc<Conduct>>>,
-    /// Held while one goes out: two of a pool may not both go as the last one that may.
+    /// Serializes ejections, so that two cannot both pass the maximum ejection percentage.
     deciding: Mutex<()>,
-    /// Asked by each new session.
+    /// Read for each new session.
     out: ArcSwap<Out>,
 }
 
-/// Those that are out, each with why and until when.
+/// Ejected endpoints, with cause and end time.
 type Out = BTreeMap<PoolId, BTreeMap<SocketAddr, (EjectionCause, Micros)>>;
 
-/// What sessions meet at one endpoint of a pool, over all threads.
+/// The passive health check of one endpoint in one pool, shared by the workers.
 #[derive(Debug)]
 pub(crate) struct Conduct {
     pool: PoolId,
@@ -43,12 +43,12 @@ pub(crate) struct Conduct {
 struct Record {
     machine: Machine,
     passive: Arc<Passive>,
-    /// The newest that a thread has: it says who else is there. None of the sessions keeps it.
+    /// The latest version of the pool, for its other endpoints. Weak, so that sessions do not keep it alive.
     peers: Weak<Pool>,
 }
 
 impl Ejections {
-    /// Where is counted what sessions of a route meet at an endpoint of its pool; the same for all threads.
+    /// Finds or creates the check of an endpoint, and updates its settings.
     pub(crate) fn conduct(
         &self,
         route: &Arc<str>,
@@ -76,7 +76,7 @@ impl Ejections {
         Arc::clone(conduct)
     }
 
-    /// A session has met something. If that is enough, the endpoint is out from here on, as far as enough others are left.
+    /// Records an outcome. Ejects the endpoint if it reaches a threshold and enough others remain.
     pub(crate) fn tell(&self, conduct: &Conduct, event: Event, now: Micros) {
         let mut record = conduct.record();
         let passive = Arc::clone(&record.passive);
@@ -109,7 +109,7 @@ impl Ejections {
         tracing::warn!(%endpoint, route, cause, seconds, "endpoint ejected on this node: passive health check failed");
     }
 
-    /// Whether with this endpoint no more of its backendRef are out than may be.
+    /// Whether ejecting this endpoint keeps its backendRef within the maximum ejection percentage.
     fn leaves_enough(&self, pool: &Pool, endpoint: SocketAddr, most_percent: u8, now: Micros) -> bool {
         let out = self.of(&pool.id, now);
         let own = pool.entries.iter().find_map(|entry| match entry {
@@ -136,7 +136,7 @@ impl Ejections {
         gone < all && gone * 100 <= all * usize::from(most_percent)
     }
 
-    /// The endpoints of a pool that are out.
+    /// The ejected endpoints of a pool.
     pub(crate) fn of(&self, pool: &PoolId, now: Micros) -> OutOfPool {
         let out = self.out.load();
         if out.is_empty() {
@@ -147,7 +147,7 @@ impl Ejections {
         OutOfPool(own.map(|(endpoint, _)| *endpoint).collect())
     }
 
-    /// Every one that is out, for whoever looks.
+    /// All current ejections.
     pub(crate) fn all(&self, now: Micros) -> Vec<Ejection> {
         let mut all = Vec::new();
         for (pool, own) in self.out.load().iter() {
@@ -163,7 +163,7 @@ impl Ejections {
         all
     }
 
-    /// Lets those in whose time is over, and forgets those of which there is nothing to remember.
+    /// Ends expired ejections and drops unused checks.
     pub(crate) fn tick(&self, now: Micros) {
         let mut known = self.known();
         known.retain(|_, conduct| {
@@ -190,7 +190,7 @@ impl Ejections {
     }
 }
 
-/// Endpoints of one pool that are out, in their order.
+/// The ejected endpoints of one pool, sorted.
 #[derive(Debug)]
 pub(crate) struct OutOfPool(Vec<SocketAddr>);
 
@@ -199,12 +199,12 @@ impl OutOfPool {
         self.0.is_empty()
     }
 
-    /// Whether one of them is.
+    /// Whether an endpoint is ejected.
     pub(crate) fn has(&self, endpoint: SocketAddr) -> bool {
         self.0.binary_search(&endpoint).is_ok()
     }
 
-    /// Whether an entry of the pool is one of them, and its policy still has it asked.
+    /// Whether a pool entry is ejected and still has passive checks enabled.
     pub(crate) fn has_entry(&self, entry: &Entry) -> bool {
         match entry {
             Entry::Endpoint { address, upstream, .. } => upstream.passive.is_some() && self.has(*address),

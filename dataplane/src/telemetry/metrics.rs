@@ -1,10 +1,10 @@
-//! The data plane's metrics: every name with its unit and labels in one list.
+//! The data plane's metrics, with their units and labels.
 //!
-//! Counters per side or per cause that close reasons already tell are not counted twice: idle closes, resets by side and
-//! failed sessions are `sessions_closed_total` with `reason` `idle_timeout`, `client_rst` or `backend_rst`, and
-//! `connect_failed`, `no_endpoint`, `no_route`, `rejected_share` or `overload`; names that lead nowhere are those with
-//! `no_sni` or `no_sni_match`. A session of a TLS port counts as accepted when its listener is known. Where several
-//! listeners share the port, sessions that never tell count under the listener `*:` and the port.
+//! Events that a close reason identifies have no counter of their own. Idle closes, resets, failed sessions and
+//! unmatched server names are `sessions_closed_total` with the `reason` `idle_timeout`, `client_rst`, `backend_rst`,
+//! `connect_failed`, `no_endpoint`, `no_route`, `rejected_share`, `overload`, `no_sni` or `no_sni_match`. A session on
+//! a TLS port counts as accepted once its listener is known. On a shared port, sessions that never select one count
+//! under the listener `*:PORT`.
 
 pub(crate) mod node;
 
@@ -346,7 +346,7 @@ pub const ALL: &[Metric] = &[
     SUBJECTS_UNWATCHED,
 ];
 
-/// Tells the recorder unit and meaning of each metric.
+/// Registers each metric's unit and help text with the recorder.
 pub(crate) fn describe() {
     for metric in ALL {
         match metric.kind {

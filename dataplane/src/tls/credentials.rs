@@ -1,8 +1,7 @@
-//! Certificates and trust of one plan, as rustls takes them.
+//! A plan's certificates and trust roots, as rustls configurations.
 //!
-//! Made by the control thread when it gives a plan, never by a relay thread: parsing keys and reading the machine's
-//! authorities take their time. What the plan before had is taken over, so a change costs what has changed, and a
-//! session keeps what it began with for as long as it lives.
+//! The control thread builds them, because parsing keys and loading system CAs is slow. Unchanged parts are reused from
+//! the previous plan, and sessions keep the ones they started with.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -27,12 +26,12 @@ use crate::tls::server::{Server, ServerSettings};
 use crate::tls::tickets::Ticketer;
 
 pub(crate) const VERSIONS: [&rustls::SupportedProtocolVersion; 2] = [&TLS13, &TLS12];
-/// Names of endpoints whose sessions may be resumed, for each BackendTLSPolicy; beyond them the oldest is forgotten.
+/// The size of each BackendTLSPolicy's session cache. The oldest entry is evicted when it is full.
 const RESUMED: usize = 256;
 
 /// Origin and version of a certificate.
 type CertificateKey = (String, String);
-/// What a listener shows, and what it asks for.
+/// A listener's certificates and TLS settings.
 type ServerKey = (Vec<CertificateKey>, ServerSettings);
 /// A BackendTLSPolicy, and the client certificate that is presented to its endpoints.
 type ClientKey = (BackendTls, Option<CertificateKey>);
@@ -45,11 +44,11 @@ pub(crate) struct Credentials {
     certificates: BTreeMap<CertificateKey, Option<Arc<Served>>>,
     servers: BTreeMap<ServerKey, Option<Arc<Server>>>,
     clients: BTreeMap<ClientKey, Option<Trust>>,
-    /// The machine's authorities, read when a plan first asks for them.
+    /// The system's CAs, loaded on first use.
     system: Option<Arc<RootCertStore>>,
 }
 
-/// How endpoints under one BackendTLSPolicy are spoken to.
+/// The client configuration of one BackendTLSPolicy.
 #[derive(Clone, Debug)]
 pub(crate) struct Trust {
     /// SNI.
@@ -83,7 +82,7 @@ impl fmt::Debug for Credentials {
 }
 
 impl Default for Credentials {
-    /// Those of a plan without TLS.
+    /// Empty credentials.
     fn default() -> Credentials {
         Credentials {
             provider: Arc::new(rustls::crypto::aws_lc_rs::default_provider()),
@@ -97,7 +96,7 @@ impl Default for Credentials {
 }
 
 impl Credentials {
-    /// Those of `plan`; what `self` already has is taken over.
+    /// Builds the credentials of `plan`, reusing unchanged parts of `self`.
     pub(crate) fn renewed(&self, plan: &Plan) -> Credentials {
         let mut next = Credentials {
             provider: Arc::clone(&self.provider),
@@ -120,7 +119,7 @@ impl Credentials {
         next
     }
 
-    /// What a listener that terminates TLS serves; `None` if none of its certificates is fit for use.
+    /// A terminating listener's configuration; `None` if it has no usable certificate.
     pub(crate) fn server(&self, listener: &TlsListener) -> Option<Arc<Server>> {
         match &listener.handling {
             TlsHandling::Terminate { certificates } => {
@@ -131,7 +130,7 @@ impl Credentials {
         }
     }
 
-    /// How a listener connects to endpoints under a BackendTLSPolicy; `None` if its names or authorities are of no use.
+    /// A listener's client configuration under a BackendTLSPolicy; `None` if the policy is unusable.
     pub(crate) fn trust(&self, tls: &BackendTls, listener: &ClientSettings) -> Option<Trust> {
         self.clients.get(&client_key(tls, listener))?.clone()
     }

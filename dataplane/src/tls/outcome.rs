@@ -1,4 +1,4 @@
-//! How a handshake came out.
+//! Classifies TLS handshake errors.
 
 use guideway_accounting::Outcome;
 use rustls::Error;
@@ -11,7 +11,7 @@ pub(crate) fn classify_error(error: &Error) -> Outcome {
         }
         Error::AlertReceived(_) => Outcome::Alert,
         Error::PeerIncompatible(_) => Outcome::Incompatible,
-        // rustls' list is open; what else there is says that the bytes do not make sense.
+        // The enum is non-exhaustive, and the remaining errors are protocol violations.
         _ => Outcome::Protocol,
     }
 }
@@ -23,7 +23,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn errors_by_whose_fault_they_are() {
+    fn errors_map_to_outcomes() {
         let cases = [
             (
                 Error::InvalidCertificate(CertificateError::UnknownIssuer),

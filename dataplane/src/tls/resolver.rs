@@ -1,4 +1,4 @@
-//! Which certificate a client is shown.
+//! Selects the server certificate by SNI.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -7,7 +7,7 @@ use rustls::SignatureScheme;
 use rustls::server::{ClientHello, ResolvesServerCert};
 use rustls::sign::CertifiedKey;
 
-/// A certificate that is fit for use, and the names in it.
+/// A usable certificate and its DNS names.
 #[derive(Debug)]
 pub(super) struct Served {
     pub(super) key: Arc<CertifiedKey>,
@@ -15,8 +15,8 @@ pub(super) struct Served {
     pub(super) names: Vec<String>,
 }
 
-/// The certificates of a listener: exact name before wildcard before the first of the list, which is the default. Of several
-/// with the same name (RSA beside ECDSA) the first whose key the client can verify.
+/// Prefers an exact name, then a wildcard, then the listener's first certificate. Among equal names, such as RSA and
+/// ECDSA, it picks the first that the client supports.
 #[derive(Debug)]
 pub(super) struct Resolver {
     default: Arc<CertifiedKey>,
@@ -87,7 +87,7 @@ mod tests {
     }
 
     #[test]
-    fn exact_before_wildcard_before_the_first() {
+    fn prefers_exact_then_wildcard_then_default() {
         let all: Vec<Arc<Served>> = [
             served(&PKCS_ECDSA_P256_SHA256, &["first.test"]),
             served(&PKCS_ECDSA_P256_SHA256, &["*.shop.test"]),

@@ -25,7 +25,8 @@ pub(crate) struct ServerSettings {
 #[derive(Debug)]
 pub(crate) struct Server {
     pub(crate) config: Arc<ServerConfig>,
-    /// For clients that offer none of the listener's protocols. rustls would refuse them; HAProxy goes on without ALPN.
+    /// For clients that offer none of the listener's protocols. rustls would refuse them; HAProxy continues without
+    /// ALPN.
     without_alpn: Arc<ServerConfig>,
     clients: Option<Arc<ClientVerifier>>,
 }
@@ -39,7 +40,8 @@ impl ServerSettings {
         }
     }
 
-    /// A client must satisfy both the policy and the Gateway. A Gateway that only asks for a certificate adds nothing to a policy.
+    /// A client must satisfy both the policy and the Gateway. A Gateway that only asks for a certificate adds nothing
+    /// to a policy.
     fn trusts(&self) -> Vec<&ClientTrust> {
         let gateway = self.gateway.as_deref();
         let gateway = gateway.filter(|gateway| !gateway.optional || self.policy.is_none());

@@ -6,8 +6,7 @@ use std::io::{self, Read, Write};
 use rustls::pki_types::CertificateDer;
 use rustls::{Connection, Error};
 
-/// One TLS connection: ciphertext and plaintext go in and come out. What it holds between two calls is bounded by what it
-/// was given: one partial record, plaintext that was not yet read, and ciphertext that was not yet taken.
+/// A sans-I/O TLS connection. It buffers at most one partial record, unread plaintext and unsent ciphertext.
 pub(crate) struct Stream {
     connection: Connection,
     peer_ended: bool,
@@ -23,12 +22,12 @@ impl fmt::Debug for Stream {
 }
 
 impl Stream {
-    /// Ciphertext that may be given to [`Stream::take`] at once: as much plaintext may wait inside.
+    /// The maximum input of [`Stream::take`], which is the size of rustls's plaintext buffer.
     pub(crate) const TAKEN: usize = 16 << 10;
 
     pub(crate) fn new(connection: impl Into<Connection>) -> Stream {
         let mut connection = connection.into();
-        // The sender of plaintext waits until all is taken, so the bound is the most that is sent at once.
+        // The caller waits until each write is flushed, which bounds the buffer.
         connection.set_buffer_limit(None);
         Stream {
             connection,
@@ -45,12 +44,12 @@ impl Stream {
         self.connection.protocol_version()
     }
 
-    /// The certificate of the peer, in DER, if it has shown one.
+    /// The certificate of the peer, in DER, if it presented one.
     pub(crate) fn peer_certificate(&self) -> Option<&[u8]> {
         self.connection.peer_certificates()?.first().map(AsRef::as_ref)
     }
 
-    /// The chain that the peer has shown, its own certificate first.
+    /// The chain that the peer presented, its own certificate first.
     pub(crate) fn peer_chain(&self) -> &[CertificateDer<'static>] {
         self.connection.peer_certificates().unwrap_or_default()
     }
@@ -60,7 +59,7 @@ impl Stream {
         self.connection.alpn_protocol()
     }
 
-    /// Takes ciphertext. Plaintext in it waits inside.
+    /// Processes ciphertext and buffers the plaintext.
     pub(crate) fn take(&mut self, ciphertext: &[u8]) -> Result<(), Error> {
         let mut left = ciphertext;
         self.advance()?;
@@ -68,8 +67,7 @@ impl Stream {
         Ok(())
     }
 
-    /// Takes ciphertext, and gives the plaintext in it, which `plaintext` must have room for: no plaintext is longer than its
-    /// ciphertext.
+    /// Decrypts into `plaintext`, which must be large enough. Plaintext is never longer than its ciphertext.
     pub(crate) fn open(&mut self, ciphertext: &[u8], plaintext: &mut [u8]) -> Result<usize, Error> {
         let mut left = ciphertext;
         let mut length = self.read(plaintext);
@@ -79,7 +77,7 @@ impl Stream {
         Ok(length)
     }
 
-    /// Gives plaintext that waits inside.
+    /// Reads buffered plaintext.
     pub(crate) fn read(&mut self, plaintext: &mut [u8]) -> usize {
         let mut length = 0;
         while length < plaintext.len() {
@@ -91,17 +89,17 @@ impl Stream {
         length
     }
 
-    /// Whether the peer has said that nothing follows (close_notify). Plaintext before it may still wait inside.
+    /// Whether the peer has sent close_notify. Earlier plaintext may still be buffered.
     pub(crate) fn has_peer_ended(&self) -> bool {
         self.peer_ended
     }
 
-    /// Takes plaintext to be sent.
+    /// Encrypts plaintext into the send buffer.
     pub(crate) fn seal(&mut self, plaintext: &[u8]) -> io::Result<()> {
         self.connection.writer().write_all(plaintext)
     }
 
-    /// Says that nothing follows (close_notify).
+    /// Queues close_notify.
     pub(crate) fn end(&mut self) {
         self.connection.send_close_notify();
     }
@@ -111,7 +109,7 @@ impl Stream {
         self.connection.wants_write()
     }
 
-    /// Gives ciphertext away as long as it is taken.
+    /// Writes ciphertext until done or blocked.
     pub(crate) fn flush(&mut self, outlet: &mut dyn Write) -> io::Result<()> {
         while self.connection.wants_write() {
             self.connection.write_tls(outlet)?;
@@ -119,14 +117,14 @@ impl Stream {
         Ok(())
     }
 
-    /// Takes some; `false` if no more is wanted after the peer's end.
+    /// Consumes some ciphertext; returns `false` after close_notify.
     fn push(&mut self, ciphertext: &mut &[u8]) -> Result<bool, Error> {
         let taken = self.connection.read_tls(ciphertext);
         self.advance()?;
         match taken {
             Ok(0) => Ok(false),
             Ok(_) => Ok(true),
-            // It holds as much as it ever will: a record, or a handshake message, beyond what the protocol allows.
+            // The input buffer is full, so a record or handshake message exceeds the protocol's limit.
             Err(_) => Err(Error::General("TLS record or handshake message too long".into())),
         }
     }

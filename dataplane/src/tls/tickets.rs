@@ -6,11 +6,13 @@
 //! ticket := period (8 bytes) | nonce (12 bytes) | AES-256-GCM-SIV ciphertext and tag
 //! ```
 //!
-//! A period is [`ROTATION_SECONDS`] of Unix time. Nodes derive the keys, so rotation needs neither quorum nor messages. The keys
-//! of the previous and the next period are accepted too, which covers the ticket's lifetime and clocks that differ.
+//! A period is [`ROTATION_SECONDS`] of Unix time. Nodes derive the keys, so rotation needs neither quorum nor messages.
+//! The keys of the previous and the next period are accepted too, which covers the ticket's lifetime and clocks that
+//! differ.
 //!
-//! Whoever has the seed and the private keys can derive every period's key. A TLS 1.2 ticket holds the session's master secret,
-//! so such sessions become forward secret only when the private key is replaced. TLS 1.3 resumes with a new key exchange.
+//! Whoever has the seed and the private keys can derive every period's key. A TLS 1.2 ticket holds the session's master
+//! secret, so such sessions become forward secret only when the private key is replaced. TLS 1.3 resumes with a new key
+//! exchange.
 
 use std::fmt;
 use std::sync::Arc;
@@ -149,14 +151,14 @@ mod tests {
     }
 
     #[test]
-    fn another_cluster_or_private_key_does_not() {
+    fn ticket_needs_same_seed_and_key() {
         let ticket = ticketer(1, "key").encrypt_in(100, b"session").expect("a ticket");
         assert_eq!(ticketer(2, "key").decrypt_in(100, &ticket), None);
         assert_eq!(ticketer(1, "other").decrypt_in(100, &ticket), None);
     }
 
     #[test]
-    fn a_changed_or_truncated_ticket_is_refused() {
+    fn changed_or_truncated_ticket_is_refused() {
         let ticketer = ticketer(1, "key");
         let ticket = ticketer.encrypt_in(100, b"session").expect("a ticket");
         for index in 0..ticket.len() {

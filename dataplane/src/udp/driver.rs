@@ -1,11 +1,11 @@
-//! The io_uring driver for UDP flows.
+//! Registers UDP sockets with epoll or io_uring, and submits sends to the ring.
 //!
-//! Each door and each flow has one receive outstanding, which goes on by itself. What has come is looked at in batches: a
-//! batch's datagrams are found their flows, what leaves is gathered, and all of it is handed over with one call, which
-//! also brings the next batch. Only then may the kernel have the batch's buffers back.
+//! With io_uring, each listener socket and flow has one multishot receive. Completions are handled in batches. The
+//! resulting sends are submitted with one call, which also fetches the next batch; only then are the batch's buffers
+//! recycled.
 //!
-//! A socket is kept open until the kernel is done with its receive, or a send that was not handed over yet could leave by
-//! another that has got the same number.
+//! A socket stays open until its receive has ended. Otherwise a queued send could go out on a new socket that reuses
+//! the file descriptor.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -29,28 +29,28 @@ use crate::udp::record::Record;
 use crate::udp::state::UdpState;
 use crate::udp::stats::drop_reason;
 
-/// Buffers that a round has used after which they are given back before the thread waits.
+/// A round that has used this many buffers recycles them before the worker waits.
 const MANY: usize = 64;
-/// How long a cancelled receive is waited for before the thread looks again.
+/// The polling interval while waiting for a cancelled receive.
 pub(super) const SOON: Duration = Duration::from_millis(10);
 
-/// What a thread's flows have in a ring.
+/// A worker's UDP I/O state.
 pub(super) struct Driver {
     epoll: Arc<OwnedFd>,
-    /// Buffers that were looked at; the kernel gets them back when what leaves of them is handed over.
+    /// Consumed buffers, recycled once the sends that refer to them are submitted.
     pub(super) spent: Vec<u16>,
-    /// Receives that ended and are to be asked for again.
+    /// Multishot receives that have ended and must be resubmitted.
     pub(super) ended: Vec<Token>,
-    /// Flows that are over, by the word of their receive, until that has ended.
+    /// Closed flows whose receive is still being cancelled, by its user data.
     leaving: BTreeMap<u64, Leaving>,
-    /// Those without a receive, until what was asked for is handed over.
+    /// Closed flows without a receive, kept until queued sends are submitted.
     left: Vec<Leaving>,
-    /// For messages that are sent a second time.
+    /// Scratch space for resends.
     post: Messages,
     dispatch: SendBatch,
 }
 
-/// What a flow that is over still has.
+/// The socket and port of a closed flow.
 #[derive(Debug)]
 struct Leaving {
     socket: OwnedFd,
@@ -109,7 +109,6 @@ impl Driver {
         !self.ended.is_empty()
     }
 
-    /// Hears what a flow's endpoint answers.
     pub(super) fn listen_to(&mut self, state: &mut UdpState, ring: &mut Option<Reactor>, key: Key) {
         if ring.is_some() {
             self.arm_flow(state, ring, key);
@@ -121,22 +120,21 @@ impl Driver {
         }
     }
 
-    /// Hands over at once what others may wait for: ports that flows had, and most of the buffers.
+    /// Submits early if ports are waiting to be released or buffers are running low.
     pub(super) fn settle_rest(&mut self, state: &mut UdpState, ring: &mut Option<Reactor>) {
         if !self.left.is_empty() || self.spent.len() >= MANY {
             self.settle(state, ring, true);
         }
     }
 
-    /// Asks for what comes to a door.
+    /// Starts a multishot receive on a listener socket.
     fn arm_door(&mut self, state: &mut UdpState, ring: &mut Option<Reactor>, door: Key) {
         if let (Some(reactor), Some(found)) = (ring.as_mut(), state.doors.get(door)) {
             reactor.receive(&found.socket, Telling::Sender, Token::UdpListener(door.index).encode());
         }
     }
 
-    /// Takes a door's socket back from the kernel. What it has received and was not looked at is lost, like what waits in
-    /// any socket that is closed.
+    /// Cancels a listener socket's receive. Unhandled datagrams are lost, as on any socket that is closed.
     pub(super) fn disarm_door(&mut self, state: &mut UdpState, ring: &mut Option<Reactor>, door: Key) {
         self.settle(state, ring, false);
         let Some(reactor) = ring.as_mut() else { return };
@@ -163,7 +161,7 @@ impl Driver {
         }
     }
 
-    /// Asks for what comes to a flow's socket.
+    /// Starts a multishot receive on a flow's socket.
     fn arm_flow(&mut self, state: &mut UdpState, ring: &mut Option<Reactor>, key: Key) {
         if let (Some(reactor), Some(record)) = (ring.as_mut(), state.records.get_mut(key)) {
             reactor.receive(&record.socket, Telling::Control, Token::Flow(key).encode());
@@ -171,9 +169,9 @@ impl Driver {
         }
     }
 
-    /// Closes the socket of a flow that is over, and lets others have its port.
+    /// Closes a flow's socket and releases its port, as soon as the ring no longer uses them.
     pub(super) fn part(&mut self, state: &mut UdpState, ring: &mut Option<Reactor>, key: Key, record: Record) {
-        // Its client's affinity entry has one session less.
+        // Releases the client's affinity entry.
         drop(record.held);
         let leaving = Leaving {
             socket: record.socket,
@@ -191,7 +189,7 @@ impl Driver {
         }
     }
 
-    /// The thread ends, and the ring with it.
+    /// Cancels the listeners' receives and drops the ring, at shutdown.
     pub(super) fn part_all(&mut self, state: &mut UdpState, ring: &mut Option<Reactor>) {
         for index in 0..state.doors.slots() {
             if let Some(door) = state.doors.key(index) {
@@ -206,8 +204,8 @@ impl Driver {
         }
     }
 
-    /// Puts the messages of the post into the ring: replies that leave by a door, or what goes to the endpoint of a flow.
-    /// Bytes lie in the ring's buffers.
+    /// Queues messages in the ring: replies on `door`, or else datagrams to the flow's endpoint. The bytes are in the
+    /// ring's buffers.
     pub(super) fn post_to_ring(
         &mut self,
         state: &mut UdpState,
@@ -229,7 +227,7 @@ impl Driver {
                 segment: outline.segment,
                 datagrams: Datagrams::of(outline.datagrams),
             };
-            // Once more after the ring has been emptied.
+            // If the submission queue is full, submit and try once more.
             for _ in 0..2 {
                 let socket = match door {
                     Some(door) => state.doors.get(door).map(|door| &door.socket),
@@ -268,8 +266,7 @@ impl Driver {
         }
     }
 
-    /// Hands over what was asked for; with `recycle` everything that was received has been looked at, and its buffers may
-    /// be used again.
+    /// Submits queued operations. Set `recycle` only if every received buffer has been consumed.
     pub(super) fn settle(&mut self, state: &mut UdpState, ring: &mut Option<Reactor>, recycle: bool) {
         if let Some(reactor) = ring.as_mut() {
             reactor.enter();
@@ -277,7 +274,8 @@ impl Driver {
         }
     }
 
-    /// What was asked for is handed over.
+    /// After a submission: resends failures and closes sockets. With `recycle`, also returns buffers and restarts
+    /// receives.
     pub(super) fn settled(&mut self, state: &mut UdpState, ring: &mut Option<Reactor>, recycle: bool) {
         self.send_again(state, ring);
         let Some(reactor) = ring.as_mut() else { return };
@@ -308,8 +306,7 @@ impl Driver {
         }
     }
 
-    /// Looks after messages that did not go: an error that had come back for an earlier datagram is told once, and the
-    /// message sent again.
+    /// Resends failed messages by system call. A send also fails, once, for an earlier datagram's ICMP error.
     fn send_again(&mut self, state: &mut UdpState, ring: &mut Option<Reactor>) {
         let Some(reactor) = ring.as_mut() else { return };
         for (number, errno) in std::mem::take(&mut reactor.failed) {
@@ -361,7 +358,7 @@ impl Driver {
         }
     }
 
-    /// Sockets of flows that are over.
+    /// The number of sockets that closed flows still hold.
     pub(super) fn sockets(&self) -> usize {
         self.leaving.len() + self.left.len()
     }

@@ -1,7 +1,7 @@
 //! Errors on a flow's socket toward its endpoint, handled in one place for both drivers.
 //!
-//! An errno from a send or a receive only signals that the socket's error queue has entries. The entries say what happened, one for
-//! each datagram, so they are what is counted and what moves a flow.
+//! An errno from a send or a receive only signals that the socket's error queue has entries. The entries say what
+//! happened, one for each datagram, so they are what is counted and what moves a flow.
 
 use crate::core::drops::DropReason;
 use crate::core::session::Side;
@@ -39,7 +39,7 @@ impl Record {
         }
     }
 
-    /// Takes what a send toward the endpoint has reported.
+    /// Handles the errors of a send to the endpoint.
     pub(super) fn handle_reports(&mut self, reports: &[Report], ledger: &mut UdpStats) {
         if reports.is_empty() {
             return;

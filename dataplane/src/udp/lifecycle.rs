@@ -34,7 +34,7 @@ use crate::telemetry::EndpointCounters;
 use crate::udp::listener_socket::UdpListenerState;
 use crate::udp::record::{Pin, Record};
 
-/// An endpoint that was connected to.
+/// The result of a successful connect.
 struct Dialed {
     attempt: Attempt,
     endpoint: Rc<EndpointCounters>,
@@ -42,16 +42,16 @@ struct Dialed {
     lease: Lease,
 }
 
-/// Where a flow goes first.
+/// The endpoint selection for a new flow.
 struct Chosen {
-    /// The hash that chose.
+    /// The hash used for the selection.
     hash: u64,
     first: First,
 }
 
 impl Record {
-    /// The attempt that redispatch continues from. A flow that has been on a standby endpoint for a while starts again with the
-    /// primary endpoints, which may be back.
+    /// The attempt that redispatch continues from. A flow that has been on a standby endpoint for a while starts again
+    /// with the primary endpoints, which may be back.
     fn refused_attempt(&self, now: Micros) -> Attempt {
         let mut attempt = self.attempt;
         if attempt.why == Why::Standby && now.since(self.opened) >= PROVEN {
@@ -62,7 +62,7 @@ impl Record {
 }
 
 impl Flows {
-    /// The flow that datagrams belong to, found or opened; `None` if they went another way.
+    /// Finds or opens the flow of an arrival; `None` if its datagrams were dropped, handed over or split.
     pub(super) fn meet(&mut self, ring: &mut Option<Reactor>, arrival: &mut Arrival) -> Option<Key> {
         let hash = arrival.id.hash(self.state.shared.udp.seed);
         let Some(key) = self.state.records.find(arrival.id, hash) else {
@@ -78,7 +78,7 @@ impl Flows {
         if record.flow.quiet(now) >= QUIET {
             record.retire_and_unpin_if_stale(&self.state.shared, now);
         }
-        // What was refused has been let through before.
+        // A retry has already passed the rate limit.
         if !arrival.returned && !record.holds(arrival, &mut self.state.ledger, self.state.clock.now()) {
             return None;
         }
@@ -90,7 +90,7 @@ impl Flows {
         }
     }
 
-    /// Counts datagrams that were let through into their flow.
+    /// Counts admitted datagrams for their flow.
     fn take(&mut self, arrival: &Arrival, key: Key) -> Option<Key> {
         let record = self.state.records.get_mut(key)?;
         record.pin_serial = self.state.shared.pin_serial.load(Ordering::Acquire);
@@ -105,7 +105,6 @@ impl Flows {
         Some(key)
     }
 
-    /// Ends a flow.
     pub(crate) fn close(&mut self, ring: &mut Option<Reactor>, key: Key, reason: CloseReason) {
         self.listing().tell_closed(key, reason);
 
@@ -114,7 +113,7 @@ impl Flows {
         };
 
         self.state.ledger.closed(&record, reason);
-        // The flows of a node that stops go on through others, which find them by their pins.
+        // After a shutdown the flow continues through another node, which needs the pin.
         if reason != CloseReason::NodeShutdown {
             record.unpin(&self.state.shared);
         }
@@ -122,7 +121,7 @@ impl Flows {
         self.driver.part(&mut self.state, ring, key, record);
     }
 
-    /// Opens a flow for datagrams of which this thread knows none, unless another thread does.
+    /// Opens a flow that this worker does not know, unless another worker owns it.
     fn meet_new(
         &mut self,
         ring: &mut Option<Reactor>,
@@ -165,10 +164,10 @@ impl Flows {
         }
     }
 
-    /// Gives datagrams to the thread that has their flow.
+    /// Passes datagrams to the worker that owns their flow.
     fn hand_over(&mut self, ring: &mut Option<Reactor>, arrival: &Arrival, lane: &UdpListenerState, seat: usize) {
         let datagrams = arrival.datagrams();
-        // What was handed over is not handed on: two threads that each think the other has a flow would never end.
+        // Hand over only once, so that datagrams cannot loop between two workers.
         if arrival.handed {
             self.state
                 .ledger
@@ -198,7 +197,7 @@ impl Flows {
         }
     }
 
-    /// Counts a new flow in, or says why it may not be. New flows are shed, those that live are not.
+    /// Applies admission control to a new flow. Existing flows are never evicted for it.
     fn admit(
         &mut self,
         arrival: &mut Arrival,
@@ -296,7 +295,7 @@ impl Flows {
         key
     }
 
-    /// Connects to an endpoint, the next one where that fails. An error comes with the endpoints tried.
+    /// Connects to an endpoint, redispatching on failure. The error includes the number of tries.
     fn dial(
         &mut self,
         lane: &UdpListenerState,
@@ -344,7 +343,7 @@ impl Flows {
         }
     }
 
-    /// A flow lost its endpoint and its client has sent more: closes it and opens another.
+    /// Replaces a flow that has lost its endpoint, on the client's next datagram.
     fn choose_anew(
         &mut self,
         ring: &mut Option<Reactor>,
@@ -359,7 +358,7 @@ impl Flows {
         let next = match choice {
             Choice::Anew => None,
             Choice::Next => {
-                // Its port is closed, by ICMP.
+                // ICMP reported the endpoint as unreachable.
                 if let Some(suspect) = lane.suspect(record.attempt, ConnectFailure::Refused) {
                     self.state.shared.suspect(suspect);
                 }
@@ -376,7 +375,7 @@ impl Flows {
                     &self.state.shared,
                     limits,
                 );
-                // When every endpoint has refused it, it is lost: the client may ask again.
+                // Every endpoint has refused the datagram, so retrying is up to the client.
                 if arrival.returned && next.is_none() {
                     let datagrams = arrival.datagrams() as usize;
                     self.state.ledger.dropped(&record.lane, DropReason::Refused, datagrams);
@@ -400,7 +399,7 @@ impl Flows {
             let (pinned, is_unanswered) = (record.pinned(), record.flow.is_unanswered());
             record.pin_again(pinned, &self.state.shared);
             if is_refused && is_unanswered {
-                // Nobody has taken the header that the first datagram had.
+                // The PROXY header was lost with the first datagram.
                 record.prepare_proxy_header(&self.state.shared, self.state.seat, key);
             }
             return self.take(arrival, key);

@@ -19,8 +19,8 @@ use crate::udp::state::UdpState;
 use crate::udp::stats::UdpStats;
 
 impl UdpListenerState {
-    /// Whether a listener serves the client of datagrams that belong to no flow here. Asked before anything is shared with
-    /// other threads, since what is refused may come in any number.
+    /// Checks the source ACL for a new flow. This runs before any shared state is touched, because denied traffic is
+    /// unbounded.
     pub(super) fn serves(&self, arrival: &Arrival, state: &mut UdpState) -> bool {
         let client = arrival.id.client().ip();
         let serves = self.lane.guard(&state.shared).is_none_or(|guard| guard.serves(client));
@@ -32,7 +32,7 @@ impl UdpListenerState {
         serves
     }
 
-    /// Lets a new flow in, and of its first datagrams what it may bring. One whose endpoint is gone was let in before.
+    /// Admits a new flow and rate-limits its first datagrams. A replacement flow keeps its earlier permit.
     pub(super) fn admit(
         &self,
         arrival: &mut Arrival,
@@ -58,7 +58,8 @@ impl UdpListenerState {
 }
 
 impl Record {
-    /// Takes the lane that its listener has now, with what that allows; `false`, and nothing else, if its client is served no more.
+    /// Switches to the listener's current state and limits. Returns `false`, and changes nothing, if the ACL now denies
+    /// the client.
     pub(super) fn take_lane(&mut self, lane: &Rc<UdpListenerState>, shared: &Arc<Shared>, now: Micros) -> bool {
         let client = self.id.client().ip();
         match (self.lane.lane.guard(shared), lane.lane.guard(shared)) {
@@ -71,7 +72,7 @@ impl Record {
         true
     }
 
-    /// Cuts what the client has sent to what the flow may bring; `false` if that is nothing.
+    /// Truncates an arrival to the rate limit; returns `false` if nothing is left.
     pub(super) fn holds(&mut self, arrival: &mut Arrival, ledger: &mut UdpStats, now: Micros) -> bool {
         match &mut self.guard {
             Some(guard) => {
@@ -84,7 +85,7 @@ impl Record {
         }
     }
 
-    /// What of an answer the client gets, if anything.
+    /// Truncates a reply to the amplification limit; `None` if nothing is left.
     pub(super) fn answers(
         &mut self,
         place: Range<usize>,
@@ -105,7 +106,7 @@ impl Record {
         passed
     }
 
-    /// Counts what was taken from the endpoint.
+    /// Counts replies from the endpoint.
     pub(super) fn answered(&mut self, datagrams: u32, bytes: usize, ledger: &mut UdpStats) {
         let [_, replies] = self.flow.datagrams();
         if replies == u64::from(datagrams) {
@@ -117,7 +118,7 @@ impl Record {
     }
 }
 
-/// Cuts what a client has sent to what passes, and counts what does not, unless that is all.
+/// Truncates an arrival to the rate limit and counts the excess. If nothing is left, the caller counts the drop.
 fn hold(
     guard: &mut FlowGuard,
     arrival: &mut Arrival,

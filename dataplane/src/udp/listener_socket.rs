@@ -20,7 +20,7 @@ use crate::udp::send_queue::SendQueue;
 #[derive(Debug)]
 pub(super) struct ListenerSocket {
     pub(super) listener: SocketKey,
-    /// Where it is bound.
+    /// The bound address.
     pub(super) address: SocketAddr,
     pub(super) socket: OwnedFd,
     pub(super) send_queue: SendQueue,
@@ -28,7 +28,7 @@ pub(super) struct ListenerSocket {
 }
 
 impl ListenerSocket {
-    /// Whether it has every address of its family, so that each reply must say from which it leaves.
+    /// Whether the socket is bound to a wildcard address, so that each reply must set its source address.
     pub(super) fn is_wildcard(&self) -> bool {
         self.address.ip().is_unspecified()
     }
@@ -44,7 +44,7 @@ pub(super) struct UdpListenerState {
 }
 
 impl UdpListenerState {
-    /// The lane of `listener`; the one before is taken over as far as nothing has changed.
+    /// Builds the state of `listener`, reusing the unchanged parts of `previous`.
     pub(super) fn of(
         shared: &Shared,
         socket: SocketKey,
@@ -88,7 +88,7 @@ impl UdpListenerState {
         })
     }
 
-    /// Whether flows of `older` are flows of this lane: the same listener has the same route.
+    /// Whether flows of `older` can continue under this state: listener, route and balancing mode are the same.
     pub(super) fn succeeds(&self, older: &UdpListenerState) -> bool {
         let id = |lane: &UdpListenerState| lane.lane.pool().map(|pool| pool.id.clone());
         self.lane.is_per_datagram() == older.lane.is_per_datagram()
@@ -97,13 +97,13 @@ impl UdpListenerState {
             && id(self) == id(older)
     }
 
-    /// The entry of an endpoint that flows may stay with; `None` if the pool has it no more.
+    /// The pool entry of an endpoint that may keep its flows; `None` if it has been removed.
     pub(super) fn serving(&self, address: SocketAddr) -> Option<u16> {
         let pool = self.lane.pool()?;
         pool.entry(address).filter(|entry| pool.serves(*entry))
     }
 
-    /// How flows to an entry end.
+    /// The idle timeout and reply limit for flows to a pool entry.
     pub(super) fn terms(&self, entry: u16, shared: &Shared) -> Terms {
         let idle = shared.config.udp_idle_timeout;
         match self.lane.pool().and_then(|pool| pool.entries.get(usize::from(entry))) {

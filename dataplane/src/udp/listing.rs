@@ -18,22 +18,19 @@ pub(crate) struct Listing<'a> {
 }
 
 impl Listing<'_> {
-    /// Places there are.
     pub(crate) fn slots(&self) -> u32 {
         self.state.records.slots()
     }
 
-    /// The flow at a place.
     pub(crate) fn key(&self, index: u32) -> Option<Key> {
         self.state.records.key(index)
     }
 
-    /// Whether a flow lives.
     pub(crate) fn has(&self, key: Key) -> bool {
         self.state.records.get(key).is_some()
     }
 
-    /// What lists show of a flow.
+    /// A flow's row in a session listing.
     pub(crate) fn row(&self, key: Key) -> Option<SessionRow> {
         let record = self.state.records.get(key)?;
         let names = &record.lane.lane.tally.names;
@@ -55,27 +52,25 @@ impl Listing<'_> {
         })
     }
 
-    /// Tells those who watch that a flow has begun.
+    /// Publishes an open event to watchers.
     pub(super) fn tell_opened(&self, key: Key) {
         self.state.shared.accounting.publish(None, || self.row(key));
     }
 
-    /// Tells those who watch that a flow is about to be closed.
+    /// Publishes a close event to watchers. Call before removing the flow.
     pub(super) fn tell_closed(&self, key: Key, reason: CloseReason) {
         self.state.shared.accounting.publish(Some(reason), || self.row(key));
     }
 
-    /// Where the flow at a place goes.
     pub(crate) fn endpoint(&self, index: u32) -> Option<SocketAddr> {
         self.state.records.tenant(index).map(|record| record.endpoint.address)
     }
 
-    /// The local address that the client of the flow at a place sends to.
+    /// The destination address that the client of the flow in a slot sends to.
     pub(crate) fn dialled(&self, index: u32) -> Option<SocketAddr> {
         self.state.records.tenant(index).map(|record| record.id.dialled())
     }
 
-    /// All about a flow.
     pub(crate) fn detail(&self, key: Key) -> Option<SessionDetail> {
         let row = self.row(key)?;
         let record = self.state.records.get(key)?;

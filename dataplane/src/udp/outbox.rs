@@ -1,4 +1,4 @@
-//! Replies between their receive and their send.
+//! The buffer for replies on their way to clients.
 
 use std::ops::Range;
 use std::os::fd::OwnedFd;
@@ -12,24 +12,24 @@ use crate::io::memory;
 use crate::io::recv_batch::{LONGEST, receive_one};
 use crate::io::send_batch::{self, Envelope, Messages};
 
-/// Room for replies: datagrams lie close together, so a round of small ones stays in the processor's cache.
+/// The buffer size. Datagrams are packed, so that a round of small ones stays in the CPU cache.
 const ROOM: usize = 4 * LONGEST;
-/// Replies that are sent together at most.
+/// Maximum replies per batch.
 const REPLIES: usize = 64;
-/// Replies begin at the beginning of a cache line.
+/// Replies are aligned to cache lines.
 const LINE: usize = 64;
 
-/// Replies that were received and are to be sent. When it is full it is emptied first.
+/// Replies that wait to be sent. The caller flushes it when it is full.
 #[derive(Debug)]
 pub(super) struct Outbox {
     bytes: Box<[u8]>,
     used: usize,
     replies: Vec<Reply>,
-    /// The first reply whose door was not handled yet.
+    /// The cursor of [`Outbox::next_door`].
     next: usize,
 }
 
-/// What was received at once from one flow's endpoint.
+/// One datagram or GRO batch from a flow's endpoint.
 #[derive(Clone, Debug)]
 pub(super) struct Reply {
     pub(super) flow: Key,
@@ -56,8 +56,8 @@ impl Outbox {
         self.replies.len() >= REPLIES || ROOM - self.used < LONGEST
     }
 
-    /// Takes one reply, or with `together` a piece of several, from a flow's socket; gives where it lies, and the size of each datagram in a
-    /// piece. It is kept only if it is pushed.
+    /// Receives one reply, or a GRO batch if `together` is set. Returns its byte range and segment size. The next
+    /// receive overwrites it unless it is pushed.
     pub(super) fn receive(&mut self, socket: &OwnedFd, together: bool) -> Result<(Range<usize>, Option<u16>), Errno> {
         let room = self
             .bytes
@@ -71,23 +71,23 @@ impl Outbox {
         Ok((self.used..self.used + length, segment))
     }
 
-    /// Keeps what was received last.
+    /// Queues the reply that was received last.
     pub(super) fn push(&mut self, reply: Reply) {
         self.used = reply.place.end.next_multiple_of(LINE);
         self.keep(reply);
     }
 
-    /// Keeps a reply that lies elsewhere.
+    /// Queues a reply whose bytes are in the ring's buffers.
     pub(super) fn keep(&mut self, reply: Reply) {
         self.replies.push(reply);
     }
 
-    /// Drops replies before any is put into a post.
+    /// Filters the replies. Call before [`Outbox::fill`].
     pub(super) fn retain(&mut self, keep: impl FnMut(&Reply) -> bool) {
         self.replies.retain(keep);
     }
 
-    /// A door with replies that were not put into a post yet.
+    /// The next listener socket that has unsent replies.
     pub(super) fn next_door(&mut self) -> Option<Key> {
         while let Some(reply) = self.replies.get(self.next) {
             let door = reply.door;
@@ -100,7 +100,7 @@ impl Outbox {
         None
     }
 
-    /// Puts every reply that leaves by `door` into a post.
+    /// Adds all replies of one listener socket to `post`.
     pub(super) fn fill(&self, door: Key, says_source: bool, post: &mut Messages) {
         let mut next = 0;
         while let Some(first) = self.replies.get(next) {
@@ -125,7 +125,7 @@ impl Outbox {
         }
     }
 
-    /// The flow of a reply in a post.
+    /// The flow of a message, by its tag.
     pub(super) fn flow(&self, tag: usize) -> Option<Key> {
         self.replies.get(tag).map(|reply| reply.flow)
     }
@@ -134,14 +134,14 @@ impl Outbox {
         &self.bytes
     }
 
-    /// Gives the memory of the replies back, unless some are yet to be sent.
+    /// Releases the buffer's memory unless replies are queued.
     pub(super) fn release(&mut self) {
         if self.replies.is_empty() {
             memory::release(&mut self.bytes);
         }
     }
 
-    /// Forgets all: it is sent.
+    /// Empties the outbox after sending.
     pub(super) fn clear(&mut self) {
         self.replies.clear();
         self.used = 0;

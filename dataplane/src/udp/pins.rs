@@ -1,8 +1,8 @@
-//! Which flows need a pin: those that a table would send elsewhere if they came over to another node.
+//! Pins for flows that another node's table would send to a different endpoint.
 //!
-//! A flow is looked at when it is opened, when its listener changes, and once more when it was redispatched and is used for
-//! longer than a question takes. Where there is one table, which chose its endpoint, all that is looked at is whether another node has a
-//! pin to elsewhere.
+//! A flow is evaluated when it opens, when its listener changes, and once more if it was redispatched and outlives a
+//! single request. If the pool's only table chose the endpoint, only a conflicting pin of another node makes a pin
+//! necessary.
 
 use guideway_model::pin::PinKey;
 use guideway_model::plan::Why;
@@ -62,7 +62,7 @@ impl Record {
         });
     }
 
-    /// The pin that is on record for the flow.
+    /// The pin that the flow currently holds.
     pub(super) fn pinned(&self) -> Option<PinKey> {
         match self.pin {
             Pin::Needed => self.lane.lane.pin_key(self.id.client()),
@@ -70,7 +70,7 @@ impl Record {
         }
     }
 
-    /// When the flow is idle, or is to be looked at before.
+    /// The next timer deadline: the idle timeout, or an earlier deferred pin decision.
     pub(super) fn next_look(&self, now: Micros) -> Micros {
         let idle = self.flow.deadline();
         let proven = self.opened.after(PROVEN);
@@ -80,7 +80,7 @@ impl Record {
         }
     }
 
-    /// One that lost its endpoint has no say in where its client goes, nor has one of several that share a sender's datagrams.
+    /// Flows that have lost their endpoint, and per-datagram flows, are never pinned.
     fn pin_needed(&self, why: Option<Why>, shared: &Shared) -> Option<PinKey> {
         if self.flow.state() == State::Removed || self.id.is_split() {
             return None;

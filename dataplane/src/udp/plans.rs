@@ -1,4 +1,4 @@
-//! What a change of plan, and the end of the node, mean for flows.
+//! Applies plan changes and shutdown to UDP listeners and flows.
 
 use std::os::fd::OwnedFd;
 use std::rc::Rc;
@@ -17,12 +17,12 @@ use crate::listener::service::listener;
 use crate::udp::listener_socket::{ListenerSocket, UdpListenerState};
 use crate::udp::send_queue::SendQueue;
 
-/// Flows looked at in one round after a change of plan.
+/// Flows refreshed per round after a plan change.
 const SWEEP: u32 = 256;
 
 impl Flows {
-    /// Takes a plan over: each door learns where its datagrams go now, and those without a listener are closed. Flows
-    /// learn of it with their next datagram, and the quiet ones a few each round.
+    /// Updates the listener sockets to a new plan, and closes removed ones. Flows are refreshed on their next datagram,
+    /// or by an incremental sweep.
     pub(crate) fn adopt(&mut self, ring: &mut Option<Reactor>, change: &PlanChange) {
         let plan = &change.plan;
         self.state.ledger.generation = u32::try_from(plan.generation).unwrap_or(u32::MAX);
@@ -57,7 +57,7 @@ impl Flows {
         }
     }
 
-    /// Receives on these sockets from here on.
+    /// Starts receiving on a listener's sockets.
     pub(crate) fn listen(&mut self, ring: &mut Option<Reactor>, key: SocketKey, sockets: Vec<OwnedFd>) {
         let Some(plan) = &self.plan else { return };
         let Some(listener) = listener(plan, key) else { return };
@@ -75,12 +75,12 @@ impl Flows {
         }
     }
 
-    /// Opens no flow from here on; those that live go on.
+    /// Stops opening flows. Existing flows continue.
     pub(crate) fn quiesce(&mut self) {
         self.quiescing = true;
     }
 
-    /// Ends every flow and closes every door.
+    /// Closes all flows and listener sockets.
     pub(crate) fn finish(&mut self, ring: &mut Option<Reactor>) {
         self.sender.send_replies(&mut self.state, &mut self.driver, ring);
         for index in 0..self.state.records.slots() {
@@ -93,7 +93,7 @@ impl Flows {
         self.state.ledger.flush();
     }
 
-    /// Looks at some of the flows after a change of plan.
+    /// Refreshes the next slice of flows after a plan change.
     pub(super) fn sweep(&mut self, ring: &mut Option<Reactor>) {
         let Some(start) = self.sweep else { return };
         let slots = self.state.records.slots();
@@ -112,7 +112,7 @@ impl Flows {
         self.sweep = (end < slots).then_some(end);
     }
 
-    /// Tells a flow what its listener is now, at the door where it was met; `false` if that ended it.
+    /// Updates a flow to the current state of the listener socket `met`; returns `false` if that closed the flow.
     pub(super) fn refresh(&mut self, ring: &mut Option<Reactor>, key: Key, met: Key) -> bool {
         let now = self.state.clock.now();
         let Some(record) = self.state.records.get_mut(key) else {
@@ -140,7 +140,7 @@ impl Flows {
         let mut deadline = None;
         match lane.serving(record.endpoint.address) {
             Some(entry) => {
-                // Where the first try went has no place of its own under the new plan.
+                // After a redispatch, the first attempt's index is meaningless in the new pool.
                 record.attempt.first = if record.attempt.number == 1 { entry } else { u16::MAX };
                 record.attempt.entry = entry;
                 if record.flow.set_terms(lane.terms(entry, &self.state.shared)) {

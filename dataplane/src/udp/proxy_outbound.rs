@@ -1,8 +1,7 @@
-//! The PROXY header in the datagrams of a flow: in its first, or in each.
+//! Outbound PROXY headers for UDP, on a flow's first datagram or on all of them.
 //!
-//! A datagram with a header is another than the one that came, so it is put together in a buffer and leaves by a system call
-//! whatever carries the others. One that becomes too long for a datagram, or for the path, is dropped and counted as any
-//! other that is.
+//! Header and payload are copied into one buffer and sent by system call, also with io_uring. A datagram that becomes
+//! too long is dropped and counted like any other.
 
 use std::ops::Range;
 
@@ -15,11 +14,11 @@ use crate::listener::session_ids::{local_id, session_name};
 use crate::state::Shared;
 use crate::udp::record::Record;
 
-/// What goes before datagrams of a flow.
+/// A flow's encoded PROXY header.
 #[derive(Debug)]
 pub(super) struct Heading {
     header: Box<[u8]>,
-    /// Before each, not only the first.
+    /// Whether every datagram gets it, or only the first.
     pub(super) each: bool,
 }
 
@@ -39,7 +38,7 @@ impl Heading {
 }
 
 impl Record {
-    /// Makes the header of a new flow, if its endpoint is to get one.
+    /// Encodes the flow's PROXY header, if its endpoint expects one.
     pub(super) fn prepare_proxy_header(&mut self, shared: &Shared, seat: usize, key: Key) {
         let reach = self.lane.lane.endpoint(self.attempt, shared);
         let Some(out) = reach.and_then(|reach| reach.terms.proxy) else {

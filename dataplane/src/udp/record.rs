@@ -24,17 +24,16 @@ use crate::udp::proxy_outbound::Heading;
 #[derive(Debug)]
 pub(super) struct Record {
     pub(super) id: FlowId,
-    /// What was one client when the census counted it.
+    /// The client prefix under which the flow was counted.
     pub(super) counted: ClientPrefix,
-    /// The hash of the id.
     pub(super) hash: u64,
     pub(super) flow: Flow,
-    /// Where its datagrams come in and its replies leave.
+    /// The flow's listener socket.
     pub(super) door: Key,
-    /// What the door's listener was when it was last looked at.
+    /// The listener's state as of the last refresh.
     pub(super) lane: Rc<UdpListenerState>,
     pub(super) attempt: Attempt,
-    /// Where its key lay when its endpoint was first chosen.
+    /// The table row and generation of the first endpoint selection.
     pub(super) place: TablePlace,
     pub(super) endpoint: Rc<EndpointCounters>,
     /// Connected to the endpoint.
@@ -42,39 +41,39 @@ pub(super) struct Record {
     pub(super) lease: Lease,
     pub(super) link: Link,
     pub(super) opened: Micros,
-    /// Taken from the client, from the endpoint.
+    /// Bytes received from the client and from the endpoint.
     pub(super) bytes: [u64; 2],
-    /// Whether datagrams toward a side must leave one by one: the client, the endpoint.
+    /// Whether GSO is disabled toward the client and toward the endpoint.
     pub(super) singly: [bool; 2],
     /// The largest GSO segment size that the kernel has accepted through io_uring, per side.
     pub(super) gso_verified: [u16; 2],
-    /// Whether its socket may give several datagrams in one piece: dearer to receive where one datagram is what comes.
+    /// Whether GRO is enabled. It is off at first, because it slows down single datagrams.
     pub(super) together: bool,
     /// The round in which its socket was last ready.
     pub(super) round: u32,
-    /// An io_uring receives from its socket.
+    /// Whether a multishot receive is active on the socket.
     pub(super) armed: bool,
     pub(super) pin: Pin,
     /// The serial of the newest hold in the cluster at its client's last datagram.
     pub(super) pin_serial: u64,
-    /// Its part in the affinity entry of its client, in pools that have those.
+    /// The reference to the client's affinity entry, if the pool has any.
     pub(super) held: Option<Box<Held>>,
-    /// What was sent to its endpoint and not answered.
+    /// The last datagram saved for a retry.
     pub(super) kept: Last,
-    /// What goes before its next datagram.
+    /// The PROXY header for the next datagram.
     pub(super) heading: Option<Box<Heading>>,
-    /// What it is held to, where its listener bounds flows.
+    /// Rate and amplification limits, if the listener has any.
     pub(super) guard: Option<Box<FlowGuard>>,
 }
 
 /// Whether a flow needs a pin.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Pin {
-    /// The tables agree with it.
+    /// The tables select the flow's endpoint.
     None,
-    /// It was redispatched, and is looked at when it has lived for a while.
+    /// The flow was redispatched, and the decision is deferred.
     Later,
-    /// A table would send it elsewhere; that is on record.
+    /// A table selects another endpoint, and a pin has been requested.
     Needed,
 }
 
@@ -89,7 +88,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_flow_is_small() {
+    fn flow_record_fits_256_bytes() {
         let size = size_of::<Record>();
         assert!(size <= 256, "a flow record has grown to {size} bytes");
     }

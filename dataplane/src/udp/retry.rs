@@ -1,7 +1,7 @@
 //! Retries unanswered datagrams at the next endpoint after an ICMP error.
 //!
-//! Datagrams that an endpoint refuses before it has answered any go to the next endpoint along the table, as a connection does
-//! that is refused. Their client notices nothing.
+//! Datagrams that an endpoint refuses before it has answered any go to the next endpoint along the table, as a
+//! connection does that is refused. Their client notices nothing.
 
 use std::ops::Range;
 
@@ -12,10 +12,10 @@ use crate::core::slab::Key;
 use crate::core::time::Micros;
 use crate::udp::record::Record;
 
-/// Datagrams of a flow at most that are kept for this: a resolver asks for two kinds of address at once.
+/// Maximum datagrams saved per flow. Resolvers send A and AAAA queries together.
 const KEPT: u64 = 4;
 
-/// What an endpoint has refused.
+/// A flow whose saved datagrams must be resent.
 #[derive(Debug)]
 pub(super) struct Returned {
     pub(super) door: Key,
@@ -29,7 +29,7 @@ impl Record {
         self.flow.is_unanswered() && self.flow.datagrams()[0] <= KEPT
     }
 
-    /// What is to go elsewhere now, said once.
+    /// Takes the saved datagrams if the endpoint has refused the flow before any reply.
     fn take_refused(&mut self) -> Option<Returned> {
         if self.flow.state() != State::Silent || !self.flow.is_unanswered() {
             return None;

@@ -1,7 +1,8 @@
 //! Keeps clients that are switched off from filling a listener socket's send buffer, which all of its clients share.
 //!
-//! The kernel queues replies to an on-link client for three seconds while ARP or NDP is unanswered, and charges them to the socket.
-//! While a quarter of the buffer is in use, replies to such clients are dropped here, so that the rest stays free for the others.
+//! The kernel queues replies to an on-link client for three seconds while ARP or NDP is unanswered, and charges them to
+//! the socket. While a quarter of the buffer is in use, replies to such clients are dropped here, so that the rest
+//! stays free for the others.
 
 use std::os::fd::OwnedFd;
 use std::time::Duration;
@@ -19,12 +20,12 @@ use crate::udp::state::UdpState;
 const OVERHEAD_BYTES: usize = 1024;
 /// The queue is measured each time that this fraction of the buffer has been sent.
 const MEASURE_FRACTION: usize = 16;
-/// It is congested from this fraction on.
+/// The queue counts as congested above this fraction of the buffer.
 const CONGESTED_FRACTION: usize = 4;
-/// While it is, it is also measured this often, so that a client that is back gets replies again.
+/// A congested queue is also measured at this interval, so that a returning client gets replies again.
 const MEASURE_INTERVAL: Duration = Duration::from_millis(50);
 
-/// What is known of one socket's send queue.
+/// Congestion tracking for one socket's send queue.
 #[derive(Debug)]
 pub(super) struct SendQueue {
     capacity_bytes: usize,

@@ -33,7 +33,7 @@ pub(super) struct Sender {
     unresolved: Unresolved,
 }
 
-/// What was received at once for one flow.
+/// One datagram or GRO batch that is queued for a flow.
 #[derive(Debug)]
 struct Piece {
     /// `None` once it is sent.
@@ -64,7 +64,8 @@ impl Sender {
         });
     }
 
-    /// Sends the queued datagrams to their endpoints. Their bytes are in `buffer`, or in the ring's buffers if it is `None`.
+    /// Sends the queued datagrams to their endpoints. Their bytes are in `buffer`, or in the ring's buffers if it is
+    /// `None`.
     pub(super) fn forward(
         &mut self,
         state: &mut UdpState,
@@ -114,7 +115,7 @@ impl Sender {
         self.pieces.clear();
     }
 
-    /// Sends what the outbox holds.
+    /// Sends the replies in the outbox.
     pub(super) fn send_replies(&mut self, state: &mut UdpState, driver: &mut Driver, ring: &mut Option<Reactor>) {
         shed_unresolved(&mut self.outbox, &mut self.unresolved, state);
         while let Some(key) = self.outbox.next_door() {
@@ -128,7 +129,7 @@ impl Sender {
                 driver.post_to_ring(state, ring, &self.post, Some(key), |tag| self.outbox.flow(tag));
                 continue;
             }
-            // Without its door a reply has nowhere to leave from: the listener is gone.
+            // The listener has been removed, so its replies are dropped.
             let Some(door) = state.doors.get(key) else { continue };
             let (ledger, records, outbox) = (&mut state.ledger, &mut state.records, &self.outbox);
             self.dispatch

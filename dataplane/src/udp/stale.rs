@@ -1,5 +1,5 @@
-//! Retires [stale](crate::core::stale) flow entries. An entry is checked when its client is back after a silence and when its listener
-//! changes. Pinned entries are also swept after a conflict between pins, so that they release theirs.
+//! Retires [stale](crate::core::stale) flow entries. An entry is checked when its client is back after a silence and
+//! when its listener changes. Pinned entries are also swept after a conflict between pins, so that they release theirs.
 
 use std::sync::atomic::Ordering;
 
@@ -15,17 +15,18 @@ use crate::udp::state::UdpState;
 /// Slots swept in one round.
 const SWEEP: u32 = 256;
 
-/// The sweep of one thread.
+/// The sweep of one worker.
 #[derive(Debug, Default)]
 pub(super) struct StaleSweep {
     /// The count of conflicts when it was last scheduled.
     conflicts: u64,
-    /// When it goes on, and at which slot.
+    /// When the sweep continues, and at which slot.
     next: Option<(Micros, u32)>,
 }
 
 impl StaleSweep {
-    /// Goes on with the sweep, or schedules one. It starts when every entry that was last used before the conflict is quiet.
+    /// Continues the sweep, or schedules one. It starts when every entry that was last used before the conflict is
+    /// quiet.
     pub(super) fn advance(&mut self, state: &mut UdpState) {
         let now = state.clock.now();
         if let Some((_, start)) = self.next.filter(|(due, _)| *due <= now) {
@@ -62,7 +63,8 @@ impl Record {
         }
     }
 
-    /// Makes the client's next datagram choose anew if the entry is stale; returns whether it is. The caller sees to the pin.
+    /// Marks a stale flow for reselection on its next datagram; returns whether it is stale. The caller updates the
+    /// pin.
     pub(super) fn retire_if_stale(&mut self, shared: &Shared, now: Micros) -> bool {
         let lane = &self.lane.lane;
         let (Some(pool), Some(key)) = (lane.pool(), lane.pin_key(self.id.client())) else {

@@ -37,7 +37,7 @@ impl UdpState {
         }
     }
 
-    /// Whether a flow's lane is the one that its door has now.
+    /// Whether a flow has its listener's current state.
     pub(super) fn is_current(&self, record: &Record) -> bool {
         let door = self.doors.get(record.door);
         door.is_some_and(|door| Rc::ptr_eq(&door.lane, &record.lane))

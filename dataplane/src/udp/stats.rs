@@ -27,14 +27,14 @@ use crate::udp::Arrival;
 use crate::udp::listener_socket::UdpListenerState;
 use crate::udp::record::Record;
 
-/// Counters and lines are handed on this often.
+/// How often counters and log lines are flushed.
 const FLUSH_INTERVAL: Duration = Duration::from_millis(250);
 
-/// Counts the flows of one relay thread and writes their lines.
+/// One worker's UDP counters and access log buffer.
 #[derive(Debug)]
 pub(super) struct UdpStats {
     clock: CachedClock,
-    /// Generation of the plan that the thread has.
+    /// The generation of the worker's plan.
     pub(super) generation: u32,
     tallies: Counters,
     datagrams: UdpCounters,
@@ -58,7 +58,6 @@ impl UdpStats {
         }
     }
 
-    /// An endpoint is about to be connected to.
     pub(super) fn attempted(&mut self, lane: &UdpListenerState, endpoint: &Rc<EndpointCounters>, number: u8) {
         if number > 1 {
             self.tallies.redispatched(&lane.lane.tally);
@@ -67,7 +66,6 @@ impl UdpStats {
         self.tallies.of(&lane.lane.tally, Basis::Attempts);
     }
 
-    /// It could not.
     pub(super) fn connect_failed(
         &mut self,
         lane: &UdpListenerState,
@@ -84,7 +82,6 @@ impl UdpStats {
         }
     }
 
-    /// A flow is open.
     pub(super) fn opened(&mut self, record: &Record) {
         self.tallies.accepted(&record.lane.lane.tally);
         self.tallies.served(&record.lane.lane.tally, 1);
@@ -143,7 +140,7 @@ impl UdpStats {
         self.tallies.relayed_at(endpoint, from, bytes as u64);
     }
 
-    /// A flow is over; its socket is about to be closed.
+    /// Counts and logs a closed flow. Its socket must still be open.
     pub(super) fn closed(&mut self, record: &Record, reason: CloseReason) {
         let lasted = self.clock.now().since(record.opened);
         self.tallies.closed(&record.lane.lane.tally, reason, lasted);
@@ -178,7 +175,7 @@ impl UdpStats {
         );
     }
 
-    /// Datagrams were taken from a client, which its endpoint has answered before, or not.
+    /// Counts client datagrams; `is_answered` says whether the flow has had a reply.
     pub(super) fn asked(&mut self, lane: &UdpListenerState, is_answered: bool, arrival: &Arrival) {
         self.taken(lane, Side::Client, arrival.datagrams(), arrival.place.len());
         if !is_answered {
@@ -187,18 +184,16 @@ impl UdpStats {
         }
     }
 
-    /// Datagrams were taken from a side.
+    /// Counts datagrams received from one side.
     pub(super) fn taken(&mut self, lane: &UdpListenerState, from: Side, datagrams: u32, bytes: usize) {
         self.datagrams.taken(&lane.datagrams, from, u64::from(datagrams));
         self.tallies.relayed(&lane.lane.tally, from, bytes as u64);
     }
 
-    /// Datagrams were handed to the thread that has their flow.
     pub(super) fn handed_over(&mut self, lane: &UdpListenerState, datagrams: u32) {
         self.datagrams.handed_over(&lane.datagrams, u64::from(datagrams));
     }
 
-    /// Datagrams were dropped.
     pub(super) fn dropped(&mut self, lane: &UdpListenerState, reason: DropReason, datagrams: usize) {
         self.datagrams.dropped(&lane.datagrams, reason, datagrams as u64);
     }
@@ -222,14 +217,14 @@ impl UdpStats {
         }
     }
 
-    /// A flow has met something at its endpoint; said once for each answer or refusal that is its first.
+    /// Reports a flow's first reply or refusal to the passive health check.
     pub(super) fn met(&self, endpoint: &EndpointCounters, event: Event) {
         if let Some(conduct) = &endpoint.conduct {
             self.ejections.tell(conduct, event, self.clock.now());
         }
     }
 
-    /// When [`UdpStats::flush`] is due; `None` while there is nothing to hand on.
+    /// When [`UdpStats::flush`] is due; `None` if there is nothing to flush.
     pub(super) fn flush_deadline(&self) -> Option<Micros> {
         let waiting = self.tallies.is_dirty()
             || self.datagrams.is_dirty()
@@ -237,7 +232,7 @@ impl UdpStats {
         waiting.then(|| self.flushed.after(FLUSH_INTERVAL))
     }
 
-    /// Hands counters and lines on.
+    /// Flushes counters and log lines.
     pub(super) fn flush(&mut self) {
         self.flushed = self.clock.now();
         self.tallies.flush();
@@ -267,7 +262,7 @@ impl UdpStats {
     }
 }
 
-/// What an errno of a send means for the datagram.
+/// Maps a send error to a drop reason.
 pub(super) fn drop_reason(errno: Errno) -> DropReason {
     match errno {
         Errno::AGAIN | Errno::NOBUFS | Errno::NOMEM => DropReason::NoRoom,

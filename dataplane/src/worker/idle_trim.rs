@@ -6,34 +6,32 @@ use crate::core::time::Micros;
 use crate::io::uring::reactor::Reactor;
 use crate::worker::Worker;
 
-/// After so long the caches are cold anyway, and the next bytes pay little more for the fault of a page.
+/// After this long the caches are cold anyway, so page faults add little latency.
 const SILENCE: Duration = Duration::from_millis(500);
 
-/// When a thread rests next.
 #[derive(Debug, Default)]
 pub(super) struct IdleTrim {
     due: Option<Micros>,
 }
 
 impl IdleTrim {
-    /// A socket had something to say.
     pub(super) fn put_off(&mut self, now: Micros) {
         self.due = Some(now.after(SILENCE));
     }
 
-    /// `None` while it rests.
+    /// `None` once the buffers have been released.
     pub(super) fn deadline(&self) -> Option<Micros> {
         self.due
     }
 
-    /// Whether the time has come; says so once.
+    /// Returns `true` once when the deadline has passed.
     pub(super) fn begins(&mut self, now: Micros) -> bool {
         self.due.take_if(|due| *due <= now).is_some()
     }
 }
 
 impl Worker {
-    /// Between two rounds, when no bytes lie in the thread's own buffers.
+    /// Call between rounds, when the worker's buffers hold no data.
     #[cold]
     pub(super) fn release_buffers(&mut self) {
         self.sessions.release();

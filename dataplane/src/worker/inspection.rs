@@ -13,23 +13,22 @@ use crate::core::slab::Key;
 use crate::state::inspect::{Inquiry, Piece, Question};
 use crate::worker::Worker;
 
-/// Places looked at in one round: well under a tenth of a millisecond.
+/// Slots scanned per round, which takes well under 0.1 ms.
 const SLICE: u32 = 512;
 /// Sessions closed in one round; each costs a few system calls.
 const CLOSES: usize = 64;
 
-/// Questions that the thread is at, the oldest first. Each asker waits for its answer, so there are few.
+/// Queries in progress, oldest first. Callers block on their reply, so there are few.
 #[derive(Debug, Default)]
 pub(super) struct Inspections {
     waiting: VecDeque<Inspection>,
 }
 
-/// A question, and how far the answer is.
 #[derive(Debug)]
 struct Inspection {
     inquiry: Inquiry,
     protocol: Protocol,
-    /// The place to look at next; of closes, how many are done.
+    /// The next slot to scan, or the number of close requests done.
     next: u32,
 }
 
@@ -42,14 +41,13 @@ impl Inspections {
         });
     }
 
-    /// Whether there is something to do at once.
     pub(super) fn has_waiting(&self) -> bool {
         !self.waiting.is_empty()
     }
 }
 
 impl Worker {
-    /// Goes on with the oldest question.
+    /// Runs one slice of the oldest query.
     #[inline(never)]
     pub(super) fn inspect(&mut self) {
         let Some(mut inspection) = self.inspections.waiting.pop_front() else {
@@ -102,7 +100,7 @@ impl Worker {
         }
     }
 
-    /// The places that are next, TCP before UDP, and whether they are the last.
+    /// The next slots, TCP before UDP, and whether they are the last.
     fn slice(&self, protocol: &mut Protocol, next: &mut u32) -> (impl Iterator<Item = (Protocol, u32)> + use<>, bool) {
         let of = *protocol;
         let slots = match of {
@@ -151,7 +149,7 @@ impl Worker {
         }
     }
 
-    /// Closes those that still live; gives how many.
+    /// Closes the sessions that still exist, and returns their number.
     fn close_some(&mut self, ids: &[LocalSessionId], reason: CloseReason) -> usize {
         let mut closed = 0;
         for id in ids {

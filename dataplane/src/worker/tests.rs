@@ -52,7 +52,7 @@ fn listener(socket: SocketKey, endpoint: SocketAddr) -> Listener {
     }
 }
 
-/// A seat whose thread is not started, with its orders to lead from a listener to an endpoint by this plan.
+/// An unstarted worker, with queued commands for a plan of one listener and one endpoint.
 fn ordered_to_listen() -> (Arc<Shared>, Arc<Plan>, SocketAddr, TcpListener) {
     let endpoint = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).expect("bind");
     let socket = sockets::listen(
@@ -82,15 +82,15 @@ fn ordered_to_listen() -> (Arc<Shared>, Arc<Plan>, SocketAddr, TcpListener) {
     (shared, first, address, endpoint)
 }
 
-/// The orders that remove a listener are given before its thread runs, so every client finds the thread with the listener
-/// and without it in one round, and is still in the queue when the listener goes.
+/// The removal is queued before the worker starts, so all clients are still in the accept queue when the listener
+/// closes.
 #[test]
-fn connections_that_wait_at_a_listener_that_goes_are_served_by_its_last_route() {
+fn removed_listener_serves_its_accept_queue() {
     const CLIENTS: usize = 20;
     let (shared, first, address, endpoint) = ordered_to_listen();
     let second = PlanChange::between(Some(&first), Arc::new(Plan::new(2, SEED, Vec::new())));
     let clients: Vec<TcpStream> = (0..CLIENTS)
-        .map(|_| TcpStream::connect(address).expect("a place in the queue"))
+        .map(|_| TcpStream::connect(address).expect("connect"))
         .collect();
     shared.seats[0].order(WorkerCommand::Plan(Arc::new(second)));
     let worker = spawn(&shared, 0).expect("thread");
@@ -99,16 +99,16 @@ fn connections_that_wait_at_a_listener_that_goes_are_served_by_its_last_route() 
     }
     for mut client in clients {
         client.set_read_timeout(Some(Duration::from_secs(30))).expect("timeout");
-        client.read_exact(&mut [0]).expect("the endpoint's word");
+        client.read_exact(&mut [0]).expect("the endpoint's reply");
     }
     assert!(TcpStream::connect(address).is_err(), "the listener is gone");
     shared.seats[0].order(WorkerCommand::Finish);
     worker.join().expect("thread");
 }
 
-/// Three times as many begin in one round as a listener gives, which is more than the ring has room for connects.
+/// Starts three accept batches in one round, which exceeds the ring's connect slots.
 #[test]
-fn connects_beyond_the_room_of_the_ring_are_made_by_system_calls() {
+fn full_ring_falls_back_to_connect_syscall() {
     let (shared, plan, _, endpoint) = ordered_to_listen();
     rustix::net::listen(&endpoint, 1024).expect("a longer queue");
     let door = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).expect("bind");
@@ -158,7 +158,7 @@ fn connects_beyond_the_room_of_the_ring_are_made_by_system_calls() {
 }
 
 #[test]
-fn a_change_touches_the_sockets_whose_listeners_differ() {
+fn change_touches_the_sockets_whose_listeners_differ() {
     let endpoint = SocketAddr::from((Ipv4Addr::LOCALHOST, 9));
     let keys = [1, 2, 3].map(|port| SocketKey {
         protocol: Protocol::Tcp,
@@ -174,10 +174,10 @@ fn a_change_touches_the_sockets_whose_listeners_differ() {
     }
 }
 
-/// Left to the kernel's timer, every handshake would end after 200 ms, which the endpoint takes for the time of a round trip. A busy
-/// machine may make some as late, so one that is not is proof enough.
+/// With the kernel's delayed ACK, the endpoint would measure an RTT of 200 ms for every handshake. A busy machine can
+/// delay some as much, so one fast handshake is enough.
 #[test]
-fn the_handshake_for_a_silent_client_is_not_left_to_the_kernel() {
+fn silent_client_does_not_delay_handshake_ack() {
     let (shared, _, address, endpoint) = ordered_to_listen();
     let worker = spawn(&shared, 0).expect("thread");
     let was_acknowledged = (0..200).any(|_| {

@@ -1,5 +1,4 @@
-//! What the tests of this crate stand on: data planes over every driver, plans built by hand, endpoints with a
-//! behaviour, clients with a deadline.
+//! The test harness: data planes for each driver, plan builders, scripted endpoints, and clients with timeouts.
 #![allow(dead_code, clippy::allow_attributes, reason = "each test target uses its own part")]
 
 pub(crate) mod datagrams;
@@ -25,14 +24,13 @@ use guideway_model::node::{BindFailure, BindResult, SocketKey};
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::net::{AddressFamily, SocketFlags, SocketType, sockopt};
 
-/// Every driver; each behaviour is asked of all of them.
+/// The drivers that each test runs with.
 pub(crate) const DRIVERS: [Driver; 2] = [Driver::Epoll, Driver::IoUring];
 
 /// How long anything may take before a test fails.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(30);
 
-/// A configuration for tests: two threads, timeouts that no test reaches by accident, and a ring, where there is one, that
-/// carries each connection as soon as it can.
+/// Two workers, long timeouts, and immediate promotion to io_uring.
 pub(crate) fn config(driver: Driver) -> Config {
     Config {
         driver,
@@ -44,7 +42,7 @@ pub(crate) fn config(driver: Driver) -> Config {
     }
 }
 
-/// A data plane and what it has told its observer.
+/// A data plane with a recording observer.
 pub(crate) struct Bed {
     pub(crate) plane: DataPlane,
     told: Arc<Told>,
@@ -96,7 +94,7 @@ impl Bed {
         }
     }
 
-    /// A data plane with one listener on 127.0.0.1; gives its address too.
+    /// A data plane with one listener on 127.0.0.1; returns its address too.
     pub(crate) fn with_pool(config: Config, targets: &[plans::Share]) -> (Bed, SocketAddr) {
         let bed = Bed::start(config);
         let port = Port::reserve();
@@ -114,34 +112,32 @@ impl Bed {
         });
     }
 
-    /// Applies a plan with a prepared generation and waits until everything alive was looked at for it.
+    /// Applies a plan with a prepared generation and waits for its pin scan.
     pub(crate) fn prepare(&self, plan: Plan) {
         let prepared = plan.prepared.expect("a prepared generation");
         let before = self.walks(prepared);
         self.activate(plan);
-        self.wait("the walk to be over", |heard| {
+        self.wait("the pin scan", |heard| {
             let walks = heard.walked.iter().filter(|walked| **walked == prepared).count();
             (walks > before).then_some(())
         });
         assert_eq!(self.plane.walked(), Some(prepared));
     }
 
-    /// How often the walk for a generation was over.
+    /// The number of completed scans of a generation.
     pub(crate) fn walks(&self, generation: u64) -> usize {
         let heard = self.told.state.lock().expect("state");
         heard.walked.iter().filter(|walked| **walked == generation).count()
     }
 
-    /// How often there was word of needed pins.
+    /// The number of pin notifications.
     pub(crate) fn times_pins_needed(&self) -> usize {
         self.told.state.lock().expect("state").pins_needed
     }
 
-    /// Waits for word of needed pins, more often than `before`.
+    /// Waits for more than `before` pin notifications.
     pub(crate) fn wait_pins_needed(&self, before: usize) {
-        self.wait("word of needed pins", |heard| {
-            (heard.pins_needed > before).then_some(())
-        });
+        self.wait("a pin notification", |heard| (heard.pins_needed > before).then_some(()));
     }
 
     pub(crate) fn wait_bound(&self) {
@@ -167,7 +163,7 @@ impl Bed {
                 return found;
             }
             let left = deadline.saturating_duration_since(Instant::now());
-            assert!(!left.is_zero(), "waited in vain for {what}");
+            assert!(!left.is_zero(), "timed out waiting for {what}");
             heard = self.told.changed.wait_timeout(heard, left).expect("state").0;
         }
     }
@@ -185,26 +181,26 @@ impl Bed {
     }
 }
 
-/// Looks again and again until `look` is satisfied; fails with its last complaint.
+/// Polls until `look` succeeds; on timeout, panics with its last error.
 pub(crate) fn eventually<T, E: std::fmt::Display>(what: &str, mut look: impl FnMut() -> Result<T, E>) -> T {
     let deadline = Instant::now() + PATIENCE;
     loop {
         match look() {
             Ok(found) => return found,
-            Err(complaint) => assert!(Instant::now() < deadline, "waited in vain for {what}: {complaint}"),
+            Err(complaint) => assert!(Instant::now() < deadline, "timed out waiting for {what}: {complaint}"),
         }
         std::thread::yield_now();
     }
 }
 
-/// A port that no other test gets: held by a socket that does not listen and shares.
+/// A port reserved by a bound socket that allows reuse and does not listen.
 pub(crate) struct Port {
     port: u16,
     _holder: OwnedFd,
 }
 
 impl Port {
-    /// One that no earlier test of this process has had either: metrics are told apart by it.
+    /// Never reuses a port within the process, because ports identify each test's metrics.
     pub(crate) fn reserve() -> Port {
         static GIVEN: Mutex<BTreeSet<u16>> = Mutex::new(BTreeSet::new());
         let mut used = Vec::new();
@@ -254,8 +250,7 @@ pub(crate) fn dial(address: SocketAddr) -> TcpStream {
     dial_by(socket.expect("socket"), address)
 }
 
-/// The same by this socket. If it is turned away its first read or write tells, however soon that happens: a connect that blocks
-/// would tell of a reset that comes before it returns.
+/// Connects a given socket without blocking, so that even an immediate reset surfaces in the first read or write.
 pub(crate) fn dial_by(socket: OwnedFd, address: SocketAddr) -> TcpStream {
     let stream = TcpStream::from(socket);
     stream.set_nonblocking(true).expect("not blocking");
@@ -287,14 +282,13 @@ pub(crate) fn reset_on_close(stream: impl AsFd) {
     sockopt::set_socket_linger(stream, Some(Duration::ZERO)).expect("linger");
 }
 
-/// Reads `count` bytes.
 pub(crate) fn read_exactly(mut stream: &TcpStream, count: usize) -> Vec<u8> {
     let mut bytes = vec![0; count];
     stream.read_exact(&mut bytes).expect("bytes in time");
     bytes
 }
 
-/// How a stream ended, after these bytes.
+/// How a stream ended.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum End {
     Fin,
@@ -315,7 +309,7 @@ pub(crate) fn read_to_end(mut stream: &TcpStream) -> (Vec<u8>, End) {
     }
 }
 
-/// Bytes that differ everywhere, so that loss, repetition and exchange show.
+/// Pseudorandom bytes that reveal loss, duplication and reordering.
 pub(crate) fn pattern(seed: u64, length: usize) -> Vec<u8> {
     let mut state = seed | 1;
     let mut bytes = Vec::with_capacity(length + 8);

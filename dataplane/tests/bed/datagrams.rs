@@ -1,4 +1,4 @@
-//! What tests of UDP flows stand on: ports, listeners, clients and endpoints.
+//! The UDP test harness: ports, listeners, clients and endpoints.
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, UdpSocket};
 use std::sync::Arc;
@@ -12,7 +12,7 @@ use guideway_model::plan::{BackendSettings, ClientSettings, Entry, Listener, Lis
 
 use super::{Bed, Config, PATIENCE, plans};
 
-/// A UDP port that no other test gets: another address of the machine holds it.
+/// A UDP port, reserved by binding it on another loopback address.
 pub(crate) struct Gate {
     port: u16,
     _holder: UdpSocket,
@@ -27,7 +27,7 @@ impl Gate {
         }
     }
 
-    /// Not the holder's address: whoever takes any port of all addresses passes this one over.
+    /// Differs from the reserving socket's address, which keeps wildcard binds off the port.
     pub(crate) fn address(&self) -> SocketAddr {
         SocketAddr::from(([127, 0, 0, 2], self.port))
     }
@@ -106,7 +106,7 @@ pub(crate) fn client_on(address: IpAddr) -> UdpSocket {
     socket
 }
 
-/// Sends a datagram and gives the answer; it must come from where the datagram was sent.
+/// Sends a datagram and returns the reply, which must come from the address that it was sent to.
 pub(crate) fn ask(client: &UdpSocket, to: SocketAddr, question: &[u8]) -> Vec<u8> {
     client.send_to(question, to).expect("send");
     let mut answer = vec![0; 70_000];
@@ -116,7 +116,7 @@ pub(crate) fn ask(client: &UdpSocket, to: SocketAddr, question: &[u8]) -> Vec<u8
     answer
 }
 
-/// Whether a datagram is answered within a moment. For those that must not be, so that what comes later is seen as well.
+/// Whether a reply arrives within a short timeout. Meant for negative checks; a late reply shows in the next receive.
 pub(crate) fn answers(client: &UdpSocket, to: SocketAddr) -> bool {
     client
         .set_read_timeout(Some(Duration::from_millis(50)))
@@ -155,7 +155,7 @@ impl Server {
                     if stopping.load(Ordering::Acquire) {
                         return;
                     }
-                    // An answer to a flow that is gone comes back as an error of a later receive.
+                    // A reply to a closed flow causes an ICMP error on a later receive.
                     if let Ok((length, from)) = received {
                         behaviour(&socket, &bytes[..length], from);
                     }
@@ -174,7 +174,7 @@ impl Server {
         Server::serve(echo)
     }
 
-    /// Answers with its own address and that of the sender: which endpoint, and which flow.
+    /// Replies with its own and the sender's address, which identify the endpoint and the flow.
     pub(crate) fn reflecting() -> Server {
         Server::serve(|socket, _, from| {
             let own = socket.local_addr().expect("address");
@@ -215,12 +215,12 @@ impl Drop for Server {
     }
 }
 
-/// An address at which nothing receives: what is sent there is refused.
+/// An address that refuses datagrams.
 pub(crate) struct Nobody(UdpSocket);
 
 impl Nobody {
     pub(crate) fn at() -> Nobody {
-        // Connected to itself, so that it takes nothing from anyone else, and no one else gets the port.
+        // Connecting the socket to itself reserves the port and refuses all other senders.
         let socket = UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).expect("bind");
         socket.connect(socket.local_addr().expect("address")).expect("connect");
         Nobody(socket)
@@ -231,7 +231,7 @@ impl Nobody {
     }
 }
 
-/// What a reflecting server says.
+/// The reply of a reflecting server.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Mirror {
     pub(crate) endpoint: SocketAddr,

@@ -1,4 +1,4 @@
-//! Endpoints with a behaviour.
+//! Scripted TCP endpoints.
 
 use std::io::{Read, Write};
 use std::net::{IpAddr, Ipv4Addr, Shutdown, SocketAddr, TcpListener, TcpStream};
@@ -23,7 +23,8 @@ impl Endpoint {
 
     pub(crate) fn serve_on(ip: IpAddr, behaviour: impl Fn(TcpStream) + Send + Sync + 'static) -> Endpoint {
         let listener = TcpListener::bind((ip, 0)).expect("bind");
-        // With a full queue the kernel answers by SYN cookies, and resets a connection of which it has dropped the first bytes.
+        // With a full queue the kernel answers by SYN cookies, and resets a connection of which it has dropped the
+        // first bytes.
         rustix::net::listen(&listener, 4096).expect("a longer queue");
         let address = listener.local_addr().expect("address");
         let stopping = Arc::new(AtomicBool::new(false));
@@ -47,12 +48,12 @@ impl Endpoint {
         }
     }
 
-    /// Sends back what it receives, and passes the end on.
+    /// Echoes data and EOF.
     pub(crate) fn echo() -> Endpoint {
         Endpoint::serve(echo)
     }
 
-    /// Sends this word first, then waits for the end.
+    /// Sends its name, then waits for EOF.
     pub(crate) fn named(word: &'static str) -> Endpoint {
         Endpoint::serve(move |mut stream| {
             stream.write_all(word.as_bytes()).ok();

@@ -1,8 +1,8 @@
-//! A network namespace that goes with the process.
+//! A network namespace that lasts as long as the process.
 
 use std::process::Command;
 
-/// In the environment of a program that runs in its namespace.
+/// The environment variable that marks the re-executed process.
 const INSIDE: &str = "GUIDEWAY_TEST_NAMESPACE";
 
 /// Runs `inside` in a network namespace of its own, whose loopback is up: starts this program again there.

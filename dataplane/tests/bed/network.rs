@@ -113,7 +113,7 @@ impl Network {
                 answers(&client, server.address()).then_some(()).ok_or("no reply")
             });
         });
-        // It is woken from its own address.
+        // Dropping sends a wake-up datagram, which must come from the server's namespace.
         host.enter(|| drop(server));
         Network { node, router, host }
     }

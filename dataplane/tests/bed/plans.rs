@@ -1,4 +1,4 @@
-//! Plans built by hand.
+//! Plan builders.
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::Arc;
@@ -73,7 +73,7 @@ pub(crate) fn pool(shares: &[Share], settings: &BackendSettings) -> Arc<Pool> {
     Arc::new(Pool::new(id, Arc::new(table), entries))
 }
 
-/// A pool on its way from one table to another.
+/// A pool during a table change.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Phases<'a> {
     /// The active table.
@@ -82,7 +82,7 @@ pub(crate) struct Phases<'a> {
     pub(crate) prepared: Option<&'a [Share]>,
     /// The table of a node that was lost.
     pub(crate) past: Option<&'a [Share]>,
-    /// Endpoints that take less than new sessions.
+    /// Endpoints that are not ready, with their states.
     pub(crate) standings: &'a [(SocketAddr, Standing)],
     pub(crate) affinity: Affinity,
 }
@@ -140,7 +140,7 @@ impl Phases<'_> {
         pool.indexed()
     }
 
-    /// The same behind a listener.
+    /// A listener for the pool.
     pub(crate) fn listener(&self, socket: SocketKey) -> Listener {
         let mut listener = listener(socket, Some(self.active));
         let ListenerService::Opaque(service) = &mut listener.service else {
@@ -160,7 +160,7 @@ impl Phases<'_> {
     }
 }
 
-/// A listener named after its port, so that metrics of one test are told apart from those of another.
+/// A listener named after its port, so that metrics of one test are distinguished from those of another.
 pub(crate) fn listener(socket: SocketKey, shares: Option<&[Share]>) -> Listener {
     listener_with(socket, shares, &ClientSettings::default(), &BackendSettings::default())
 }

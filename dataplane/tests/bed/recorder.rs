@@ -1,4 +1,4 @@
-//! A metrics recorder that keeps what it is told, for the tests to read.
+//! An in-memory metrics recorder.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -42,14 +42,14 @@ impl Kept {
     /// number of its values.
     pub(crate) fn values(&self, part: &str) -> BTreeMap<String, f64> {
         let mut values = BTreeMap::new();
-        #[expect(clippy::cast_precision_loss, reason = "tests count little")]
+        #[expect(clippy::cast_precision_loss, reason = "a small count")]
         for (name, counter) in lock(&self.counters).iter() {
             values.insert(name.clone(), counter.load(Ordering::SeqCst) as f64);
         }
         for (name, gauge) in lock(&self.gauges).iter() {
             values.insert(name.clone(), f64::from_bits(gauge.load(Ordering::SeqCst)));
         }
-        #[expect(clippy::cast_precision_loss, reason = "tests count little")]
+        #[expect(clippy::cast_precision_loss, reason = "a small count")]
         for (name, histogram) in lock(&self.histograms).iter() {
             values.insert(name.clone(), histogram.0.load(Ordering::SeqCst) as f64);
         }

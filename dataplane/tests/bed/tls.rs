@@ -21,13 +21,12 @@ use rustls::{
 use super::endpoint::Endpoint;
 use super::{Bed, Port, plans, with_deadline};
 
-/// Both versions.
 pub(crate) static VERSIONS: [&SupportedProtocolVersion; 2] = [&rustls::version::TLS13, &rustls::version::TLS12];
 
 pub(crate) type Client = StreamOwned<ClientConnection, TcpStream>;
 pub(crate) type Server = StreamOwned<ServerConnection, TcpStream>;
 
-/// Signs certificates, and may be trusted.
+/// A test CA.
 pub(crate) struct Authority {
     issuer: Issuer<'static, KeyPair>,
     certificate: CertificateDer<'static>,
@@ -88,7 +87,7 @@ impl Authority {
         roots
     }
 
-    /// What a BackendTLSPolicy that trusts this authority says.
+    /// A BackendTLSPolicy that trusts this CA.
     pub(crate) fn policy(&self, hostname: &str, alternative_names: &[&str]) -> BackendTls {
         BackendTls {
             hostname: hostname.into(),
@@ -117,7 +116,7 @@ impl Authority {
         params.signed_by(&self.issuer).expect("signed").der().to_vec()
     }
 
-    /// What a listener whose clients this authority vouches for is set to.
+    /// Listener settings that verify clients against this CA.
     pub(crate) fn clients(&self, optional: bool, revoked: &[&Identity]) -> ClientSettings {
         ClientSettings {
             clients: Some(Arc::new(ClientTrust {
@@ -129,7 +128,7 @@ impl Authority {
         }
     }
 
-    /// The same clients that show a certificate.
+    /// A client configuration that presents a certificate.
     pub(crate) fn client_showing(
         &self,
         versions: &[&'static SupportedProtocolVersion],
@@ -160,7 +159,7 @@ impl Authority {
 }
 
 impl Identity {
-    /// As a Secret holds it.
+    /// The certificate as loaded from a Secret.
     pub(crate) fn secret(&self, origin: &str, version: &str) -> Arc<Certificate> {
         Arc::new(Certificate {
             origin: origin.into(),
@@ -190,7 +189,7 @@ impl Identity {
         })
     }
 
-    /// An endpoint that sends a word when the handshake is done, then echoes.
+    /// An endpoint that sends its name after the handshake, then echoes.
     pub(crate) fn echo(&self, word: &'static str) -> Endpoint {
         self.endpoint(move |mut stream| {
             if stream.write_all(word.as_bytes()).is_ok() {
@@ -200,7 +199,7 @@ impl Identity {
     }
 }
 
-/// Sends back what comes, and answers the end with the end.
+/// Echoes data and close_notify.
 fn echo(mut stream: Server) {
     let mut chunk = vec![0; 64 << 10];
     loop {
@@ -249,7 +248,6 @@ pub(crate) fn client_hello(name: &str, config: &Arc<ClientConfig>) -> Vec<u8> {
     bytes
 }
 
-/// Reads `count` bytes.
 pub(crate) fn read_exactly(stream: &mut impl Read, count: usize) -> Vec<u8> {
     let mut bytes = vec![0; count];
     stream.read_exact(&mut bytes).expect("bytes in time");

@@ -1,4 +1,4 @@
-//! A data plane whose metrics and access log lines are told apart from those of other tests.
+//! A data plane with isolated metrics and access log.
 
 use std::collections::BTreeMap;
 use std::net::{SocketAddr, TcpStream};
@@ -11,7 +11,7 @@ use super::plans::{self, Share};
 use super::recorder::kept;
 use super::{Bed, Port, config, dial, eventually};
 
-/// A data plane whose metrics and access log lines are its own: they carry its port.
+/// A data plane whose metrics and log lines are identified by its port.
 pub(crate) struct Watched {
     pub(crate) bed: Bed,
     pub(crate) port: Port,
@@ -38,7 +38,7 @@ impl Watched {
         Watched::with_listener(driver, change, |key| plans::listener(key, shares))
     }
 
-    /// With a listener of the test's making.
+    /// Starts with a custom listener.
     pub(crate) fn with_listener(
         driver: Driver,
         change: impl FnOnce(&mut Config),
@@ -90,7 +90,7 @@ impl Watched {
         });
     }
 
-    /// Waits for this many lines and gives the last.
+    /// Waits for this many lines and returns the last.
     pub(crate) fn line(&self, count: usize) -> serde_json::Value {
         eventually("an access log line", || {
             let text = std::fs::read_to_string(self.log.path()).expect("log");
@@ -102,7 +102,7 @@ impl Watched {
         })
     }
 
-    /// Compares a close line with what must be in it; times are only looked at for their form.
+    /// Checks a close line. Times are checked only for their format.
     pub(crate) fn expect_close(
         &self,
         client: SocketAddr,

@@ -14,7 +14,7 @@ use crate::bed::{
     Bed, DRIVERS, End, config, dial, pattern, plans, read_exactly, read_to_end, reset, reset_on_close, with_deadline,
 };
 
-/// The word that the endpoint says, or how the session ended without one.
+/// The endpoint's name, or how the session ended without it.
 fn word(mut client: TcpStream) -> String {
     let mut word = [0; 1];
     match client.read(&mut word) {
@@ -24,7 +24,7 @@ fn word(mut client: TcpStream) -> String {
         }
         Ok(_) => "fin".into(),
         Err(error) if error.kind() == std::io::ErrorKind::ConnectionReset => "reset".into(),
-        Err(error) => panic!("neither a word nor an end: {error}"),
+        Err(error) => panic!("neither a name nor EOF: {error}"),
     }
 }
 
@@ -43,7 +43,7 @@ fn split(address: SocketAddr, count: u32) -> BTreeMap<String, u32> {
 }
 
 #[test]
-fn a_refused_session_goes_to_the_next_endpoint() {
+fn refused_connect_is_redispatched() {
     for driver in DRIVERS {
         let endpoint = Endpoint::named("a");
         let shares = [
@@ -57,9 +57,9 @@ fn a_refused_session_goes_to_the_next_endpoint() {
     }
 }
 
-/// Of lengths around what a ring links to a connect, and what its buffers take.
+/// Covers lengths around the linked-send limit and the ring's buffer size.
 #[test]
-fn what_a_client_says_at_once_reaches_the_endpoint_that_accepts_and_then_its_end() {
+fn early_data_and_fin_survive_redispatch() {
     for driver in DRIVERS {
         let (blackhole, endpoint) = (Blackhole::open(), Endpoint::echo());
         let shares = [plans::endpoint(plans::nobody()), blackhole.share(), endpoint.share()];
@@ -110,7 +110,7 @@ fn tries_are_bounded() {
 }
 
 #[test]
-fn an_endpoint_that_does_not_answer_is_given_up_after_the_connect_timeout() {
+fn connect_timeout_abandons_endpoint() {
     for driver in DRIVERS {
         let blackhole = Blackhole::open();
         let endpoint = Endpoint::named("a");
@@ -135,7 +135,7 @@ fn an_endpoint_that_does_not_answer_is_given_up_after_the_connect_timeout() {
 }
 
 #[test]
-fn a_session_that_reaches_no_endpoint_is_reset() {
+fn session_that_reaches_no_endpoint_is_reset() {
     for driver in DRIVERS {
         let blackhole = Blackhole::open();
         let connect_timeout = Duration::from_millis(100);
@@ -161,7 +161,7 @@ fn a_session_that_reaches_no_endpoint_is_reset() {
 }
 
 #[test]
-fn a_listener_without_a_route_resets() {
+fn listener_without_a_route_resets() {
     for driver in DRIVERS {
         let bed = Bed::start(config(driver));
         let port = crate::bed::Port::reserve();
@@ -172,7 +172,7 @@ fn a_listener_without_a_route_resets() {
 }
 
 #[test]
-fn weights_share_out_fresh_connections() {
+fn new_connections_follow_weights() {
     for driver in DRIVERS {
         let endpoints = [Endpoint::named("a"), Endpoint::named("b"), Endpoint::named("c")];
         let weights = [70, 30, 0];
@@ -190,7 +190,7 @@ fn weights_share_out_fresh_connections() {
 }
 
 #[test]
-fn the_share_of_an_invalid_ref_is_reset() {
+fn share_of_an_invalid_ref_is_reset() {
     for driver in DRIVERS {
         let endpoint = Endpoint::named("a");
         let shares = [(Target::Endpoint(endpoint.address()), 20), (Target::Reject(0), 80)];
@@ -214,7 +214,7 @@ fn dial_from(port: u16, address: SocketAddr) -> TcpStream {
 }
 
 #[test]
-fn one_client_tuple_reaches_one_endpoint_through_every_node_and_after_a_restart() {
+fn selection_is_stable_across_nodes_and_restarts() {
     for driver in DRIVERS {
         let endpoints = [
             Endpoint::named("a"),

@@ -13,7 +13,7 @@ use crate::bed::{
 };
 
 #[test]
-fn the_client_ends_first_and_still_gets_its_answer() {
+fn client_half_close_still_receives() {
     for driver in DRIVERS {
         let (endpoint, connections) = Endpoint::handing_over();
         let (bed, address) = Bed::with_pool(config(driver), &[endpoint.share()]);
@@ -30,7 +30,7 @@ fn the_client_ends_first_and_still_gets_its_answer() {
 }
 
 #[test]
-fn the_backend_ends_first_and_still_gets_what_the_client_sends() {
+fn backend_half_close_still_receives() {
     for driver in DRIVERS {
         let (endpoint, connections) = Endpoint::handing_over();
         let (bed, address) = Bed::with_pool(config(driver), &[endpoint.share()]);
@@ -49,7 +49,7 @@ fn the_backend_ends_first_and_still_gets_what_the_client_sends() {
 }
 
 #[test]
-fn a_session_without_a_byte_ends_in_order() {
+fn empty_session_closes_gracefully() {
     for driver in DRIVERS {
         let (endpoint, connections) = Endpoint::handing_over();
         let (bed, address) = Bed::with_pool(config(driver), &[endpoint.share()]);
@@ -63,7 +63,7 @@ fn a_session_without_a_byte_ends_in_order() {
 }
 
 #[test]
-fn a_reset_is_passed_on_as_a_reset_either_way() {
+fn reset_propagates_in_both_directions() {
     for driver in DRIVERS {
         let (endpoint, connections) = Endpoint::handing_over();
         let (bed, address) = Bed::with_pool(config(driver), &[endpoint.share()]);
@@ -98,7 +98,7 @@ fn bytes_before_a_reset_arrive_before_the_reset() {
 }
 
 #[test]
-fn a_reset_after_a_half_close_is_passed_on() {
+fn reset_after_a_half_close_is_passed_on() {
     for driver in DRIVERS {
         let (endpoint, connections) = Endpoint::handing_over();
         let (bed, address) = Bed::with_pool(config(driver), &[endpoint.share()]);
@@ -124,7 +124,7 @@ fn a_reset_after_a_half_close_is_passed_on() {
 }
 
 #[test]
-fn a_reset_while_the_other_side_does_not_read_ends_the_session() {
+fn reset_closes_backpressured_session() {
     for driver in DRIVERS {
         for pipes in [0, 8] {
             let (endpoint, connections) = Endpoint::handing_over();
@@ -155,7 +155,7 @@ fn a_reset_while_the_other_side_does_not_read_ends_the_session() {
     }
 }
 
-/// Writes until the whole way to the other end is full.
+/// Writes until all buffers on the path are full.
 fn fill(mut stream: &std::net::TcpStream) {
     stream
         .set_write_timeout(Some(Duration::from_millis(200)))
@@ -165,7 +165,7 @@ fn fill(mut stream: &std::net::TcpStream) {
 }
 
 #[test]
-fn a_client_that_resets_while_its_endpoint_is_dialed_is_gone() {
+fn client_reset_aborts_connect() {
     for driver in DRIVERS {
         let blackhole = Blackhole::open();
         let (bed, address) = Bed::with_pool(config(driver), &[blackhole.share()]);
@@ -177,7 +177,7 @@ fn a_client_that_resets_while_its_endpoint_is_dialed_is_gone() {
 }
 
 #[test]
-fn an_idle_session_is_reset_and_a_busy_one_is_not() {
+fn idle_timeout_spares_active_sessions() {
     for driver in DRIVERS {
         let endpoint = Endpoint::echo();
         let idle_timeout = Duration::from_millis(400);
@@ -211,7 +211,7 @@ fn an_idle_session_is_reset_and_a_busy_one_is_not() {
     }
 }
 
-/// Looks for an end without waiting long.
+/// Polls briefly for EOF or a reset.
 trait PeekOnce {
     fn peek_once(self, probe: &mut [u8]) -> Option<End>;
 }
@@ -227,7 +227,7 @@ impl PeekOnce for &&std::net::TcpStream {
 }
 
 #[test]
-fn shutdown_waits_for_sessions_and_resets_those_that_stay() {
+fn shutdown_resets_sessions_at_deadline() {
     for driver in DRIVERS {
         let endpoint = Endpoint::echo();
         let (bed, address) = Bed::with_pool(config(driver), &[endpoint.share()]);
@@ -258,7 +258,7 @@ fn shutdown_waits_for_sessions_and_resets_those_that_stay() {
 }
 
 #[test]
-fn the_node_aborts_a_session_in_every_state() {
+fn node_aborts_a_session_in_every_state() {
     for driver in DRIVERS {
         let blackhole = Blackhole::open();
         let (bed, address) = Bed::with_pool(config(driver), &[blackhole.share()]);
@@ -267,7 +267,7 @@ fn the_node_aborts_a_session_in_every_state() {
         assert_eq!(bed.plane.shutdown(Duration::ZERO).closed, 1);
         assert_eq!(read_to_end(&dialing), (Vec::new(), End::Reset));
 
-        // What waits for a reader is kept in a buffer, or in a pipe.
+        // Covers pending bytes both in buffers and in pipes.
         for max_pipes in [0, 8] {
             let (endpoint, connections) = Endpoint::handing_over();
             let (bed, address) = Bed::with_pool(
@@ -294,9 +294,9 @@ fn the_node_aborts_a_session_in_every_state() {
     }
 }
 
-/// With two receives each they are more than a ring has room for completions, and all are cancelled in one round.
+/// Cancelling two receives per session in one round overflows the completion queue.
 #[test]
-fn thousands_of_sessions_of_one_thread_are_aborted_at_once() {
+fn shutdown_aborts_thousands_of_sessions() {
     const SESSIONS: usize = 2200;
     for driver in DRIVERS {
         let (endpoint, connections) = Endpoint::handing_over();
@@ -319,7 +319,7 @@ fn thousands_of_sessions_of_one_thread_are_aborted_at_once() {
 }
 
 #[test]
-fn shutdown_does_not_wait_longer_than_for_the_last_session() {
+fn shutdown_returns_after_last_session() {
     for driver in DRIVERS {
         let endpoint = Endpoint::echo();
         let (bed, address) = Bed::with_pool(config(driver), &[endpoint.share()]);

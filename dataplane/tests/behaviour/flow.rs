@@ -37,7 +37,7 @@ fn exchange(client: &TcpStream, server: &TcpStream, up: &[u8], down: &[u8]) {
 }
 
 #[test]
-fn bulk_flows_both_ways_at_once_with_splice_without_and_with_too_few_pipes() {
+fn bulk_transfer_works_with_any_pipe_budget() {
     let (up, down) = (pattern(11, 48 << 20), pattern(12, 48 << 20));
     for driver in DRIVERS {
         for pipes in [64, 1, 0] {
@@ -80,7 +80,7 @@ fn many_bulk_sessions_share_few_pipes_and_little_buffer() {
 }
 
 #[test]
-fn a_slow_reader_gets_every_byte_and_holds_its_sender_back() {
+fn slow_reader_causes_lossless_backpressure() {
     for driver in DRIVERS {
         for pipes in [64, 0] {
             let (endpoint, connections) = Endpoint::handing_over();
@@ -121,9 +121,9 @@ fn a_slow_reader_gets_every_byte_and_holds_its_sender_back() {
     }
 }
 
-/// Its pauses are as long as it takes another session to move mebibytes, and it falls from bulk to a few bytes and back.
+/// The writer alternates between bulk and tiny writes, and pauses while another session transfers mebibytes.
 #[test]
-fn a_slow_writer_gets_each_piece_through_and_holds_nobody_up() {
+fn slow_writer_does_not_block_others() {
     for driver in DRIVERS {
         let (endpoint, connections) = Endpoint::handing_over();
         let settings = Config {
@@ -153,7 +153,7 @@ fn a_slow_writer_gets_each_piece_through_and_holds_nobody_up() {
 }
 
 #[test]
-fn byte_by_byte() {
+fn single_bytes_are_relayed() {
     for driver in DRIVERS {
         let endpoint = Endpoint::echo();
         let (_bed, address) = Bed::with_pool(config(driver), &[endpoint.share()]);
@@ -171,7 +171,7 @@ fn byte_by_byte() {
 }
 
 #[test]
-fn bursts_of_every_size_around_the_buffers() {
+fn writes_near_buffer_sizes_are_relayed() {
     for driver in DRIVERS {
         let endpoint = Endpoint::echo();
         let (_bed, address) = Bed::with_pool(config(driver), &[endpoint.share()]);
@@ -199,7 +199,7 @@ fn bursts_of_every_size_around_the_buffers() {
     }
 }
 
-/// Urgent data makes a receive stop short of what is there.
+/// Urgent data causes short receives.
 #[test]
 fn urgent_data_loses_nothing_around_it() {
     for driver in DRIVERS {

@@ -17,7 +17,7 @@ fn echoes(address: SocketAddr) {
 }
 
 #[test]
-fn the_default_address_is_every_address_of_both_families() {
+fn default_address_is_dual_stack_wildcard() {
     for driver in DRIVERS {
         let endpoint = Endpoint::echo();
         let bed = Bed::start(config(driver));
@@ -37,7 +37,7 @@ fn the_default_address_is_every_address_of_both_families() {
 }
 
 #[test]
-fn a_configured_data_address_is_the_only_one() {
+fn data_address_restricts_bind() {
     for driver in DRIVERS {
         let endpoint = Endpoint::echo();
         let data_address = Some(Ipv4Addr::new(127, 0, 0, 7).into());
@@ -60,7 +60,7 @@ fn a_configured_data_address_is_the_only_one() {
 }
 
 #[test]
-fn ipv6_clients_reach_ipv4_endpoints_and_the_other_way_round() {
+fn relay_crosses_address_families() {
     for driver in DRIVERS {
         let v4 = Endpoint::echo();
         let v6 = Endpoint::serve_on(IpAddr::V6(Ipv6Addr::LOCALHOST), crate::bed::endpoint::echo);
@@ -81,7 +81,7 @@ fn ipv6_clients_reach_ipv4_endpoints_and_the_other_way_round() {
 }
 
 #[test]
-fn a_single_address_beside_the_wildcard_has_its_own_route() {
+fn specific_address_overrides_wildcard() {
     for driver in DRIVERS {
         for wildcard_first in [true, false] {
             let (everyone, one) = (Endpoint::named("all"), Endpoint::named("one"));
@@ -124,7 +124,7 @@ fn two_groups_of_one_node_do_not_share_an_address() {
 }
 
 #[test]
-fn an_address_that_is_not_there_yet_is_bound() {
+fn unassigned_listener_address_binds() {
     for driver in DRIVERS {
         let bed = Bed::start(config(driver));
         let port = Port::reserve();
@@ -139,7 +139,7 @@ fn an_address_that_is_not_there_yet_is_bound() {
 }
 
 #[test]
-fn a_data_address_that_is_not_there_is_reported() {
+fn missing_data_address_is_reported() {
     for driver in DRIVERS {
         let bed = Bed::start(Config {
             data_address: Some("192.0.2.78".parse().expect("address")),
@@ -165,7 +165,7 @@ fn occupy(port: &Port, shares: bool) -> TcpListener {
 }
 
 #[test]
-fn an_occupied_port_is_reported_and_taken_when_it_is_free() {
+fn occupied_port_is_reported_and_retried() {
     for driver in DRIVERS {
         // Even a socket that would share the port counts as an occupant.
         for shares in [false, true] {
@@ -190,7 +190,7 @@ fn an_occupied_port_is_reported_and_taken_when_it_is_free() {
 }
 
 #[test]
-fn when_all_sessions_are_taken_clients_wait_for_one_to_end() {
+fn clients_queue_at_session_capacity() {
     for driver in DRIVERS {
         let endpoint = Endpoint::echo();
         let (bed, address) = Bed::with_pool(
@@ -217,7 +217,7 @@ fn when_all_sessions_are_taken_clients_wait_for_one_to_end() {
 }
 
 #[test]
-fn a_port_of_a_running_node_is_busy_for_another_until_it_ends() {
+fn nodes_cannot_share_a_port() {
     for driver in DRIVERS {
         let endpoint = Endpoint::echo();
         let (first, address) = Bed::with_pool(config(driver), &[endpoint.share()]);

@@ -1,4 +1,4 @@
-//! Plans that come and go under live sessions.
+//! Plan changes with active sessions.
 
 use std::io::Write;
 use std::net::Shutdown;
@@ -7,7 +7,7 @@ use crate::bed::endpoint::Endpoint;
 use crate::bed::{Bed, DRIVERS, End, Port, config, dial, eventually, pattern, plans, read_exactly, read_to_end};
 
 #[test]
-fn fifty_plans_do_not_touch_a_live_session_or_its_transfer() {
+fn plan_changes_do_not_disturb_transfers() {
     for driver in DRIVERS {
         let (endpoint, connections) = Endpoint::handing_over();
         let others = [Endpoint::named("a"), Endpoint::named("b")];
@@ -65,7 +65,7 @@ fn new_sessions_follow_the_new_plan_and_old_ones_stay() {
 }
 
 #[test]
-fn a_removed_listener_closes_and_its_sessions_live_on() {
+fn sessions_outlive_removed_listener() {
     for driver in DRIVERS {
         let endpoint = Endpoint::echo();
         let bed = Bed::start(config(driver));
@@ -90,7 +90,7 @@ fn a_removed_listener_closes_and_its_sessions_live_on() {
             },
             1,
         );
-        // It may come back at once.
+        // The listener can be re-added immediately.
         bed.activate(plans::plan(3, &[listener(&gone), listener(&stays)]));
         bed.wait_bound();
         read_exactly(
@@ -105,7 +105,7 @@ fn a_removed_listener_closes_and_its_sessions_live_on() {
 }
 
 #[test]
-fn of_many_plans_at_once_the_last_one_counts() {
+fn last_of_rapid_plans_wins() {
     for driver in DRIVERS {
         let endpoint = Endpoint::named("last");
         let bed = Bed::start(config(driver));

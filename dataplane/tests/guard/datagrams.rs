@@ -1,4 +1,4 @@
-//! What flows may bring, and what they may be answered.
+//! UDP rate and amplification limits.
 
 use std::net::UdpSocket;
 use std::time::Duration;
@@ -52,7 +52,7 @@ fn expect_dropped(gate: &Gate, reason: &str, count: f64) {
 }
 
 #[test]
-fn a_client_sends_no_more_datagrams_than_it_may_through_all_of_its_flows() {
+fn packet_rate_spans_client_flows() {
     let bounds = DatagramBounds {
         packets: hourly(10),
         ..DatagramBounds::default()
@@ -82,7 +82,7 @@ fn a_client_sends_no_more_datagrams_than_it_may_through_all_of_its_flows() {
 }
 
 #[test]
-fn a_client_sends_no_more_bytes_than_it_may_and_what_ended_is_remembered() {
+fn byte_rate_outlives_closed_flows() {
     let bounds = DatagramBounds {
         bytes: hourly(70_000),
         ..DatagramBounds::default()
@@ -113,7 +113,7 @@ fn a_client_sends_no_more_bytes_than_it_may_and_what_ended_is_remembered() {
             bed.wait_sessions(0);
         }
         assert_eq!(answered, 7);
-        // More than flows in while a slow machine does this.
+        // Larger than the bucket can refill during the test, even on a slow machine.
         client.send_to(&[7; 10_000], gate.address()).expect("send");
         expect_dropped(&gate, "rate_limited", 1.0);
         assert_eq!(bed.plane.figures().flows, 0);
@@ -121,8 +121,8 @@ fn a_client_sends_no_more_bytes_than_it_may_and_what_ended_is_remembered() {
     }
 }
 
-/// Questions and answers of servers that have been used to flood others with. Each question is asked again and again from one
-/// port, as who forges addresses does.
+/// Request and reply sizes of known amplification attacks. Each request is repeated from one port, as a spoofer would
+/// do.
 const SHAPES: [(&str, usize, usize, usize); 3] = [
     ("DNS, ANY with signatures", 64, 1, 4096),
     ("NTP, monlist", 234, 100, 482),
@@ -130,7 +130,7 @@ const SHAPES: [(&str, usize, usize, usize); 3] = [
 ];
 
 #[test]
-fn small_questions_with_large_answers_are_answered_as_far_as_the_ratio_goes() {
+fn replies_are_limited_by_amplification_ratio() {
     const RATIO: usize = 3;
     let by_default = AmplificationGuard::default().bound();
     for driver in DRIVERS {
@@ -178,7 +178,7 @@ fn small_questions_with_large_answers_are_answered_as_far_as_the_ratio_goes() {
 }
 
 #[test]
-fn a_client_that_goes_on_is_answered_in_full_where_that_is_wanted() {
+fn exchanges_lift_amplification_limit() {
     for driver in DRIVERS {
         let server = Server::serve(|socket, question, from| {
             let factor = usize::from(question[0]);
@@ -207,7 +207,7 @@ fn a_client_that_goes_on_is_answered_in_full_where_that_is_wanted() {
 }
 
 #[test]
-fn what_a_listener_allows_holds_for_flows_that_live_as_soon_as_it_says_so() {
+fn policy_changes_apply_to_existing_flows() {
     for driver in DRIVERS {
         let server = Server::reflecting();
         let gate = Gate::reserve();
@@ -227,7 +227,7 @@ fn what_a_listener_allows_holds_for_flows_that_live_as_soon_as_it_says_so() {
             2,
             GuardSettings {
                 datagrams,
-                // Who is in is no new flow.
+                // The rate limit for new flows does not affect existing ones.
                 rate_per_client: hourly(1),
                 ..GuardSettings::default()
             },

@@ -1,5 +1,5 @@
-//! One listener does not take all of a node's sessions. The data plane is given loops here, which a node breaks before they get so far
-//! unless they pass through something that it cannot see.
+//! One listener does not take all of a node's sessions. The data plane is given loops here, which a node breaks before
+//! they get so far unless they pass through something that it cannot see.
 
 use std::io::{Read, Write};
 use std::net::TcpStream;
@@ -32,7 +32,7 @@ fn is_served(mut stream: &TcpStream) -> bool {
 }
 
 #[test]
-fn a_listener_that_is_flooded_leaves_room_for_another_and_gets_its_share_back() {
+fn flooded_listener_keeps_to_fair_share() {
     for driver in DRIVERS {
         let (echo, port) = (Endpoint::echo(), Port::reserve());
         let greedy = plans::listener(port.loopback_key(), Some(&[echo.share()]));
@@ -52,7 +52,7 @@ fn a_listener_that_is_flooded_leaves_room_for_another_and_gets_its_share_back() 
 }
 
 #[test]
-fn a_tcp_loop_is_reset_and_frees_its_sessions() {
+fn tcp_loop_is_reset_and_frees_its_sessions() {
     for driver in DRIVERS {
         let (echo, port) = (Endpoint::echo(), Port::reserve());
         let looping = plans::listener(port.loopback_key(), Some(&[plans::endpoint(port.address())]));
@@ -63,7 +63,7 @@ fn a_tcp_loop_is_reset_and_frees_its_sessions() {
 }
 
 #[test]
-fn a_udp_loop_leaves_room_for_another_listener() {
+fn udp_loop_leaves_room_for_another_listener() {
     for driver in DRIVERS {
         let (echo, gate) = (Endpoint::echo(), Gate::reserve());
         let looping = plans::listener(gate.key(), Some(&[plans::endpoint(gate.address())]));

@@ -1,4 +1,4 @@
-//! A flood of sources beside clients that behave, and beside one that it is to make the node forget.
+//! A flood of sources must not disturb normal clients or evict a throttled one.
 
 use std::collections::VecDeque;
 use std::net::{Ipv4Addr, TcpStream};
@@ -15,20 +15,20 @@ use crate::bed::{Bed, DRIVERS, Port, config, eventually, plans};
 /// Sources of the flood; `GUIDEWAY_SOAK` asks for more.
 const SOURCES: u32 = 10_000;
 const SOURCES_SOAKED: u32 = 50_000;
-/// Clients that the node remembers without sessions: far fewer.
+/// The capacity for idle clients, far below the number of sources.
 const REMEMBERED: usize = 2_000;
 /// Connections of the flood that are open at a time.
 const HELD: usize = 200;
 
 #[test]
-fn a_flood_of_sources_displaces_itself_and_nobody_else() {
+fn source_flood_evicts_only_itself() {
     kept();
     let sources = match std::env::var_os("GUIDEWAY_SOAK") {
         Some(_) => SOURCES_SOAKED,
         None => SOURCES,
     };
     let guard = GuardSettings {
-        // More than its burst, so that what ends late is no reason.
+        // Above the burst, so that slow closes do not hit this limit.
         connections_per_client: Some(100),
         rate_per_client: Some(Rate {
             amount: 1,
@@ -57,7 +57,7 @@ fn a_flood_of_sources_displaces_itself_and_nobody_else() {
         std::thread::scope(|scope| {
             let _stop = Stop(&stop);
             let polite = scope.spawn(|| {
-                // One address after the other: a client that behaves stays below its rate.
+                // Rotate addresses, so that each client stays below its rate.
                 for fourth in (10..=250).cycle() {
                     if stop.load(Ordering::Relaxed) {
                         return;
@@ -68,22 +68,22 @@ fn a_flood_of_sources_displaces_itself_and_nobody_else() {
                 }
             });
             flood(sources, &dial);
-            eventually("the clients that behave go on", || {
+            eventually("normal clients are still served", || {
                 match asked.load(Ordering::Relaxed) {
                     0 => Err("none was served"),
                     _ => Ok(()),
                 }
             });
             stop.store(true, Ordering::Relaxed);
-            polite.join().expect("no client that behaves is turned away");
+            polite.join().expect("no normal client is rejected");
         });
         assert_eq!(fate(&mut kept_session), Fate::Served, "the session is kept");
-        assert_eq!(fate(&mut dial(spent)), Fate::Reset, "what was spent is remembered");
+        assert_eq!(fate(&mut dial(spent)), Fate::Reset, "spent tokens stay spent");
         expect_bounded(&bed);
     }
 }
 
-/// Every source opens a connection and holds it for a while; half a processor is theirs.
+/// Each source holds a connection briefly. The flood is throttled to half a CPU.
 fn flood(sources: u32, dial: &impl Fn(Ipv4Addr) -> TcpStream) {
     let since = Instant::now();
     let mut held = VecDeque::with_capacity(HELD);
@@ -106,9 +106,9 @@ fn flood(sources: u32, dial: &impl Fn(Ipv4Addr) -> TcpStream) {
     }
 }
 
-/// The table holds no more than it may, and has forgotten some.
+/// Asserts that the table stayed within its capacity and evicted entries.
 fn expect_bounded(bed: &Bed) {
-    eventually("the figures of the table", || {
+    eventually("the table's gauges", || {
         let figure = |name: &str| {
             let values = kept().values(name);
             values.get(&format!("{name}{{}}")).copied().unwrap_or_default()

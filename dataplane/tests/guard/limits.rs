@@ -1,4 +1,4 @@
-//! Numbers of sessions, and of new ones in a time.
+//! Connection limits and rate limits.
 
 use std::net::TcpStream;
 
@@ -35,7 +35,7 @@ impl Scene {
         (client, fate)
     }
 
-    /// Dials until one is served: one that has ended leaves a moment later.
+    /// Retries until served, because a closed session frees its slot asynchronously.
     fn served(&self, fourth: u8) -> TcpStream {
         eventually("a client is served", || match self.dial(fourth) {
             (client, Fate::Served) => Ok(client),
@@ -45,7 +45,7 @@ impl Scene {
 }
 
 #[test]
-fn whoever_finds_no_endpoint_is_reset_however_others_are_refused() {
+fn missing_endpoint_resets_despite_drop_policy() {
     let guard = GuardSettings {
         connections: Some(3),
         refusal: Refusal::Drop,
@@ -60,7 +60,7 @@ fn whoever_finds_no_endpoint_is_reset_however_others_are_refused() {
 }
 
 #[test]
-fn a_listener_has_no_more_sessions_than_it_may() {
+fn listener_connection_limit_is_enforced() {
     let guard = GuardSettings {
         connections: Some(3),
         ..GuardSettings::default()
@@ -83,7 +83,7 @@ fn a_listener_has_no_more_sessions_than_it_may() {
 }
 
 #[test]
-fn a_client_has_no_more_sessions_than_it_may_and_its_neighbours_have_their_own() {
+fn connection_limit_is_per_client() {
     let guard = GuardSettings {
         connections_per_client: Some(2),
         client: ClientPrefix { v4: 31, v6: 64 },
@@ -100,7 +100,7 @@ fn a_client_has_no_more_sessions_than_it_may_and_its_neighbours_have_their_own()
         expect_closed(scene.port.number(), "connection_limit", 2.0);
         held.remove(0);
         held.push((scene.served(3), Fate::Served));
-        // A plan that says the same, and one that allows more.
+        // Apply an identical plan, then one with a higher limit.
         scene.bed.activate(plans::plan(
             2,
             &[listener(scene.port.loopback_key(), &[scene.endpoint.share()], &guard)],
@@ -121,7 +121,7 @@ fn a_client_has_no_more_sessions_than_it_may_and_its_neighbours_have_their_own()
 }
 
 #[test]
-fn a_route_has_no_more_sessions_than_it_may_through_all_listeners() {
+fn route_limit_spans_listeners() {
     let guard = GuardSettings {
         connections_per_route: Some(2),
         ..GuardSettings::default()
@@ -148,7 +148,7 @@ fn a_route_has_no_more_sessions_than_it_may_through_all_listeners() {
 }
 
 #[test]
-fn new_sessions_of_a_client_and_of_a_listener_come_no_faster_than_they_may() {
+fn client_and_listener_rates_are_enforced() {
     let guard = GuardSettings {
         rate: at_once(6),
         rate_per_client: at_once(4),
@@ -157,7 +157,7 @@ fn new_sessions_of_a_client_and_of_a_listener_come_no_faster_than_they_may() {
     for driver in DRIVERS {
         let scene = Scene::start(driver, &guard);
         let served = |fourth: u8| (0..10).filter(|_| scene.dial(fourth).1 == Fate::Served).count();
-        // What the first has too much of is not taken from the second.
+        // The first client's excess does not consume the second's budget.
         assert_eq!([served(1), served(2), served(3)], [4, 2, 0]);
         expect_closed(scene.port.number(), "rate_limited", 24.0);
         scene.bed.wait_sessions(0);
@@ -166,10 +166,10 @@ fn new_sessions_of_a_client_and_of_a_listener_come_no_faster_than_they_may() {
 }
 
 #[test]
-fn new_flows_come_no_faster_than_they_may() {
+fn new_flows_are_rate_limited() {
     let guard = GuardSettings {
         rate_per_client: at_once(3),
-        // Of flows the census has the numbers.
+        // Connection limits do not apply to UDP flows.
         connections: Some(1),
         connections_per_client: Some(1),
         ..GuardSettings::default()
@@ -198,7 +198,7 @@ fn new_flows_come_no_faster_than_they_may() {
 }
 
 #[test]
-fn flows_of_one_client_are_counted_together_and_leave_as_they_were_counted() {
+fn flow_counts_survive_prefix_change() {
     let limited = |v4| ClientSettings {
         max_flows_per_client: Some(1),
         ..settings(GuardSettings {
@@ -224,7 +224,7 @@ fn flows_of_one_client_are_counted_together_and_leave_as_they_were_counted() {
         let [lower, upper] = [2, 3].map(|fourth| client_on(source(5, fourth).into()));
         mirror(&upper, gate.address());
         assert!(!answers(&lower, gate.address()));
-        // It ends while they are two.
+        // The flow closes while the two addresses count as separate clients.
         change(2, &limited(32), Some(1));
         mirror(&upper, gate.address());
         bed.wait_sessions(0);

@@ -1,4 +1,4 @@
-//! Endpoints that get only so many sessions, and those that wait for them.
+//! Endpoint connection limits and their wait queues.
 
 use std::time::Duration;
 
@@ -22,7 +22,7 @@ fn start(driver: Driver, shares: &[Share], backend: &BackendSettings) -> (Bed, P
 }
 
 #[test]
-fn beyond_its_places_an_endpoint_gets_those_that_wait_when_others_end() {
+fn waiting_sessions_get_freed_slots() {
     for driver in DRIVERS {
         let endpoint = Endpoint::named("served");
         let backend = BackendSettings {
@@ -43,10 +43,10 @@ fn beyond_its_places_an_endpoint_gets_those_that_wait_when_others_end() {
         }
         expect_reset(&mut dial(port.address()));
         expect_closed(port.number(), "endpoint_limit", 1.0);
-        // Whichever thread has those that end, and whichever those that wait.
+        // The closing and the waiting sessions may be on different workers.
         while !waiting.is_empty() {
             drop(served.pop());
-            let next = crate::bed::eventually("one of those that wait is served", || {
+            let next = crate::bed::eventually("a waiting session is served", || {
                 let mut first = [0];
                 let place = waiting.iter().position(|client| {
                     client.set_nonblocking(true).expect("mode");
@@ -63,7 +63,7 @@ fn beyond_its_places_an_endpoint_gets_those_that_wait_when_others_end() {
 }
 
 #[test]
-fn a_place_that_comes_free_is_nobodys_when_its_endpoint_has_left_meanwhile() {
+fn waiting_session_skips_removed_endpoint() {
     for driver in DRIVERS {
         let [old, new] = [Endpoint::named("old"), Endpoint::named("new")];
         let backend = BackendSettings {
@@ -87,7 +87,7 @@ fn a_place_that_comes_free_is_nobodys_when_its_endpoint_has_left_meanwhile() {
 }
 
 #[test]
-fn who_has_waited_for_too_long_tries_the_next_endpoint() {
+fn wait_timeout_causes_redispatch() {
     for driver in DRIVERS {
         let endpoints = [Endpoint::echo(), Endpoint::echo()];
         let backend = BackendSettings {
@@ -109,7 +109,7 @@ fn who_has_waited_for_too_long_tries_the_next_endpoint() {
 }
 
 #[test]
-fn without_room_to_wait_the_next_endpoint_is_tried_at_once() {
+fn full_wait_queue_redispatches_immediately() {
     for driver in DRIVERS {
         let endpoints = [Endpoint::echo(), Endpoint::echo()];
         let backend = BackendSettings {

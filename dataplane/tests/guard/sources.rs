@@ -1,4 +1,4 @@
-//! Source addresses that are served, and how those learn of it that are not.
+//! Source ACLs and rejection modes.
 
 use std::net::Ipv4Addr;
 
@@ -33,7 +33,7 @@ const CASES: [(Ipv4Addr, bool); 4] = [
 ];
 
 #[test]
-fn the_longest_prefix_says_who_is_served() {
+fn acl_uses_longest_prefix() {
     kept();
     for driver in DRIVERS {
         let endpoint = Endpoint::echo();
@@ -53,7 +53,7 @@ fn the_longest_prefix_says_who_is_served() {
 }
 
 #[test]
-fn a_change_counts_for_new_sessions_and_leaves_those_alone_that_live() {
+fn acl_change_spares_existing_connections() {
     for driver in DRIVERS {
         let endpoint = Endpoint::echo();
         let (bed, port) = (Bed::start(config(driver)), Port::reserve());
@@ -73,8 +73,8 @@ fn a_change_counts_for_new_sessions_and_leaves_those_alone_that_live() {
 }
 
 #[test]
-fn who_is_dropped_is_told_nothing_until_it_speaks() {
-    // Without the capability the policy says what happens instead.
+fn drop_policy_closes_silently() {
+    // Without the capability, Drop falls back to a reset.
     let may_drop = rustix::process::geteuid().is_root() && bed_may_forget();
     for driver in DRIVERS {
         let endpoint = Endpoint::echo();
@@ -95,7 +95,7 @@ fn who_is_dropped_is_told_nothing_until_it_speaks() {
         } else {
             expect_reset(&mut client);
         }
-        // The kernel answers for a connection that nobody has.
+        // The kernel resets the unknown connection.
         assert_eq!(fate(&mut client), Fate::Reset);
     }
 }
@@ -109,7 +109,7 @@ fn bed_may_forget() -> bool {
 }
 
 #[test]
-fn datagrams_of_others_open_no_flow() {
+fn denied_datagrams_open_no_flow() {
     kept();
     for driver in DRIVERS {
         let server = Server::reflecting();
@@ -144,7 +144,7 @@ fn datagrams_of_others_open_no_flow() {
     }
 }
 
-/// Waits until a data plane has counted so many who were denied, sessions that ended, and sessions at endpoints.
+/// Waits for the expected counts of denied, closed and connected sessions.
 fn expect_counts(bed: &Bed, expected: [u64; 3]) {
     crate::bed::eventually(&format!("{expected:?}"), || {
         let mut sum = [0; 3];
@@ -166,7 +166,7 @@ fn expect_counts(bed: &Bed, expected: [u64; 3]) {
 }
 
 #[test]
-fn who_is_denied_is_counted_beside_who_is_served() {
+fn denials_are_counted_for_diagnosis() {
     for driver in DRIVERS {
         let endpoint = Endpoint::echo();
         let (bed, port) = (Bed::start(config(driver)), Port::reserve());

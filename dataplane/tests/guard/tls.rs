@@ -1,4 +1,4 @@
-//! Who is refused on a TLS port before it is known which listener it is for, and who after.
+//! Admission control on a TLS port, before and after routing.
 
 use std::io::Write;
 use std::net::TcpStream;
@@ -28,7 +28,7 @@ fn patient(driver: Driver) -> Config {
     }
 }
 
-/// Says for whom it is; `true` if that is answered.
+/// Sends a ClientHello for `name`; returns whether it is answered.
 fn says(mut client: &TcpStream, name: &str) -> bool {
     let hello = client_hello(name, &Authority::new().client(&VERSIONS));
     if let Err(error) = client.write_all(&hello) {
@@ -38,13 +38,13 @@ fn says(mut client: &TcpStream, name: &str) -> bool {
     let mut first = [0];
     match client.peek(&mut first) {
         Ok(1) => read_exactly(client, hello.len()) == hello,
-        // Told once: a read after it would find an end.
+        // A reset is reported once; another read would return EOF.
         Err(error) if is_reset(&error) => false,
         other => panic!("neither answered nor reset: {other:?}"),
     }
 }
 
-/// Whether a client that has said nothing is refused by now.
+/// Whether a silent client has been rejected.
 fn is_over(client: &TcpStream) -> bool {
     client.set_nonblocking(true).expect("mode");
     let found = client.peek(&mut [0]);
@@ -53,7 +53,7 @@ fn is_over(client: &TcpStream) -> bool {
 }
 
 #[test]
-fn a_client_that_no_listener_serves_is_refused_before_it_says_anything() {
+fn port_acl_rejects_before_client_hello() {
     for driver in DRIVERS {
         let endpoint = Endpoint::echo();
         let only = |network: &str| GuardSettings {
@@ -68,7 +68,7 @@ fn a_client_that_no_listener_serves_is_refused_before_it_says_anything() {
         let dial = |third| dial_from(source(third, 1), bed.address());
         expect_reset(&mut dial(3));
         bed.bed.wait_sessions(0);
-        // It may say for whom it is.
+        // This client may send its ClientHello.
         let silent = dial(1);
         bed.bed.wait_sessions(1);
         assert!(says(&silent, "a.test") && says(&dial(2), "b.test"));
@@ -77,7 +77,7 @@ fn a_client_that_no_listener_serves_is_refused_before_it_says_anything() {
 }
 
 #[test]
-fn clients_that_say_nothing_count_where_all_listeners_have_one_limit() {
+fn silent_clients_count_against_common_limit() {
     let guard = GuardSettings {
         connections_per_client: Some(3),
         ..GuardSettings::default()
@@ -91,7 +91,7 @@ fn clients_that_say_nothing_count_where_all_listeners_have_one_limit() {
         bed.bed.wait_sessions(3);
         expect_reset(&mut dial(1));
         assert!(says(&dial(2), "a.test"));
-        // One that then says something is not counted twice.
+        // Routing does not count a session twice.
         assert!(says(&held[0], "b.test") && says(&held[1], "a.test"));
         expect_reset(&mut dial(1));
         held.clear();
@@ -103,7 +103,7 @@ fn clients_that_say_nothing_count_where_all_listeners_have_one_limit() {
 }
 
 #[test]
-fn listeners_with_limits_of_their_own_count_those_that_are_for_them() {
+fn listener_limits_apply_after_routing() {
     let limited = |most| GuardSettings {
         connections: Some(most),
         rate_per_client: at_once(u64::from(most) + 1),
@@ -134,7 +134,7 @@ fn listeners_with_limits_of_their_own_count_those_that_are_for_them() {
 }
 
 #[test]
-fn clients_that_say_nothing_take_no_more_places_than_all_listeners_have() {
+fn unrouted_sessions_share_summed_limit() {
     let limited = |connections, rate| GuardSettings {
         connections,
         rate,
@@ -165,14 +165,14 @@ fn clients_that_say_nothing_take_no_more_places_than_all_listeners_have() {
                     left => Err(format!("{left} are in")),
                 }
             });
-            // Who has a place may speak.
+            // An admitted client can still be routed.
             assert!(says(&silent[0], names[guards.len() - 1]));
         }
     }
 }
 
 #[test]
-fn a_listener_without_a_limit_leaves_its_port_open() {
+fn unlimited_listener_disables_port_limit() {
     for driver in DRIVERS {
         let endpoint = Endpoint::echo();
         let limited = GuardSettings {
@@ -193,7 +193,7 @@ fn a_listener_without_a_limit_leaves_its_port_open() {
 }
 
 #[test]
-fn who_has_said_where_it_goes_leaves_its_place_at_the_port() {
+fn routing_releases_port_slot() {
     let limited = GuardSettings {
         connections: Some(1),
         ..GuardSettings::default()
@@ -204,7 +204,7 @@ fn who_has_said_where_it_goes_leaves_its_place_at_the_port() {
         let bed = TlsBed::start(patient(driver), &listeners);
         let held = dial_from(source(3, 1), bed.address());
         assert!(says(&held, "a.test"));
-        // Its listener goes, and it stays.
+        // The session outlives its listener.
         bed.activate(2, &listeners[1..]);
         assert!(says(&dial_from(source(3, 2), bed.address()), "b.test"));
         bed.bed.wait_sessions(1);
@@ -212,7 +212,7 @@ fn who_has_said_where_it_goes_leaves_its_place_at_the_port() {
 }
 
 #[test]
-fn one_client_leaves_places_to_others_where_listeners_differ() {
+fn port_sums_per_client_limits() {
     let limited = |most| GuardSettings {
         connections: Some(2),
         connections_per_client: Some(most),
@@ -226,13 +226,13 @@ fn one_client_leaves_places_to_others_where_listeners_differ() {
         ];
         let bed = TlsBed::start(patient(driver), &listeners);
         let dial = |fourth| dial_from(source(4, fourth), bed.address());
-        // The port has four places, and three of them for one client.
+        // The port has four slots, and at most three per client.
         let silent = [dial(1), dial(1), dial(1)];
         bed.bed.wait_sessions(3);
         expect_reset(&mut dial(1));
         let other = dial(2);
         assert!(says(&other, "a.test"));
-        // Each listener then counts those that are for it.
+        // After routing, each listener's own limit applies.
         let served = silent.each_ref().map(|client| says(client, "b.test"));
         assert_eq!(served, [true, true, false]);
         assert!(says(&dial(1), "a.test"));
@@ -240,7 +240,7 @@ fn one_client_leaves_places_to_others_where_listeners_differ() {
 }
 
 #[test]
-fn a_port_has_no_limit_that_one_client_could_use_up() {
+fn partial_client_limits_disable_port_limit() {
     let limited = |connections_per_client, rate_per_client| GuardSettings {
         connections: Some(2),
         rate: at_once(2),

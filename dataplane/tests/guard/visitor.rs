@@ -1,4 +1,4 @@
-//! Clients with a source address of the test's choice, and what became of them.
+//! Clients with a chosen source address.
 
 use std::io::{self, ErrorKind, Read, Write};
 use std::net::{Ipv4Addr, SocketAddr, TcpStream};
@@ -12,7 +12,7 @@ use crate::bed::recorder::kept;
 use crate::bed::{PATIENCE, dial_by, eventually};
 use guideway_model::node::SocketKey;
 
-/// What became of a client that has sent a byte.
+/// The outcome of an echo attempt.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Fate {
     Served,
@@ -31,7 +31,7 @@ pub(crate) fn dial_from(source: Ipv4Addr, to: SocketAddr) -> TcpStream {
     dial_by(socket, to)
 }
 
-/// Sends a byte to an endpoint that echoes, and waits for what comes of it.
+/// Sends one byte to an echo endpoint and waits for the outcome.
 pub(crate) fn fate(client: &mut TcpStream) -> Fate {
     if let Err(error) = client.write_all(b"x") {
         assert!(is_reset(&error), "{error}");
@@ -44,7 +44,7 @@ pub(crate) fn fate(client: &mut TcpStream) -> Fate {
     }
 }
 
-/// Whether an error says that the other side has reset the connection. A write finds it broken where that was told before.
+/// Whether an error means a reset. A write gets `EPIPE` if the reset was already reported.
 pub(crate) fn is_reset(error: &io::Error) -> bool {
     matches!(error.kind(), ErrorKind::ConnectionReset | ErrorKind::BrokenPipe)
 }
@@ -53,30 +53,30 @@ pub(crate) fn is_reset(error: &io::Error) -> bool {
 pub(crate) fn expect_reset(client: &mut TcpStream) {
     match client.read(&mut [0]) {
         Err(error) if is_reset(&error) => {}
-        other => panic!("a client that is to be refused got {other:?}"),
+        other => panic!("expected a reset, got {other:?}"),
     }
 }
 
-/// A client that sends nothing is told nothing for a moment; what comes later is for what follows to find.
+/// Asserts that nothing arrives within a short timeout. Later checks catch anything late.
 pub(crate) fn expect_silence(client: &mut TcpStream) {
     client
         .set_read_timeout(Some(Duration::from_millis(50)))
         .expect("timeout");
     match client.read(&mut [0]) {
         Err(error) if error.kind() == ErrorKind::WouldBlock => {}
-        other => panic!("a client that is to be told nothing got {other:?}"),
+        other => panic!("expected silence, got {other:?}"),
     }
     client.set_read_timeout(Some(PATIENCE)).expect("timeout");
 }
 
-/// Allowed or denied networks among clients that are otherwise served, or not.
+/// An ACL with a default action.
 pub(crate) fn filter(default: bool, networks: &[(&str, bool)]) -> std::sync::Arc<SourceFilter> {
     let networks = networks.iter();
     let read = networks.map(|(network, admits)| (network.parse().expect("a network"), *admits));
     std::sync::Arc::new(SourceFilter::new(default, read))
 }
 
-/// So many at once, and no more while the test lasts.
+/// A rate with this burst and negligible refill.
 pub(crate) fn at_once(burst: u64) -> Option<Rate> {
     Some(Rate {
         amount: 1,
@@ -92,7 +92,7 @@ pub(crate) fn settings(guard: GuardSettings) -> ClientSettings {
     }
 }
 
-/// A TCP listener whose policy says this.
+/// A TCP listener with these admission settings.
 pub(crate) fn listener(key: SocketKey, shares: &[Share], guard: &GuardSettings) -> Listener {
     plans::listener_with(key, Some(shares), &settings(guard.clone()), &BackendSettings::default())
 }

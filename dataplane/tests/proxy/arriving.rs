@@ -1,4 +1,4 @@
-//! Headers that clients come with.
+//! Inbound PROXY headers.
 
 use std::io::Write;
 use std::net::Shutdown;
@@ -15,7 +15,7 @@ use crate::bed::recorder::kept;
 use crate::bed::{Bed, DRIVERS, End, Port, config, dial, pattern, plans, read_exactly, read_to_end};
 
 #[test]
-fn a_header_names_the_client_and_nothing_after_it_is_lost() {
+fn header_sets_client_and_preserves_payload() {
     for driver in DRIVERS {
         for version in [Version::V1, Version::V2] {
             let endpoint = Endpoint::echo();
@@ -48,7 +48,7 @@ fn a_header_names_the_client_and_nothing_after_it_is_lost() {
 }
 
 #[test]
-fn a_sender_that_speaks_for_itself_is_the_client() {
+fn local_header_keeps_peer_address() {
     for driver in DRIVERS {
         let endpoint = Endpoint::echo();
         let trusting = incoming("127.0.0.1", false);
@@ -66,7 +66,7 @@ fn a_sender_that_speaks_for_itself_is_the_client() {
 }
 
 #[test]
-fn where_a_header_is_required_nothing_else_passes() {
+fn required_header_is_enforced() {
     kept();
     let long = [&b"\r\n\r\n\0\r\nQUIT\n\x21\x11\x04\x00"[..], &[0; 64]].concat();
     for driver in DRIVERS {
@@ -88,7 +88,7 @@ fn where_a_header_is_required_nothing_else_passes() {
             let trusting = waiting(trusted, false, timeout);
             let (bed, address) = bed(driver, &[endpoint.share()], &trusting, &BackendSettings::default());
             let mut client = dial(address);
-            // Who is not trusted need not say anything.
+            // An untrusted source is rejected before it sends anything.
             if reason != "proxy_untrusted" {
                 client.write_all(bytes).expect("sent");
             }
@@ -100,13 +100,13 @@ fn where_a_header_is_required_nothing_else_passes() {
 }
 
 #[test]
-fn where_it_is_optional_others_are_taken_as_they_are() {
+fn optional_header_admits_plain_clients() {
     let line = header(Version::V1);
     let cases: [(&str, &[u8], bool); 4] = [
         ("127.0.0.1", &line, true),
         ("127.0.0.1", b"PROXIMITY", false),
         ("127.0.0.1", b"\r\n\r\nxyz", false),
-        // What looks like a header is bytes of who is not trusted.
+        // An untrusted source's header is relayed as payload.
         ("192.0.2.0/24", &line, false),
     ];
     for driver in DRIVERS {
@@ -132,7 +132,7 @@ fn where_it_is_optional_others_are_taken_as_they_are() {
 }
 
 #[test]
-fn a_silent_client_of_an_optional_header_hears_the_server() {
+fn optional_header_allows_server_first_protocols() {
     for driver in DRIVERS {
         let endpoint = Endpoint::named("220 ready");
         let trusting = waiting("127.0.0.1", true, Duration::from_millis(50));
@@ -143,7 +143,7 @@ fn a_silent_client_of_an_optional_header_hears_the_server() {
 }
 
 #[test]
-fn affinity_is_that_of_the_client_a_header_names() {
+fn affinity_uses_header_address() {
     for driver in DRIVERS {
         let endpoints: Vec<Endpoint> = ["a", "b", "c", "d"].map(Endpoint::named).into();
         let shares: Vec<plans::Share> = endpoints.iter().map(Endpoint::share).collect();
@@ -168,13 +168,14 @@ fn affinity_is_that_of_the_client_a_header_names() {
         let first: Vec<Vec<u8>> = (0..32).map(|host| ask(host, 1000)).collect();
         let again: Vec<Vec<u8>> = (0..32).map(|host| ask(host, 2000)).collect();
         assert_eq!(first, again, "one client, one endpoint");
-        // All of them come from one address: by that they would have one endpoint. Chance has none to be wrong: 4^-31.
+        // All connections share a peer address, which alone would select one endpoint. The chance of a false failure is
+        // 4^-31.
         assert!(first.iter().any(|one| *one != first[0]), "clients are told apart");
     }
 }
 
 #[test]
-fn limits_are_those_of_the_client_a_header_names() {
+fn limits_use_header_address() {
     for driver in DRIVERS {
         let endpoint = Endpoint::echo();
         let guarded = ClientSettings {

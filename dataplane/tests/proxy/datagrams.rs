@@ -11,7 +11,7 @@ use crate::bed::datagrams::{Gate, Server, client};
 use crate::bed::{Bed, DRIVERS, config, eventually, plans};
 
 #[test]
-fn the_first_datagram_of_a_flow_has_a_header_or_each_has() {
+fn header_precedes_first_or_every_datagram() {
     for driver in DRIVERS {
         for (each_datagram, version) in [
             (false, ProxyVersion::V2),
@@ -37,7 +37,7 @@ fn the_first_datagram_of_a_flow_has_a_header_or_each_has() {
     }
 }
 
-/// Sends datagrams of a new flow, and looks at what comes of them; `None` if one does not come, which is no fault of UDP.
+/// Sends datagrams on a new flow and checks their headers; `None` if one is lost, which UDP allows.
 fn expect_headers(gate: &Gate, heard: &Receiver<Vec<u8>>, out: ProxyOut) -> Option<()> {
     while heard.try_recv().is_ok() {}
     let client = client();

@@ -1,4 +1,4 @@
-//! Headers that endpoints get before anything else.
+//! Outbound PROXY headers.
 
 use std::io::{Read, Write};
 use std::net::Shutdown;
@@ -12,7 +12,7 @@ use crate::bed::recorder::kept;
 use crate::bed::{DRIVERS, End, dial, eventually, pattern, plans, read_exactly, read_to_end};
 
 #[test]
-fn an_endpoint_is_told_who_the_client_is() {
+fn endpoint_receives_client_address() {
     for driver in DRIVERS {
         for (out, version) in [(V1, Version::V1), (V2, Version::V2)] {
             for client_first in [true, false] {
@@ -37,7 +37,7 @@ fn an_endpoint_is_told_who_the_client_is() {
                         "{id}"
                     );
                 }
-                // And then everything goes on as if nothing had been said before.
+                // Relaying continues normally after the header.
                 if !client_first {
                     server.write_all(b"220 ready").expect("sent");
                     assert_eq!(read_exactly(&client, 9), b"220 ready");
@@ -81,18 +81,18 @@ fn bulk_and_many_messages_pass_behind_a_header() {
             });
             read_to_end(&client)
         });
-        assert!(found == (bulk, End::Fin), "what comes back is what was sent");
+        assert!(found == (bulk, End::Fin), "the echo is intact");
     }
 }
 
 #[test]
-fn each_endpoint_that_is_tried_gets_its_own() {
+fn redispatch_sends_fresh_header() {
     for driver in DRIVERS {
         let (endpoint, connections) = Endpoint::handing_over();
         let shares = [endpoint.share(), plans::endpoint(plans::nobody())];
         let (_bed, address) = bed(driver, &shares, &ClientSettings::default(), &outgoing(V1));
-        // Of eight clients some are sent to nobody first; chance leaves them all at the endpoint once in 256 runs, which
-        // would prove less and break nothing.
+        // Some of eight clients try the dead endpoint first. Once in 256 runs none does, which weakens the test but
+        // does not fail it.
         for _ in 0..8 {
             let mut client = dial(address);
             client.write_all(b"hello").expect("sent");
@@ -107,7 +107,7 @@ fn each_endpoint_that_is_tried_gets_its_own() {
 }
 
 #[test]
-fn what_a_client_came_with_is_passed_on() {
+fn inbound_header_is_forwarded() {
     for driver in DRIVERS {
         let (endpoint, connections) = Endpoint::handing_over();
         let (_bed, address) = bed(
@@ -130,7 +130,7 @@ fn what_a_client_came_with_is_passed_on() {
 }
 
 #[test]
-fn an_endpoint_that_takes_offence_is_counted() {
+fn rejected_header_is_counted() {
     kept();
     for driver in DRIVERS {
         let endpoint = Endpoint::serve(|mut stream| {
@@ -139,7 +139,7 @@ fn an_endpoint_that_takes_offence_is_counted() {
         });
         let out = ProxyOut { checksum: false, ..V2 };
         let (_bed, address) = bed(driver, &[endpoint.share()], &ClientSettings::default(), &outgoing(out));
-        // One that takes 10 ms to close on a busy machine does not count, so there may have to be another.
+        // A close that takes over 10 ms on a busy machine is not counted, so retry.
         eventually("an endpoint that closes at once", || {
             let mut client = dial(address);
             let mut rest = Vec::new();

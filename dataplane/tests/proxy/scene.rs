@@ -14,9 +14,9 @@ use guideway_model::session::SessionRow;
 use crate::bed::plans::Share;
 use crate::bed::{Bed, PATIENCE, Port, config, eventually, plans};
 
-/// Who a header says the client is.
+/// The source address in test headers.
 pub(crate) const SOURCE: &str = "192.0.2.7:4711";
-/// And what it dialled.
+/// The destination address in test headers.
 pub(crate) const DIALLED: &str = "198.51.100.1:443";
 
 pub(crate) const V1: ProxyOut = ProxyOut {
@@ -30,7 +30,7 @@ pub(crate) const V2: ProxyOut = ProxyOut {
     checksum: true,
 };
 
-/// Headers from these networks.
+/// Settings that trust headers from a CIDR.
 pub(crate) fn incoming(trusted: &str, optional: bool) -> ClientSettings {
     waiting(trusted, optional, PATIENCE)
 }
@@ -90,7 +90,7 @@ pub(crate) fn header(version: Version) -> Vec<u8> {
     bytes
 }
 
-/// Reads the header that begins a connection, and gives what came with it.
+/// Reads a connection's header, and returns it with any payload.
 pub(crate) fn read_header(stream: &TcpStream) -> (Header, Vec<u8>) {
     use std::io::Read;
     let mut stream = stream;

@@ -1,4 +1,4 @@
-//! Headers around TLS: before a ClientHello, and before what goes on to the endpoint.
+//! PROXY headers combined with TLS, on both sides.
 
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
@@ -48,7 +48,7 @@ fn connect(address: SocketAddr, name: &str, config: &Arc<ClientConfig>) -> Clien
     StreamOwned::new(connection, socket)
 }
 
-/// An endpoint that expects a header, then TLS, and tells by that what the header said.
+/// An endpoint that reads a header, and reports its contents over TLS.
 fn telling(identity: &Identity) -> Endpoint {
     let config = identity.server();
     Endpoint::serve(move |mut socket| {
@@ -88,7 +88,7 @@ fn read_words(client: &mut Client) -> String {
 }
 
 #[test]
-fn passthrough_between_two_headers() {
+fn passthrough_supports_headers_on_both_sides() {
     let authority = Authority::new();
     let trust = authority.client(&VERSIONS);
     for driver in DRIVERS {
@@ -100,7 +100,7 @@ fn passthrough_between_two_headers() {
 }
 
 #[test]
-fn a_header_goes_before_tls_with_the_endpoint() {
+fn header_precedes_upstream_tls() {
     let (front, back) = (Authority::new(), Authority::new());
     let trust = front.client(&VERSIONS);
     for driver in DRIVERS {
@@ -114,7 +114,7 @@ fn a_header_goes_before_tls_with_the_endpoint() {
 }
 
 #[test]
-fn a_header_goes_before_what_was_opened_here() {
+fn header_precedes_decrypted_data() {
     let front = Authority::new();
     let trust = front.client(&VERSIONS);
     for driver in DRIVERS {

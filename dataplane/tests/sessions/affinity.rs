@@ -29,12 +29,12 @@ fn dial_from(ip: IpAddr, to: SocketAddr) -> TcpStream {
     with_deadline(socket.into())
 }
 
-/// The endpoint's word; the connection is over.
+/// Connects, reads the endpoint's name and closes.
 fn ask(ip: IpAddr, to: SocketAddr) -> Vec<u8> {
     read_exactly(&dial_from(ip, to), 1)
 }
 
-/// Endpoints that say 0, 1, 2, ...
+/// Endpoints named 0, 1, 2, ...
 fn endpoints() -> [Endpoint; 6] {
     ["0", "1", "2", "3", "4", "5"].map(Endpoint::named)
 }
@@ -61,7 +61,7 @@ fn activate(bed: &Bed, port: &Port, generation: u64, affinity: Affinity, active:
 }
 
 #[test]
-fn all_sessions_of_a_client_go_to_one_endpoint_whatever_is_added() {
+fn affinity_survives_added_endpoints() {
     for driver in DRIVERS {
         let endpoints = endpoints();
         let shares = endpoints.each_ref().map(Endpoint::share);
@@ -82,7 +82,7 @@ fn all_sessions_of_a_client_go_to_one_endpoint_whatever_is_added() {
 }
 
 #[test]
-fn flows_and_connections_of_one_network_are_one_client_each() {
+fn affinity_groups_clients_by_prefix() {
     for driver in DRIVERS {
         let servers: Vec<Server> = (0..6).map(|_| Server::reflecting()).collect();
         let shares: Vec<plans::Share> = servers.iter().map(Server::share).collect();
@@ -118,11 +118,11 @@ fn flows_and_connections_of_one_network_are_one_client_each() {
 }
 
 #[test]
-fn a_client_is_forgotten_a_timeout_after_its_last_session() {
+fn affinity_expires_after_last_session() {
     for driver in DRIVERS {
         let endpoints = endpoints();
         let shares = endpoints.each_ref().map(Endpoint::share);
-        // Each entry shows among the needs.
+        // Every entry is visible as a desired pin.
         let short = Affinity {
             replication: Replication::Always,
             ..client_ip(Duration::from_secs(1))
@@ -146,7 +146,7 @@ fn a_client_is_forgotten_a_timeout_after_its_last_session() {
 }
 
 #[test]
-fn a_drained_endpoint_loses_its_clients_with_their_next_session() {
+fn drain_moves_clients_on_next_session() {
     for driver in DRIVERS {
         let endpoints = endpoints();
         let shares = endpoints.each_ref().map(Endpoint::share);
@@ -166,7 +166,7 @@ fn a_drained_endpoint_loses_its_clients_with_their_next_session() {
             assert_eq!(ask(ip(last), port.address()), b"1");
         }
         bed.wait_sessions(20);
-        // And there they stay when the endpoint is back.
+        // Clients do not move back when the endpoint returns.
         activate(&bed, &port, 3, client_ip(LONG), &shares[..2]);
         for last in 1..=20 {
             assert_eq!(ask(ip(last), port.address()), b"1");
@@ -175,7 +175,7 @@ fn a_drained_endpoint_loses_its_clients_with_their_next_session() {
 }
 
 #[test]
-fn a_full_table_sheds_the_idle_and_serves_the_rest_unremembered() {
+fn full_table_evicts_only_idle_entries() {
     for driver in DRIVERS {
         kept();
         let endpoints = endpoints();
@@ -208,7 +208,7 @@ fn a_full_table_sheds_the_idle_and_serves_the_rest_unremembered() {
         });
         drop(held);
         bed.wait_sessions(0);
-        // Room again: each new client takes the place of one that is idle, and is remembered.
+        // Each new client now evicts an idle entry.
         for last in 40..=44 {
             let word = ask(ip(last), port.address());
             bed.wait_sessions(0);
@@ -219,7 +219,7 @@ fn a_full_table_sheds_the_idle_and_serves_the_rest_unremembered() {
 
 /// The endpoint of a client cannot be reached: it goes to the next one, and stays with that.
 #[test]
-fn a_redispatched_client_stays_where_it_was_taken() {
+fn affinity_follows_redispatch() {
     for driver in DRIVERS {
         let endpoints = endpoints();
         let mut shares: Vec<plans::Share> = endpoints.iter().map(Endpoint::share).collect();

@@ -1,4 +1,4 @@
-//! Endpoints that are left out for what sessions meet there.
+//! Passive health checks.
 
 use std::io::Read;
 use std::net::SocketAddr;
@@ -30,7 +30,7 @@ fn passive(consecutive: u32, most_percent: u8, ejection: Duration) -> Passive {
     }
 }
 
-/// A listener whose pool is judged so.
+/// A listener whose pool has this passive check.
 fn judged(socket: SocketKey, shares: &[Share], passive: &Passive) -> Listener {
     let mut listener = plans::listener(socket, Some(shares));
     let ListenerService::Opaque(service) = &mut listener.service else {
@@ -45,7 +45,7 @@ fn judged(socket: SocketKey, shares: &[Share], passive: &Passive) -> Listener {
     listener
 }
 
-/// Nearly every session is sent there first.
+/// A weight that makes the endpoint nearly every session's first choice.
 fn heavy(endpoint: SocketAddr) -> Share {
     (Target::Endpoint(endpoint), 1_000_000)
 }
@@ -56,7 +56,7 @@ fn ejected(bed: &Bed) -> Vec<(SocketAddr, EjectionCause)> {
 }
 
 #[test]
-fn who_resets_before_the_first_byte_gets_no_session_after_the_third() {
+fn three_early_resets_eject_endpoint() {
     for driver in DRIVERS {
         let met = Arc::new(AtomicUsize::new(0));
         let resetting = Endpoint::serve({
@@ -80,14 +80,14 @@ fn who_resets_before_the_first_byte_gets_no_session_after_the_third() {
             assert_eq!(read_exactly(&dial(port.address()), 4), b"good");
         }
         assert_eq!(met.load(Ordering::SeqCst), 3);
-        // A policy that asks no more lets it in again.
+        // Removing the policy ends the ejection.
         bed.activate(plans::plan(2, &[plans::listener(port.loopback_key(), Some(&shares))]));
         assert_eq!(read_to_end(&dial(port.address())).0, b"");
     }
 }
 
 #[test]
-fn who_refuses_or_is_silent_is_left_out_and_comes_back_with_time() {
+fn connect_failures_eject_temporarily() {
     for driver in DRIVERS {
         let hole = Blackhole::open();
         let Target::Endpoint(silent) = hole.share().0 else {
@@ -122,7 +122,7 @@ fn who_refuses_or_is_silent_is_left_out_and_comes_back_with_time() {
         bed.activate(plans::plan(1, &[listener]));
         bed.wait_bound();
         assert_eq!(read_exactly(&dial(port.address()), 4), b"good");
-        eventually("it to be let in again", || {
+        eventually("the ejection to end", || {
             let out = ejected(&bed);
             if out.is_empty() {
                 Ok(())
@@ -134,7 +134,7 @@ fn who_refuses_or_is_silent_is_left_out_and_comes_back_with_time() {
 }
 
 #[test]
-fn no_more_are_left_out_than_may_be() {
+fn max_ejection_percent_is_enforced() {
     for driver in DRIVERS {
         let dead = [plans::nobody(), plans::nobody(), plans::nobody()];
         let good = Endpoint::named("good");
@@ -145,13 +145,13 @@ fn no_more_are_left_out_than_may_be() {
         bed.activate(plans::plan(1, &[listener]));
         bed.wait_bound();
         // Every session that tries all of them fails at those three, most often in another order.
-        eventually("two to be left out", || {
+        eventually("two ejections", || {
             drop(dial(port.address()));
             let out = ejected(&bed).len();
             if out == 2 { Ok(()) } else { Err(out) }
         });
         for _ in 0..30 {
-            // An answer or the end: the session has tried what it may.
+            // A reply or a close means that all attempts are done.
             (&dial(port.address())).read_exact(&mut [0]).ok();
             assert_eq!(ejected(&bed).len(), 2);
         }
@@ -159,7 +159,7 @@ fn no_more_are_left_out_than_may_be() {
 }
 
 #[test]
-fn a_port_that_is_unreachable_gets_no_more_flows() {
+fn port_unreachable_ejects_udp_endpoint() {
     for driver in DRIVERS {
         let (dead, live) = (Nobody::at(), Server::echo());
         let gate = Gate::reserve();
@@ -174,7 +174,7 @@ fn a_port_that_is_unreachable_gets_no_more_flows() {
         for _ in 0..2 {
             assert_eq!(ask(&client(), gate.address(), b"hello"), b"hello");
         }
-        eventually("it to be left out", || {
+        eventually("the ejection", || {
             let out = ejected(&bed);
             let expected = [(dead.address(), EjectionCause::NotAccepting)];
             if out == expected {

@@ -1,4 +1,4 @@
-//! Live sessions as those see them who look.
+//! Listing, closing and watching active sessions.
 
 use std::collections::BTreeMap;
 use std::io::Write;
@@ -15,14 +15,13 @@ use crate::bed::plans::{self, Phases, SEED};
 use crate::bed::watched::Watched;
 use crate::bed::{Bed, DRIVERS, End, PATIENCE, Port, config, dial, eventually, read_exactly, read_to_end};
 
-/// Every session.
 fn all(bed: &Bed) -> Vec<SessionRow> {
     let answer = bed.plane.sessions(|_| true);
     assert_eq!(answer.silent, 0);
     answer.found
 }
 
-/// Waits until the one session looks as it should.
+/// Waits until the only session satisfies a predicate.
 fn expect(bed: &Bed, what: &str, look: impl Fn(&SessionRow) -> bool) -> SessionRow {
     eventually(what, || match all(bed).as_slice() {
         [row] if look(row) => Ok(row.clone()),
@@ -31,7 +30,7 @@ fn expect(bed: &Bed, what: &str, look: impl Fn(&SessionRow) -> bool) -> SessionR
 }
 
 #[test]
-fn a_connection_shows_what_it_is_and_does() {
+fn listing_shows_connection_details() {
     for driver in DRIVERS {
         let (endpoint, connections) = Endpoint::handing_over();
         let (bed, address) = Bed::with_pool(config(driver), &[endpoint.share()]);
@@ -54,7 +53,7 @@ fn a_connection_shows_what_it_is_and_does() {
         for facts in detail.tcp {
             assert!(facts.expect("TCP_INFO").congestion_window > 0);
         }
-        // The end of the handshake, and the bytes.
+        // The handshake's final ACK and the data.
         let counted = detail.row.packets;
         assert!(counted.iter().all(|packets| *packets >= 2), "{counted:?}");
         stream.shutdown(Shutdown::Write).expect("shutdown");
@@ -68,7 +67,7 @@ fn a_connection_shows_what_it_is_and_does() {
 }
 
 #[test]
-fn a_connection_that_is_dialed_has_no_endpoints_side() {
+fn connecting_session_lacks_endpoint_tcp_info() {
     for driver in DRIVERS {
         let hole = Blackhole::open();
         let (bed, address) = Bed::with_pool(config(driver), &[hole.share()]);
@@ -83,7 +82,7 @@ fn a_connection_that_is_dialed_has_no_endpoints_side() {
 }
 
 #[test]
-fn a_flow_counts_its_datagrams_each_way() {
+fn flow_counts_its_datagrams_each_way() {
     for driver in DRIVERS {
         let server = Server::echo();
         let gate = Gate::reserve();
@@ -105,8 +104,8 @@ fn a_flow_counts_its_datagrams_each_way() {
 
 /// More sessions than a slice has, on two threads, of both protocols, seen once each.
 #[test]
-fn every_session_is_listed_once_and_counted_where_it_goes() {
-    // Flows in more slices than one; no more connections than wait at an endpoint that is slow to accept.
+fn sessions_are_listed_and_counted_once() {
+    // Enough flows for several scan slices, and few enough connections for the endpoint's backlog.
     const SESSIONS: usize = 100;
     const FLOWS: usize = 700;
     for driver in DRIVERS {
@@ -156,7 +155,7 @@ fn every_session_is_listed_once_and_counted_where_it_goes() {
 }
 
 #[test]
-fn a_closed_session_tells_who_closed_it() {
+fn closed_session_reports_given_reason() {
     for driver in DRIVERS {
         for (reason, word) in [(CloseReason::Killed, "killed"), (CloseReason::Drained, "drained")] {
             let endpoint = Endpoint::echo();
@@ -177,7 +176,7 @@ fn a_closed_session_tells_who_closed_it() {
 }
 
 #[test]
-fn why_a_session_is_where_it_is() {
+fn listing_shows_selection_reason() {
     for driver in DRIVERS {
         let live = Endpoint::named("1");
         let shares = [(plans::endpoint(plans::nobody()).0, 100_000), live.share()];
@@ -209,7 +208,7 @@ fn why_a_session_is_where_it_is() {
 }
 
 #[test]
-fn whoever_watches_sees_sessions_open_and_close() {
+fn watch_reports_opens_and_closes() {
     for driver in DRIVERS {
         let endpoint = Endpoint::named("1");
         let server = Server::echo();
@@ -251,22 +250,22 @@ fn whoever_watches_sees_sessions_open_and_close() {
         ];
         expected.sort();
         assert_eq!(seen, expected);
-        // Whoever comes later does not see what was before.
+        // A new watcher does not see earlier events.
         drop(watch);
         let mut watch = bed.plane.watch_sessions();
         drop(unseen);
         let watched = watch.wait(10, PATIENCE);
         assert_eq!(watched.events.len(), 1);
-        // Nor does one that goes on from a number of that time; it learns that something is missing.
+        // A watcher that resumes from an old sequence number learns of the gap.
         assert_eq!(watch.since(0, 10).events, watched.events);
         assert!(watch.since(0, 10).missed > 0);
         assert_eq!((watch.since(watched.next, 10).missed, watch.end()), (0, watched.next));
     }
 }
 
-/// A session says where its key lay when it was chosen, and by which generation, whatever has become of the tables since.
+/// The table row and generation are those at selection time, regardless of later changes.
 #[test]
-fn a_session_remembers_its_place_in_the_table() {
+fn detail_shows_table_row() {
     for driver in DRIVERS {
         let servers = [Server::reflecting(), Server::reflecting()];
         let endpoints = [Endpoint::named("1"), Endpoint::named("2")];

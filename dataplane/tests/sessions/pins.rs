@@ -1,4 +1,4 @@
-//! Where new sessions go that are pinned, or whose endpoint is on its way out.
+//! Selection with pins, and with draining or removed endpoints.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -19,7 +19,7 @@ fn pin(bed: &Bed, pins: impl IntoIterator<Item = (PinKey, SocketAddr)>) {
 }
 
 #[test]
-fn an_unknown_flow_follows_its_pin_and_a_known_one_stays() {
+fn pins_affect_only_new_flows() {
     for driver in DRIVERS {
         let scene = Scene::new(config(driver), 2);
         let phases = scene.first(2);
@@ -43,7 +43,7 @@ fn an_unknown_flow_follows_its_pin_and_a_known_one_stays() {
 }
 
 #[test]
-fn a_draining_endpoint_keeps_its_flows_takes_pinned_ones_and_nothing_else() {
+fn draining_endpoint_accepts_only_pinned_flows() {
     for driver in DRIVERS {
         let scene = Scene::new(config(driver), 2);
         let (stays, drains) = (scene.server(0), scene.server(1));
@@ -73,7 +73,7 @@ fn a_draining_endpoint_keeps_its_flows_takes_pinned_ones_and_nothing_else() {
 }
 
 #[test]
-fn a_closing_endpoint_keeps_its_flows_until_they_are_closed_and_no_pin_leads_back() {
+fn closing_endpoint_keeps_flows_and_ignores_pins() {
     for driver in DRIVERS {
         let scene = Scene::new(config(driver), 2);
         let (stays, closes) = (scene.server(0), scene.server(1));
@@ -100,7 +100,7 @@ fn a_closing_endpoint_keeps_its_flows_until_they_are_closed_and_no_pin_leads_bac
 }
 
 #[test]
-fn a_leaving_endpoint_gets_nothing_new_and_its_flows_are_chosen_anew() {
+fn leaving_endpoint_loses_its_flows() {
     for driver in DRIVERS {
         let scene = Scene::new(config(driver), 2);
         let (stays, leaves) = (scene.server(0), scene.server(1));
@@ -122,7 +122,7 @@ fn a_leaving_endpoint_gets_nothing_new_and_its_flows_are_chosen_anew() {
             assert_eq!(now.endpoint, stays);
             assert_eq!(now == met, met.endpoint == stays);
         }
-        // Until no table names it any more: it may come back.
+        // The pins stay while a table has the endpoint, since it may return.
         assert!(!scene.bed.plane.pin_needs().is_empty());
         pin(&scene.bed, []);
         scene.activate(&scene.first(1), 3);
@@ -134,7 +134,7 @@ fn a_leaving_endpoint_gets_nothing_new_and_its_flows_are_chosen_anew() {
 }
 
 #[test]
-fn after_a_loss_unknown_flows_go_where_the_lost_nodes_table_says() {
+fn unknown_flows_follow_lost_nodes_table() {
     for driver in DRIVERS {
         let scene = Scene::new(config(driver), 3);
         let phases = Phases {
@@ -155,7 +155,7 @@ fn after_a_loss_unknown_flows_go_where_the_lost_nodes_table_says() {
     }
 }
 
-/// Two endpoints, which say 1 and 2, and what they say.
+/// Two endpoints, named 1 and 2.
 struct Words([Endpoint; 2]);
 
 impl Words {
@@ -173,7 +173,7 @@ impl Words {
     }
 }
 
-/// Its own sockets hold such a session, and nothing brings it back elsewhere.
+/// A proxied connection cannot move to another node, so it needs no pin.
 #[test]
 fn tcp_under_five_tuple_affinity_follows_no_pin() {
     for driver in DRIVERS {
@@ -199,7 +199,7 @@ fn tcp_under_five_tuple_affinity_follows_no_pin() {
 }
 
 #[test]
-fn a_new_client_under_client_ip_affinity_follows_its_pin_unless_the_endpoint_is_drained() {
+fn new_client_follows_pin_unless_drained() {
     for driver in DRIVERS {
         for standing in [Standing::Ready, Standing::Draining, Standing::Leaving] {
             let words = Words::new();

@@ -1,4 +1,4 @@
-//! Sessions that are still looking for their endpoint while the plan changes, and those that did not get their first.
+//! Redispatch, and plan changes while sessions are connecting.
 
 use std::io::Write;
 use std::net::SocketAddr;
@@ -13,9 +13,9 @@ use crate::bed::plans::{self, Phases};
 use crate::bed::tls::{self, Authority, TlsBed, VERSIONS, client_hello};
 use crate::bed::{Bed, DRIVERS, Port, config, dial, eventually, read_exactly};
 
-/// The first endpoint of each session neither accepts nor refuses, so that it is given up only when the plan has changed.
+/// Each first attempt hangs, so that the redispatch follows the plan change.
 #[test]
-fn a_session_that_dials_goes_on_under_the_plan_that_counts_now() {
+fn redispatch_uses_current_plan() {
     for driver in DRIVERS {
         let hole = Blackhole::open();
         let (leaves, comes) = (Endpoint::named("old"), Endpoint::named("new"));
@@ -45,7 +45,7 @@ fn a_session_that_dials_goes_on_under_the_plan_that_counts_now() {
 }
 
 #[test]
-fn a_client_that_greets_while_the_plan_changes_is_chosen_an_endpoint_of_the_new_one() {
+fn client_hello_routes_by_current_plan() {
     for driver in DRIVERS {
         let authority = Authority::new();
         let trust = authority.client(&VERSIONS);
@@ -76,7 +76,7 @@ fn a_client_that_greets_while_the_plan_changes_is_chosen_an_endpoint_of_the_new_
 }
 
 #[test]
-fn a_passed_through_session_that_dials_goes_on_under_the_new_plan() {
+fn passthrough_redispatch_uses_current_plan() {
     for driver in DRIVERS {
         let authority = Authority::new();
         let trust = authority.client(&VERSIONS);
@@ -106,9 +106,10 @@ fn a_passed_through_session_that_dials_goes_on_under_the_new_plan() {
     }
 }
 
-/// Seconds of use, or a change of its tables, prove that a redispatched flow is worth a pin; a single question does not.
+/// Seconds of use, or a change of its tables, prove that a redispatched flow is worth a pin; a single question does
+/// not.
 #[test]
-fn a_redispatched_flow_needs_a_pin_when_it_has_lived() {
+fn redispatched_flow_is_pinned_after_delay() {
     for driver in DRIVERS {
         for by_plan in [true, false] {
             let dead = Nobody::at();

@@ -1,4 +1,4 @@
-//! A data plane with one UDP listener before servers that say who they are, for tests of pins.
+//! A fixture for pin tests: one UDP listener with reflecting servers.
 
 use std::collections::BTreeSet;
 use std::net::{SocketAddr, UdpSocket};
@@ -17,7 +17,7 @@ use crate::bed::plans::{Phases, SEED, Share};
 pub(crate) struct Scene {
     pub(crate) bed: Bed,
     pub(crate) gate: Gate,
-    /// Of the servers, in their order.
+    /// The servers' weights, in order.
     pub(crate) shares: Vec<Share>,
     servers: Vec<Server>,
 }
@@ -42,12 +42,10 @@ impl Scene {
         }
     }
 
-    /// The address of a server.
     pub(crate) fn server(&self, number: usize) -> SocketAddr {
         self.servers[number].address()
     }
 
-    /// Another server than this one.
     pub(crate) fn other(&self, than: SocketAddr) -> SocketAddr {
         let mut all = self.servers.iter().map(Server::address);
         all.find(|other| *other != than).expect("another")
@@ -67,19 +65,19 @@ impl Scene {
         self.bed.prepare(phases.plan(generation, self.gate.key()));
     }
 
-    /// What a client's flow meets.
+    /// The endpoint and source address of a client's flow.
     pub(crate) fn meet(&self, client: &UdpSocket) -> Mirror {
         mirror(client, self.gate.address())
     }
 
-    /// New clients, each with a flow, and what the flows met.
+    /// Opens flows from new clients, and returns their endpoints and source addresses.
     pub(crate) fn open(&self, count: usize) -> (Vec<UdpSocket>, Vec<Mirror>) {
         let clients: Vec<UdpSocket> = (0..count).map(|_| client()).collect();
         let met = clients.iter().map(|client| self.meet(client)).collect();
         (clients, met)
     }
 
-    /// Each flow meets what it has met before.
+    /// Asserts that no flow has moved.
     pub(crate) fn assert_stay(&self, clients: &[UdpSocket], met: &[Mirror]) {
         for (client, met) in clients.iter().zip(met) {
             assert_eq!(self.meet(client), *met);
@@ -91,7 +89,7 @@ impl Scene {
         by_table(pool, self.gate.key(), name(client))
     }
 
-    /// What a pin of a client's flow is known by.
+    /// The pin key of a client's flow.
     pub(crate) fn key(&self, pool: &Pool, client: &UdpSocket) -> PinKey {
         key(pool, self.gate.key(), name(client))
     }
@@ -126,7 +124,7 @@ pub(crate) fn name(client: &UdpSocket) -> SocketAddr {
     client.local_addr().expect("address")
 }
 
-/// The keys of all that needs a pin.
+/// The keys of all desired pins.
 pub(crate) fn needs(bed: &Bed) -> BTreeSet<PinKey> {
     bed.plane.pin_needs().into_iter().map(|(key, _)| key).collect()
 }

@@ -15,7 +15,8 @@ use crate::bed::datagrams::Mirror;
 use crate::bed::plans::Phases;
 use crate::bed::{DRIVERS, config, eventually};
 
-/// Two flows to server 0, the only one in the table, beside which server 1 is ready. Pins that a test sets are another node's.
+/// Two flows to server 0, the only one in the table, beside which server 1 is ready. Pins that a test sets are another
+/// node's.
 fn two_flows(driver: Driver, affinity: Affinity) -> (Scene, Vec<UdpSocket>, Vec<Mirror>) {
     let config = Config {
         identity: (NodeId(1), Incarnation(1)),
@@ -50,7 +51,7 @@ fn close(scene: &Scene, affinity: Affinity) {
 }
 
 #[test]
-fn a_returning_flow_follows_a_pin_that_another_node_made_after_it_left() {
+fn returning_flow_follows_newer_pin() {
     for driver in DRIVERS {
         let (scene, clients, met) = two_flows(driver, Affinity::default());
         let pool = scene.first(1).pool();
@@ -63,7 +64,7 @@ fn a_returning_flow_follows_a_pin_that_another_node_made_after_it_left() {
 }
 
 #[test]
-fn past_a_deadline_only_flows_that_were_elsewhere_leave_before_they_are_closed() {
+fn drain_deadline_retires_only_migrated_flows() {
     for driver in DRIVERS {
         let (scene, clients, met) = two_flows(driver, Affinity::default());
         let pool = scene.first(1).pool();
@@ -81,7 +82,7 @@ fn past_a_deadline_only_flows_that_were_elsewhere_leave_before_they_are_closed()
 }
 
 #[test]
-fn under_client_ip_affinity_a_quiet_flow_leaves_at_the_deadline() {
+fn drain_deadline_retires_quiet_affinity_flows() {
     for driver in DRIVERS {
         let affinity = client_ip(Duration::from_secs(3600));
         let (scene, clients, _) = two_flows(driver, affinity);

@@ -1,4 +1,4 @@
-//! Which pins are needed while tables change, and when everything has been looked at for that.
+//! The pin scan during table changes.
 
 use std::collections::BTreeSet;
 use std::net::{SocketAddr, UdpSocket};
@@ -22,9 +22,9 @@ fn moving(scene: &Scene, clients: &[UdpSocket], one: &Phases<'_>, other: &Phases
     clients.map(|client| key(&one, socket, client)).collect()
 }
 
-/// Everything alive is looked at for the active tables while none are prepared.
+/// Waits for the scan, which covers the active generation if none is prepared.
 fn eventually_walked(bed: &Bed, generation: u64) {
-    eventually("the look to be over", || {
+    eventually("the pin scan", || {
         let walked = bed.plane.walked();
         if walked == Some(generation) {
             Ok(())
@@ -35,7 +35,7 @@ fn eventually_walked(bed: &Bed, generation: u64) {
 }
 
 #[test]
-fn needs_are_the_flows_that_two_tables_disagree_on() {
+fn pins_track_table_differences() {
     for driver in DRIVERS {
         let scene = Scene::new(config(driver), 3);
         let (bed, old, new) = (&scene.bed, scene.first(2), scene.first(3));
@@ -61,7 +61,7 @@ fn needs_are_the_flows_that_two_tables_disagree_on() {
                 .all(|(key, endpoint)| expected.contains(key) && endpoint.is_some())
         );
         assert_eq!(bed.plane.pin_changes(20), []);
-        // A flow that begins between the two is needed as it is made.
+        // A flow that opens during the change is pinned immediately.
         let more = scene.open(100);
         clients.extend(more.0);
         met.extend(more.1);
@@ -75,7 +75,7 @@ fn needs_are_the_flows_that_two_tables_disagree_on() {
         assert_eq!(needs(bed), expected);
         // And with the old one back, none differs.
         scene.activate(&old, 4);
-        eventually("needs to end", || {
+        eventually("pins to be released", || {
             let left = needs(bed).len();
             if left == 0 { Ok(()) } else { Err(format!("{left} left")) }
         });
@@ -85,7 +85,7 @@ fn needs_are_the_flows_that_two_tables_disagree_on() {
 }
 
 #[test]
-fn a_need_ends_with_its_flow() {
+fn closing_flow_releases_pin() {
     for driver in DRIVERS {
         let mut config = config(driver);
         config.udp_idle_timeout = Duration::from_secs(2);
@@ -116,7 +116,7 @@ fn growing(scene: &Scene) -> Phases<'_> {
 
 /// A client that dials two addresses of a node has two flows with one key.
 #[test]
-fn two_flows_with_one_key_are_one_need_that_ends_with_the_second() {
+fn flows_with_one_key_share_pin() {
     for driver in DRIVERS {
         let scene = Scene::new(config(driver), 2);
         let (bed, phases) = (&scene.bed, growing(&scene));
@@ -147,14 +147,14 @@ fn two_flows_with_one_key_are_one_need_that_ends_with_the_second() {
     }
 }
 
-/// One walk for each plan with a prepared generation, and not before the last flow and the last entry.
+/// Each prepared generation is reported once, after all flows and entries are scanned.
 #[test]
-fn the_walk_is_over_when_everything_was_looked_at() {
+fn scan_completes_after_all_flows() {
     const CLIENTS: usize = 1500;
     for driver in DRIVERS {
         let scene = Scene::new(config(driver), 2);
         scene.begin(&scene.first(1));
-        // Several slices of flows on each thread.
+        // Several slices of flows on each worker.
         let (clients, _) = scene.open(CLIENTS);
         let expected = moving(&scene, &clients, &scene.first(1), &scene.first(2));
         for generation in 2..8 {
@@ -166,7 +166,7 @@ fn the_walk_is_over_when_everything_was_looked_at() {
 }
 
 #[test]
-fn the_entries_of_client_ip_affinity_need_pins_and_its_flows_do_not() {
+fn client_ip_affinity_pins_entries_only() {
     for driver in DRIVERS {
         let endpoints = [Endpoint::named("1"), Endpoint::named("2")];
         let shares = endpoints.each_ref().map(Endpoint::share);
@@ -201,7 +201,7 @@ fn the_entries_of_client_ip_affinity_need_pins_and_its_flows_do_not() {
         let pool = both.pool();
         let expected = (pool.pin_key(pool.flow_key(socket, local)), old[0].address());
         assert_eq!(bed.plane.pin_needs(), [expected]);
-        // Its sessions are over; the entry is remembered, and needed.
+        // The entry and its pin outlive the sessions.
         drop(streams);
         bed.wait_sessions(0);
         bed.activate(whole.plan(3, socket));
@@ -211,7 +211,7 @@ fn the_entries_of_client_ip_affinity_need_pins_and_its_flows_do_not() {
 }
 
 #[test]
-fn nothing_is_needed_in_a_steady_state() {
+fn steady_state_needs_no_pins() {
     const FLOWS: u16 = 10_000;
     for driver in DRIVERS {
         let mut config = config(driver);

@@ -1,4 +1,4 @@
-//! Clients that show certificates where their TLS ends.
+//! Client certificates with TLS termination.
 
 use std::sync::Arc;
 
@@ -25,7 +25,7 @@ fn greeted(outcome: std::io::Result<Client>) -> bool {
 }
 
 #[test]
-fn only_those_come_in_who_may() {
+fn only_valid_client_certificates_are_accepted() {
     let (front, members) = (Authority::new(), Authority::new());
     let (good, revoked) = (members.identity(&["good.test"]), members.identity(&["revoked.test"]));
     let stranger = Authority::new().identity(&["good.test"]);
@@ -49,7 +49,7 @@ fn only_those_come_in_who_may() {
 }
 
 #[test]
-fn a_session_is_not_resumed_without_its_certificate() {
+fn client_authentication_disables_resumption() {
     let (front, members) = (Authority::new(), Authority::new());
     let good = members.identity(&["good.test"]);
     for driver in DRIVERS {
@@ -66,7 +66,7 @@ fn a_session_is_not_resumed_without_its_certificate() {
 }
 
 #[test]
-fn where_nobody_can_be_verified_nobody_comes_in() {
+fn unusable_ca_rejects_all_clients() {
     let front = Authority::new();
     let mut settings = front.clients(true, &[]);
     let trust = Arc::make_mut(settings.clients.as_mut().expect("clients"));
@@ -79,7 +79,7 @@ fn where_nobody_can_be_verified_nobody_comes_in() {
 }
 
 #[test]
-fn the_session_and_the_endpoint_are_told_who_it_is() {
+fn client_identity_reaches_listing_and_endpoint() {
     let (front, members) = (Authority::new(), Authority::new());
     let good = members.identity(&["good.test", "spiffe://cluster.test/ns/shop"]);
     for driver in DRIVERS {

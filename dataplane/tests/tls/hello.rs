@@ -1,4 +1,4 @@
-//! ClientHellos that lead nowhere, and those that come slowly.
+//! Unmatched, invalid and slow ClientHellos.
 
 use std::io::Write;
 use std::net::{Shutdown, TcpStream};
@@ -32,7 +32,7 @@ fn said(mut client: TcpStream, bytes: &[u8]) -> (Vec<u8>, End) {
 }
 
 #[test]
-fn names_that_lead_nowhere_are_reset() {
+fn unmatched_sni_is_reset() {
     let trust = Authority::new().client(&VERSIONS);
     for driver in DRIVERS {
         let endpoint = Endpoint::echo();
@@ -46,7 +46,7 @@ fn names_that_lead_nowhere_are_reset() {
 }
 
 #[test]
-fn a_name_in_upper_case_is_the_same_name() {
+fn sni_is_case_insensitive() {
     let trust = Authority::new().client(&VERSIONS);
     for driver in DRIVERS {
         let (endpoint, connections) = Endpoint::handing_over();
@@ -61,7 +61,7 @@ fn a_name_in_upper_case_is_the_same_name() {
 }
 
 #[test]
-fn what_is_no_hello_is_refused_at_once() {
+fn invalid_hello_is_rejected_immediately() {
     for driver in DRIVERS {
         let endpoint = Endpoint::echo();
         let bed = only_a(config(driver), &endpoint);
@@ -88,7 +88,7 @@ fn what_is_no_hello_is_refused_at_once() {
 }
 
 #[test]
-fn half_a_hello_and_a_fin_or_none_and_a_fin() {
+fn fin_before_complete_hello_closes_session() {
     let trust = Authority::new().client(&VERSIONS);
     for driver in DRIVERS {
         let endpoint = Endpoint::echo();
@@ -106,7 +106,7 @@ fn half_a_hello_and_a_fin_or_none_and_a_fin() {
 }
 
 #[test]
-fn a_hello_that_drips_is_cut_off() {
+fn slow_hello_times_out() {
     let trust = Authority::new().client(&VERSIONS);
     let hello = client_hello("a.test", &trust);
     for driver in DRIVERS {
@@ -133,7 +133,7 @@ fn a_hello_that_drips_is_cut_off() {
 }
 
 #[test]
-fn a_client_that_says_nothing_is_accepted_after_a_second_and_served_when_it_speaks() {
+fn silent_client_survives_deferred_accept() {
     let hello = client_hello("a.test", &Authority::new().client(&VERSIONS));
     for driver in DRIVERS {
         let endpoint = Endpoint::echo();
@@ -146,7 +146,7 @@ fn a_client_that_says_nothing_is_accepted_after_a_second_and_served_when_it_spea
             client.write_all(&hello).expect("write");
             assert_eq!(read_exactly(&client, hello.len()), hello);
         };
-        // The relay thread has its socket once it has served someone.
+        // A served client proves that the worker has set up the socket.
         passes(bed.dial());
         bed.bed.wait_sessions(0);
         let began = Instant::now();
@@ -158,7 +158,7 @@ fn a_client_that_says_nothing_is_accepted_after_a_second_and_served_when_it_spea
 }
 
 #[test]
-fn a_port_that_is_for_tls_no_more_accepts_clients_that_say_nothing() {
+fn switch_to_tcp_disables_deferred_accept() {
     for driver in DRIVERS {
         let endpoint = Endpoint::echo();
         let bed = only_a(with_one_queue(driver), &endpoint);
@@ -167,12 +167,12 @@ fn a_port_that_is_for_tls_no_more_accepts_clients_that_say_nothing() {
         let (_silent, mut next) = (bed.dial(), bed.dial());
         next.write_all(b"x").expect("write");
         assert_eq!(read_exactly(&next, 1), b"x");
-        assert_eq!(bed.bed.plane.figures().sessions, 2, "who came first was taken first");
+        assert_eq!(bed.bed.plane.figures().sessions, 2, "accepted in arrival order");
     }
 }
 
 #[test]
-fn the_most_patient_listener_of_a_port_decides() {
+fn port_uses_longest_handshake_timeout() {
     for driver in DRIVERS {
         let endpoint = Endpoint::echo();
         let mut listeners = vec![];
@@ -187,7 +187,7 @@ fn the_most_patient_listener_of_a_port_decides() {
         }
         let bed = TlsBed::start(config(driver), &listeners);
         let began = Instant::now();
-        // One byte, or its time would begin a second later.
+        // Send one byte, or the deferred accept would start the timeout a second later.
         assert_eq!(said(bed.dial(), &[22]), (Vec::new(), End::Reset));
         assert!(began.elapsed() >= Duration::from_millis(300), "{:?}", began.elapsed());
     }

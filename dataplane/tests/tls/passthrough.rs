@@ -1,4 +1,4 @@
-//! TLS that ends at the endpoint.
+//! TLS passthrough.
 
 use std::io::Write;
 use std::net::Shutdown;
@@ -11,7 +11,7 @@ use crate::bed::tls::{self, Authority, TlsBed, VERSIONS, client_hello, listener,
 use crate::bed::{DRIVERS, End, config, pattern, plans, read_exactly, read_to_end};
 
 #[test]
-fn each_name_reaches_its_endpoint_whose_certificate_the_client_sees() {
+fn passthrough_routes_by_sni() {
     let authority = Authority::new();
     let trust = authority.client(&VERSIONS);
     for driver in DRIVERS {
@@ -34,7 +34,7 @@ fn each_name_reaches_its_endpoint_whose_certificate_the_client_sees() {
 }
 
 #[test]
-fn bytes_pass_untouched_however_they_are_cut() {
+fn fragmented_bytes_pass_unchanged() {
     let trust = Authority::new().client(&VERSIONS);
     for driver in DRIVERS {
         let (endpoint, connections) = Endpoint::handing_over();
@@ -65,7 +65,7 @@ fn bytes_pass_untouched_however_they_are_cut() {
 }
 
 #[test]
-fn what_follows_the_hello_at_once_follows_it_to_the_endpoint() {
+fn data_after_hello_is_forwarded() {
     let trust = Authority::new().client(&VERSIONS);
     for driver in DRIVERS {
         let (endpoint, connections) = Endpoint::handing_over();
@@ -85,7 +85,7 @@ fn what_follows_the_hello_at_once_follows_it_to_the_endpoint() {
 }
 
 #[test]
-fn rejects_want_of_endpoints_and_redispatch_are_as_everywhere() {
+fn passthrough_rejects_and_redispatches_like_tcp() {
     let authority = Authority::new();
     let trust = authority.client(&VERSIONS);
     for driver in DRIVERS {
@@ -112,7 +112,7 @@ fn rejects_want_of_endpoints_and_redispatch_are_as_everywhere() {
 }
 
 #[test]
-fn a_new_plan_takes_new_names_and_leaves_old_sessions() {
+fn route_changes_spare_existing_sessions() {
     let authority = Authority::new();
     let trust = authority.client(&VERSIONS);
     for driver in DRIVERS {

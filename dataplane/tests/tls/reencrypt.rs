@@ -1,4 +1,4 @@
-//! TLS that ends at the node and goes on to the endpoint in TLS of its own.
+//! TLS termination with re-encryption to the endpoint.
 
 use std::io::{Read, Write};
 use std::time::Duration;
@@ -11,7 +11,7 @@ use crate::bed::endpoint::{Blackhole, Endpoint};
 use crate::bed::tls::{self, Authority, Client, TlsBed, VERSIONS, listener, route, say_goodbye, terminate};
 use crate::bed::{Bed, DRIVERS, End, Port, config, dial, plans, read_exactly, read_to_end};
 
-/// A port whose TLS ends here, and goes on to these endpoints as the policy says.
+/// A terminating port whose endpoints have a BackendTLSPolicy.
 fn onward(config: Config, front: &Authority, shares: &[plans::Share], policy: BackendTls) -> TlsBed {
     let handling = terminate(&[front.identity(&["a.test"]).secret("test/one", "1")]);
     TlsBed::start(config, &[listener("", handling, &[route("", shares, Some(policy))])])
@@ -25,7 +25,7 @@ fn expect_closed(outcome: std::io::Result<Client>) {
 }
 
 #[test]
-fn names_that_a_certificate_may_carry() {
+fn endpoint_certificate_names_are_verified() {
     let (front, back) = (Authority::new(), Authority::new());
     let trust = front.client(&VERSIONS);
     let uri = "spiffe://cluster.test/ns/shop";
@@ -58,7 +58,7 @@ fn names_that_a_certificate_may_carry() {
 }
 
 #[test]
-fn nothing_goes_out_that_is_not_verified() {
+fn unverified_endpoint_gets_no_data() {
     let (front, back) = (Authority::new(), Authority::new());
     let trust = front.client(&VERSIONS);
     for driver in DRIVERS {
@@ -75,7 +75,7 @@ fn nothing_goes_out_that_is_not_verified() {
                 Ok(client)
             });
             if share == plain.share() {
-                // It hears a ClientHello at most, and answers it with what is no TLS.
+                // The endpoint gets at most a ClientHello, and replies in plaintext.
                 let mut server = heard.next();
                 server.write_all(b"220 mail.test ESMTP\r\n").ok();
                 let (bytes, _) = read_to_end(&server);
@@ -83,8 +83,8 @@ fn nothing_goes_out_that_is_not_verified() {
                 assert!(bytes.is_empty() || bytes[0] == 22, "{bytes:?}");
             }
             if let Ok(client) = outcome {
-                // rustls hides the error of the write that the reset failed, and a socket tells its error only once: what is
-                // left to see may be a plain end.
+                // rustls hides the error of the write that the reset failed, and a socket tells its error only once:
+                // what is left to see may be a plain end.
                 read_to_end(&client.sock);
             }
             bed.bed.wait_sessions(0);
@@ -115,7 +115,7 @@ fn plaintext_of_a_tcp_listener_reaches_the_endpoint_in_tls() {
 }
 
 #[test]
-fn the_next_endpoint_is_tried_when_one_does_not_verify() {
+fn verification_failure_causes_redispatch() {
     let (front, back) = (Authority::new(), Authority::new());
     let trust = front.client(&VERSIONS);
     for driver in DRIVERS {
@@ -136,7 +136,7 @@ fn the_next_endpoint_is_tried_when_one_does_not_verify() {
 }
 
 #[test]
-fn an_endpoint_that_does_not_answer_in_tls_times_out() {
+fn upstream_handshake_times_out() {
     let (front, back) = (Authority::new(), Authority::new());
     for driver in DRIVERS {
         let (mute, _connections) = Endpoint::handing_over();
@@ -151,11 +151,11 @@ fn an_endpoint_that_does_not_answer_in_tls_times_out() {
 }
 
 #[test]
-fn ends_are_passed_on_both_ways() {
+fn close_notify_propagates_both_ways() {
     let (front, back) = (Authority::new(), Authority::new());
     let trust = front.client(&VERSIONS);
     for driver in DRIVERS {
-        // Says goodbye first, then tells what it heard until the client's goodbye.
+        // Sends close_notify first, then reports what it receives until the client's close_notify.
         let endpoint = back.identity(&["inside.test"]).endpoint(|mut stream| {
             stream.write_all(b"bye").expect("write");
             say_goodbye(&mut stream.conn, &mut stream.sock);
@@ -177,7 +177,7 @@ fn ends_are_passed_on_both_ways() {
         say_goodbye(&mut client.conn, &mut client.sock);
         bed.bed.wait_sessions(0);
 
-        // The client first; an echo answers the end with the end.
+        // The client closes first, and the endpoint echoes the close.
         let endpoint = back.identity(&["inside.test"]).echo("");
         let bed = onward(
             config(driver),
@@ -196,7 +196,7 @@ fn ends_are_passed_on_both_ways() {
 }
 
 #[test]
-fn an_endpoint_that_is_cut_off_is_no_end_for_the_client() {
+fn endpoint_truncation_is_not_clean_eof() {
     let (front, back) = (Authority::new(), Authority::new());
     for driver in DRIVERS {
         let endpoint = back.identity(&["inside.test"]).endpoint(|mut stream| {
@@ -217,7 +217,7 @@ fn an_endpoint_that_is_cut_off_is_no_end_for_the_client() {
 }
 
 #[test]
-fn much_both_ways_at_once() {
+fn bidirectional_bulk_transfer_is_intact() {
     let (front, back) = (Authority::new(), Authority::new());
     for driver in DRIVERS {
         let endpoint = back.identity(&["inside.test"]).echo("");

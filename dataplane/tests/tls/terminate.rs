@@ -1,4 +1,4 @@
-//! TLS that ends at the node.
+//! TLS termination.
 
 use std::io::{Read, Write};
 use std::net::Shutdown;
@@ -13,7 +13,7 @@ use crate::bed::endpoint::{Connections, Endpoint};
 use crate::bed::tls::{self, Authority, Client, Identity, TlsBed, VERSIONS, listener, route, say_goodbye, terminate};
 use crate::bed::{DRIVERS, End, config, pattern, plans, read_exactly, read_to_end, reset};
 
-/// A port whose TLS ends here with this certificate, and the endpoint behind.
+/// A terminating port with this certificate, and its endpoint.
 fn ending_here(driver: Driver, identity: &Identity) -> (TlsBed, Endpoint, Connections) {
     let (endpoint, connections) = Endpoint::handing_over();
     let handling = terminate(&[identity.secret("test/one", "1")]);
@@ -29,7 +29,7 @@ const OFFERS: [(&[&SupportedProtocolVersion], ProtocolVersion); 2] = [
 ];
 
 #[test]
-fn both_versions_with_hybrid_key_exchange_in_the_newer() {
+fn negotiates_tls12_and_hybrid_tls13() {
     let authority = Authority::new();
     for driver in DRIVERS {
         let (bed, _endpoint, connections) = ending_here(driver, &authority.identity(&["a.test"]));
@@ -50,7 +50,7 @@ fn both_versions_with_hybrid_key_exchange_in_the_newer() {
 }
 
 #[test]
-fn words_of_the_endpoint_come_first_and_early_words_of_the_client_wait() {
+fn early_data_from_either_side_arrives() {
     let authority = Authority::new();
     for driver in DRIVERS {
         let (bed, _endpoint, connections) = ending_here(driver, &authority.identity(&["a.test"]));
@@ -90,7 +90,7 @@ fn sessions_are_resumed() {
 }
 
 #[test]
-fn a_rotated_certificate_is_for_new_sessions() {
+fn rotation_affects_only_new_sessions() {
     let authority = Authority::new();
     let trust = authority.client(&VERSIONS);
     for driver in DRIVERS {
@@ -116,7 +116,7 @@ fn a_rotated_certificate_is_for_new_sessions() {
 }
 
 #[test]
-fn the_certificate_is_chosen_by_name() {
+fn certificate_is_chosen_by_name() {
     let authority = Authority::new();
     let trust = authority.client(&VERSIONS);
     for driver in DRIVERS {
@@ -142,14 +142,14 @@ fn the_certificate_is_chosen_by_name() {
                 "{name}"
             );
         }
-        // Shown the default, which is not what it asked for.
+        // The default certificate does not match the name.
         let error = bed.connect("other.test", &trust).expect_err("wrong name");
         assert!(error.to_string().contains("not valid for name"), "{error}");
     }
 }
 
 #[test]
-fn several_ways_on_one_port() {
+fn tls_modes_share_one_port() {
     let authority = Authority::new();
     let trust = authority.client(&VERSIONS);
     for driver in DRIVERS {
@@ -178,7 +178,7 @@ fn several_ways_on_one_port() {
 }
 
 #[test]
-fn without_a_certificate_that_is_fit_handshakes_are_refused() {
+fn unusable_certificate_fails_handshakes() {
     let authority = Authority::new();
     for driver in DRIVERS {
         let mut broken =
@@ -199,14 +199,14 @@ fn without_a_certificate_that_is_fit_handshakes_are_refused() {
 }
 
 #[test]
-fn handshakes_that_fail_on_the_way() {
+fn aborted_handshakes_close_session() {
     let authority = Authority::new();
     for driver in DRIVERS {
         let (bed, _endpoint, _connections) = ending_here(driver, &authority.identity(&["a.test"]));
         // The client does not trust the authority.
         assert!(bed.connect("a.test", &Authority::new().client(&VERSIONS)).is_err());
         bed.bed.wait_sessions(0);
-        // Half a handshake, then an end, a reset, or nonsense.
+        // A partial handshake, followed by a FIN, a reset or garbage.
         let hello = tls::client_hello("a.test", &authority.client(&VERSIONS));
         for end in [0, 1, 2] {
             let mut client = bed.dial();
@@ -223,7 +223,7 @@ fn handshakes_that_fail_on_the_way() {
 }
 
 #[test]
-fn the_end_of_either_side_is_passed_on_and_the_other_way_goes_on() {
+fn half_close_propagates_both_ways() {
     let authority = Authority::new();
     for driver in DRIVERS {
         let (bed, _endpoint, connections) = ending_here(driver, &authority.identity(&["a.test"]));
@@ -261,7 +261,7 @@ fn the_end_of_either_side_is_passed_on_and_the_other_way_goes_on() {
 }
 
 #[test]
-fn a_fin_without_close_notify_is_no_end() {
+fn fin_without_close_notify_is_reset() {
     let authority = Authority::new();
     for driver in DRIVERS {
         let (bed, _endpoint, connections) = ending_here(driver, &authority.identity(&["a.test"]));
@@ -280,7 +280,7 @@ fn a_fin_without_close_notify_is_no_end() {
 }
 
 #[test]
-fn a_slow_client_gets_everything_and_the_end() {
+fn slow_client_gets_data_and_close_notify() {
     let authority = Authority::new();
     for driver in DRIVERS {
         let (bed, _endpoint, connections) = ending_here(driver, &authority.identity(&["a.test"]));
@@ -305,7 +305,7 @@ fn a_slow_client_gets_everything_and_the_end() {
     }
 }
 
-/// Waits until the client's socket has been as full for many looks in a row.
+/// Waits until the client's receive queue stops growing.
 fn wait_until_full(client: &Client) {
     let mut looks = 0;
     let mut queued = 0;
@@ -318,7 +318,7 @@ fn wait_until_full(client: &Client) {
 }
 
 #[test]
-fn much_both_ways_at_once() {
+fn bidirectional_bulk_transfer_is_intact() {
     let authority = Authority::new();
     for driver in DRIVERS {
         let endpoint = Endpoint::echo();
@@ -335,7 +335,7 @@ fn much_both_ways_at_once() {
     }
 }
 
-/// Sends `length` bytes, receives them back meanwhile, and both ends.
+/// Sends `length` bytes while reading their echo, then closes both directions.
 pub(crate) fn exchange(mut client: Client, length: usize) {
     let sent = pattern(11, length);
     let mut sum = 0u64;
@@ -390,7 +390,7 @@ pub(crate) fn exchange(mut client: Client, length: usize) {
 }
 
 #[test]
-fn no_endpoint_is_found_before_the_handshake_or_after_it() {
+fn missing_endpoint_closes_tls_session() {
     let authority = Authority::new();
     let trust = authority.client(&VERSIONS);
     for driver in DRIVERS {

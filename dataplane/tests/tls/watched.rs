@@ -1,4 +1,4 @@
-//! Each event on a TLS port moves exactly its metrics and its fields of the access log.
+//! The exact metrics and access log fields of each TLS event.
 
 use std::collections::BTreeMap;
 use std::io::Write;
@@ -40,8 +40,8 @@ impl Watched {
         }
     }
 
-    /// Waits until exactly these metrics of the port's listeners are not zero. `{any` and `{a` stand for the labels of the
-    /// port without a route, and of the route of `a.test`.
+    /// Waits until exactly these metrics of the port's listeners are not zero. `{any` and `{a` stand for the labels of
+    /// the port without a route, and of the route of `a.test`.
     fn expect_metrics(&self, expected: &[(&str, f64)]) {
         let word = &self.word;
         let labels = |route: &str| format!("{{namespace=test,gateway={word},listener=listener-,route={route}");
@@ -90,7 +90,7 @@ fn offering(authority: &Authority, protocols: &[&str]) -> std::sync::Arc<ClientC
 }
 
 #[test]
-fn a_session_that_is_passed_through() {
+fn passthrough_session_is_recorded() {
     let authority = Authority::new();
     for driver in DRIVERS {
         let (endpoint, connections) = Endpoint::handing_over();
@@ -127,7 +127,7 @@ fn a_session_that_is_passed_through() {
 }
 
 #[test]
-fn greetings_that_fail() {
+fn preread_failures_are_recorded() {
     let trust = Authority::new().client(&VERSIONS);
     let hello = |name: &str| client_hello(name, &trust);
     // As TLS 1.1 allows it, without extensions.
@@ -189,7 +189,7 @@ fn greetings_that_fail() {
 }
 
 #[test]
-fn a_name_that_no_listener_has_counts_for_the_port() {
+fn unmatched_sni_counts_for_port() {
     let trust = Authority::new().client(&VERSIONS);
     for driver in DRIVERS {
         let listeners = ["a.test", "b.test"].map(|name| listener(name, TlsHandling::Passthrough, &[]));
@@ -220,7 +220,7 @@ fn a_name_that_no_listener_has_counts_for_the_port() {
     }
 }
 
-/// What a session leaves behind whose TLS ended here.
+/// The expected metrics of a closed session with TLS termination.
 fn closed(reason: &'static str) -> Vec<(String, f64)> {
     [
         "sessions_accepted_total{a}".to_owned(),
@@ -329,7 +329,7 @@ fn handshakes_by_side_and_outcome() {
 }
 
 #[test]
-fn bytes_inside_are_what_counts() {
+fn byte_counters_count_plaintext() {
     let front = Authority::new();
     for driver in DRIVERS {
         let endpoint = Endpoint::echo();

@@ -1,4 +1,4 @@
-//! Which endpoint a flow goes to, and when its client goes to another.
+//! Endpoint selection and reselection for UDP.
 
 use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, UdpSocket};
@@ -12,7 +12,7 @@ use crate::bed::datagrams::{Gate, Nobody, Server, answers, ask, bed, client, mir
 use crate::bed::{DRIVERS, config, plans};
 
 #[test]
-fn weights_hold_over_fresh_sockets() {
+fn new_flows_follow_weights() {
     const CLIENTS: u32 = 1000;
     for driver in DRIVERS {
         let servers = [Server::reflecting(), Server::reflecting()];
@@ -40,7 +40,7 @@ fn weights_hold_over_fresh_sockets() {
 }
 
 #[test]
-fn the_share_of_an_invalid_backend_is_dropped() {
+fn share_of_an_invalid_backend_is_dropped() {
     for driver in DRIVERS {
         let server = Server::reflecting();
         let shares = [server.share(), (Target::Reject(0), 1)];
@@ -68,9 +68,9 @@ fn the_share_of_an_invalid_backend_is_dropped() {
     }
 }
 
-/// What endpoints refuse that have not answered yet goes on by itself, past all that are dead.
+/// Datagrams that are refused before any reply are retried past all dead endpoints.
 #[test]
-fn a_client_does_not_notice_endpoints_that_refuse_its_first_datagrams() {
+fn refused_first_datagrams_are_retried() {
     const CLIENTS: u64 = 40;
     for driver in DRIVERS {
         let dead: Vec<Nobody> = (0..10).map(|_| Nobody::at()).collect();
@@ -81,7 +81,7 @@ fn a_client_does_not_notice_endpoints_that_refuse_its_first_datagrams() {
         let bed = bed(config(driver), &gate, &shares, &UdpSettings::default());
         let clients: Vec<_> = (0..CLIENTS).map(|_| client()).collect();
         for client in &clients {
-            // Two at once, as who asks a name server for addresses of both kinds.
+            // Two at once, like DNS queries for A and AAAA.
             for question in [b"A", b"B"] {
                 client.send_to(question, gate.address()).expect("send");
             }
@@ -97,7 +97,7 @@ fn a_client_does_not_notice_endpoints_that_refuse_its_first_datagrams() {
 }
 
 #[test]
-fn a_client_goes_on_after_three_refusals_in_a_row_of_an_endpoint_that_has_answered() {
+fn answered_flow_moves_after_three_errors() {
     for driver in DRIVERS {
         let first = UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).expect("bind");
         let live = Server::reflecting();
@@ -110,7 +110,7 @@ fn a_client_goes_on_after_three_refusals_in_a_row_of_an_endpoint_that_has_answer
         let bed = bed(config(driver), &gate, &shares, &UdpSettings::default());
         let client = client();
         exchange(&client, &gate, &first);
-        // Nobody else gets the port, and nothing is received there.
+        // Keeps the port reserved while refusing datagrams.
         first.connect(address).expect("connect");
         // On the loopback a refusal is there when the send returns.
         (0..3).for_each(|_| assert!(!answers(&client, gate.address())));
@@ -122,9 +122,9 @@ fn a_client_goes_on_after_three_refusals_in_a_row_of_an_endpoint_that_has_answer
     }
 }
 
-/// Who sends figures to a server that never answers has them counted once, also when that server ends.
+/// Metrics sent to a server that never replies must not be duplicated when it exits.
 #[test]
-fn what_an_endpoint_has_taken_without_a_word_goes_to_no_other() {
+fn delivered_datagrams_are_not_retried() {
     for driver in DRIVERS {
         let servers = [0, 1].map(|_| UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).expect("bind"));
         let [first, second] = servers.each_ref().map(|server| server.local_addr().expect("address"));
@@ -138,7 +138,7 @@ fn what_an_endpoint_has_taken_without_a_word_goes_to_no_other() {
             servers[0].recv(&mut taken).expect("it comes");
             assert_eq!(taken, [number]);
         }
-        // Nobody else gets the port, and nothing is received there.
+        // Keeps the port reserved while refusing datagrams.
         servers[0].connect(first).expect("connect");
         let short = std::time::Duration::from_secs(1);
         servers[1].set_read_timeout(Some(short)).expect("set");
@@ -146,15 +146,11 @@ fn what_an_endpoint_has_taken_without_a_word_goes_to_no_other() {
             client.send_to(&[*number], gate.address()).expect("send");
             servers[1].recv(&mut taken).is_ok()
         });
-        assert_eq!(
-            next,
-            Some(taken[0]),
-            "the first that comes to the other is the last that was sent"
-        );
+        assert_eq!(next, Some(taken[0]), "only the last datagram is retried");
     }
 }
 
-/// A question that the endpoint answers.
+/// One request and reply.
 fn exchange(client: &UdpSocket, gate: &Gate, endpoint: &UdpSocket) {
     client.send_to(b"?", gate.address()).expect("send");
     let mut question = [0; 9];
@@ -164,7 +160,7 @@ fn exchange(client: &UdpSocket, gate: &Gate, endpoint: &UdpSocket) {
 }
 
 #[test]
-fn a_flow_without_another_endpoint_stays_where_it_is() {
+fn flow_keeps_its_only_endpoint() {
     for driver in DRIVERS {
         let dead = Nobody::at();
         let gate = Gate::reserve();
@@ -179,7 +175,7 @@ fn a_flow_without_another_endpoint_stays_where_it_is() {
 }
 
 #[test]
-fn a_reply_between_refusals_starts_the_count_anew() {
+fn reply_resets_error_count() {
     for driver in DRIVERS {
         // Answers one datagram, and refuses two: it is closed while they come.
         let flaky = Nobody::at();

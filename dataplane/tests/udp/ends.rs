@@ -8,7 +8,7 @@ use crate::bed::datagrams::{Gate, Server, bed, client, mirror};
 use crate::bed::{DRIVERS, PATIENCE, config, eventually};
 
 #[test]
-fn an_idle_flow_is_closed_and_its_client_gets_another() {
+fn idle_flow_closes_and_reopens() {
     for driver in DRIVERS {
         let server = Server::reflecting();
         let settings = UdpSettings {
@@ -27,7 +27,7 @@ fn an_idle_flow_is_closed_and_its_client_gets_another() {
 }
 
 #[test]
-fn the_nodes_idle_timeout_counts_where_the_route_has_none() {
+fn node_idle_timeout_is_default() {
     for driver in DRIVERS {
         let server = Server::reflecting();
         let gate = Gate::reserve();
@@ -44,7 +44,7 @@ fn datagrams_of_either_side_keep_a_flow_alive() {
     for driver in DRIVERS {
         let idle = Duration::from_millis(500);
         let server = Server::serve(|socket, bytes, from| {
-            // A question, and as many answers as fit into three idle timeouts.
+            // One request triggers replies for three idle timeouts.
             if bytes == b"talk" {
                 socket
                     .set_read_timeout(Some(Duration::from_millis(20)))
@@ -52,7 +52,7 @@ fn datagrams_of_either_side_keep_a_flow_alive() {
                 let start = std::time::Instant::now();
                 while start.elapsed() < Duration::from_millis(1500) {
                     socket.send_to(b"answer", from).expect("answer");
-                    // Nothing comes: this waits.
+                    // The receive times out, which paces the replies.
                     assert!(socket.recv_from(&mut [0; 9]).is_err());
                 }
                 socket.set_read_timeout(None).expect("timeout");
@@ -80,7 +80,7 @@ fn datagrams_of_either_side_keep_a_flow_alive() {
 }
 
 #[test]
-fn a_flow_ends_with_its_last_expected_reply() {
+fn flow_ends_with_its_last_expected_reply() {
     for driver in DRIVERS {
         let server = Server::reflecting();
         let settings = UdpSettings {
@@ -98,7 +98,7 @@ fn a_flow_ends_with_its_last_expected_reply() {
 }
 
 #[test]
-fn two_questions_at_once_get_both_of_their_replies() {
+fn concurrent_requests_get_both_replies() {
     for driver in DRIVERS {
         // Answers when it has both, as a resolver may that is asked for A and AAAA.
         let mut first = None;
@@ -129,7 +129,7 @@ fn two_questions_at_once_get_both_of_their_replies() {
 }
 
 #[test]
-fn a_one_way_flow_brings_everything_and_idles_out() {
+fn one_way_flow_delivers_and_expires() {
     for driver in DRIVERS {
         let (server, received) = Server::silent();
         let settings = UdpSettings {
@@ -151,7 +151,7 @@ fn a_one_way_flow_brings_everything_and_idles_out() {
 }
 
 #[test]
-fn a_shutdown_lets_flows_be_until_its_deadline_and_opens_none() {
+fn shutdown_drains_flows_and_opens_none() {
     for driver in DRIVERS {
         let server = Server::reflecting();
         let gate = Gate::reserve();

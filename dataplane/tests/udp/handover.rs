@@ -9,10 +9,9 @@ use crate::bed::datagrams::{Gate, Server, bed, client, mirror};
 use crate::bed::recorder::kept;
 use crate::bed::{DRIVERS, PATIENCE, config, eventually};
 
-/// A further socket in the group moves the borders between the shares of the others: what the kernel gave to the first
-/// thread it now gives in part to the second, and in part to that socket.
+/// Adding a socket to the `SO_REUSEPORT` group rehashes some flows to the other worker, and some to the new socket.
 #[test]
-fn a_flow_stays_with_its_thread_when_the_kernel_steers_it_elsewhere() {
+fn rehashed_datagrams_reach_owning_worker() {
     const CLIENTS: usize = 300;
     for driver in DRIVERS {
         kept();

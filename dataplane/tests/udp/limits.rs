@@ -1,4 +1,4 @@
-//! How many flows there may be, and what happens to those beyond.
+//! UDP flow limits.
 
 use std::time::Duration;
 
@@ -8,7 +8,7 @@ use guideway_model::plan::{ClientSettings, UdpSettings};
 use crate::bed::datagrams::{Gate, Server, answers, bed, client, client_on, listener, mirror};
 use crate::bed::{Bed, DRIVERS, config, plans};
 
-/// Lives until it is told otherwise.
+/// A data plane with flow limits, whose flows do not expire during the test.
 fn limited(config: Config, gate: &Gate, server: &Server, settings: &ClientSettings) -> Bed {
     let bed = Bed::start(config);
     let udp = UdpSettings {
@@ -22,7 +22,7 @@ fn limited(config: Config, gate: &Gate, server: &Server, settings: &ClientSettin
 }
 
 #[test]
-fn beyond_a_listeners_limit_new_flows_are_shed_and_old_ones_live() {
+fn listener_limit_drops_only_new_flows() {
     for driver in DRIVERS {
         let server = Server::reflecting();
         let gate = Gate::reserve();
@@ -49,7 +49,7 @@ fn beyond_a_listeners_limit_new_flows_are_shed_and_old_ones_live() {
 }
 
 #[test]
-fn beyond_a_clients_limit_other_clients_are_still_served() {
+fn client_limit_spares_other_clients() {
     for driver in DRIVERS {
         let server = Server::reflecting();
         let gate = Gate::reserve();
@@ -71,7 +71,7 @@ fn beyond_a_clients_limit_other_clients_are_still_served() {
 }
 
 #[test]
-fn a_flow_that_ended_makes_room_for_another() {
+fn closed_flow_frees_capacity() {
     for driver in DRIVERS {
         let server = Server::reflecting();
         let gate = Gate::reserve();
@@ -90,7 +90,7 @@ fn a_flow_that_ended_makes_room_for_another() {
 }
 
 #[test]
-fn a_flow_takes_half_of_what_a_session_takes() {
+fn flow_counts_as_half_session() {
     for driver in DRIVERS {
         let server = Server::reflecting();
         let gate = Gate::reserve();

@@ -1,4 +1,4 @@
-//! Sockets that clients send datagrams to, beside those of others.
+//! UDP listener sockets and port conflicts.
 
 use std::net::{SocketAddr, UdpSocket};
 
@@ -10,7 +10,7 @@ use crate::bed::endpoint::Endpoint;
 use crate::bed::{Bed, DRIVERS, config, dial, plans, read_exactly};
 
 #[test]
-fn a_port_that_another_socket_has_is_not_shared_with_it() {
+fn occupied_port_is_not_shared() {
     for driver in DRIVERS {
         let server = Server::reflecting();
         for reuse_port in [false, true] {
@@ -31,7 +31,7 @@ fn a_port_that_another_socket_has_is_not_shared_with_it() {
 }
 
 #[test]
-fn no_other_socket_gets_a_port_that_is_listened_on() {
+fn listener_port_is_exclusive() {
     for driver in DRIVERS {
         let server = Server::reflecting();
         let gate = Gate::reserve();
@@ -61,7 +61,7 @@ fn tcp_and_udp_listen_on_one_port() {
 }
 
 #[test]
-fn a_listener_opens_on_a_port_that_a_flow_has() {
+fn listener_binds_port_used_by_flow() {
     for driver in DRIVERS {
         let server = Server::reflecting();
         let gate = Gate::reserve();
@@ -76,7 +76,7 @@ fn a_listener_opens_on_a_port_that_a_flow_has() {
         other.set_read_timeout(Some(crate::bed::PATIENCE)).expect("timeout");
         mirror(&other, address);
         assert_eq!(flow, mirror(&client, gate.address()), "the flow keeps its port");
-        // Having been let in beside a flow, it lets no one else in.
+        // The listener shares its port with the flow only.
         let third = rustix::net::socket(AddressFamily::INET, SocketType::DGRAM, None).expect("socket");
         sockopt::set_socket_reuseaddr(&third, true).expect("SO_REUSEADDR");
         rustix::net::bind(&third, &address).expect_err("the port is taken");

@@ -1,4 +1,4 @@
-//! Plans that come and go under live flows.
+//! Plan changes with active flows.
 
 use std::time::Duration;
 
@@ -29,7 +29,7 @@ fn flows_stay_while_their_endpoint_is_in_the_pool() {
 }
 
 #[test]
-fn a_removed_endpoints_flows_go_elsewhere_with_their_next_datagram() {
+fn endpoint_removal_reselects_on_next_datagram() {
     for driver in DRIVERS {
         let (stays, goes) = (Server::reflecting(), Server::reflecting());
         let gate = Gate::reserve();
@@ -49,7 +49,7 @@ fn a_removed_endpoints_flows_go_elsewhere_with_their_next_datagram() {
 }
 
 #[test]
-fn an_endpoint_that_comes_back_in_time_keeps_its_flows() {
+fn quickly_restored_endpoint_keeps_flows() {
     for driver in DRIVERS {
         let (one, other) = (Server::reflecting(), Server::reflecting());
         let gate = Gate::reserve();
@@ -83,7 +83,7 @@ fn flows_end_with_their_listener() {
         bed.wait_sessions(1);
         assert!(!answers(&clients[0], gone.address()));
         assert_eq!(before, mirror(&other, stays.address()));
-        // It may come back at once, and the same clients with it.
+        // The listener can be re-added immediately, and serves the same clients.
         bed.activate(plans::plan(4, &[listener(&gone), listener(&stays)]));
         bed.wait_bound();
         mirror(&clients[0], gone.address());
@@ -106,7 +106,7 @@ fn flows_end_with_their_route() {
 }
 
 #[test]
-fn a_shorter_idle_timeout_counts_for_flows_that_live() {
+fn shorter_timeout_applies_to_existing_flows() {
     for driver in DRIVERS {
         let server = Server::reflecting();
         let gate = Gate::reserve();

@@ -1,4 +1,4 @@
-//! Datagrams there and back.
+//! UDP requests and replies.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::sync::mpsc::sync_channel;
@@ -12,7 +12,7 @@ use crate::bed::{Bed, DRIVERS, PATIENCE, config, pattern, plans};
 const V6: IpAddr = IpAddr::V6(Ipv6Addr::LOCALHOST);
 
 #[test]
-fn replies_leave_from_the_very_address_that_was_dialled() {
+fn replies_use_original_destination_address() {
     for driver in DRIVERS {
         let endpoint = Server::echo();
         let bed = Bed::start(config(driver));
@@ -32,14 +32,14 @@ fn replies_leave_from_the_very_address_that_was_dialled() {
             let dialled = SocketAddr::from(([127, 0, 0, last], port));
             assert_eq!(ask(&client, dialled, b"hello"), b"hello");
         }
-        // One client, but each address that it dials is answered from itself: three flows.
+        // Each destination address has its own flow.
         assert_eq!(bed.plane.figures().flows, 3);
         assert_eq!(ask(&client_on(V6), SocketAddr::new(V6, port), b"hello"), b"hello");
     }
 }
 
 #[test]
-fn each_family_reaches_each() {
+fn relay_crosses_address_families() {
     for driver in DRIVERS {
         let servers = [Server::echo(), Server::serve_on(V6, echo)];
         for server in &servers {
@@ -89,7 +89,7 @@ fn ten_thousand_numbered_datagrams_keep_their_order_both_ways() {
         let client = client();
         client.connect(gate.address()).expect("connect");
         let mut answer = [0; 2000];
-        // Lengths vary, so that some datagrams could leave together and others not.
+        // Varying lengths mix GSO batches with single datagrams.
         let datagram = |number: u32| {
             let mut bytes = number.to_be_bytes().to_vec();
             bytes.resize(4 + (number / 7 % 5) as usize * 300, 9);
@@ -112,7 +112,7 @@ fn ten_thousand_numbered_datagrams_keep_their_order_both_ways() {
 }
 
 #[test]
-fn the_flows_of_many_clients_do_not_mix() {
+fn flows_of_many_clients_do_not_mix() {
     for driver in DRIVERS {
         let servers = [Server::echo(), Server::echo(), Server::echo()];
         let shares: Vec<plans::Share> = servers.iter().map(Server::share).collect();

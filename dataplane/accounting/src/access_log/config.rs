@@ -2,10 +2,10 @@
 
 use std::path::PathBuf;
 
-/// Lines about sessions, one JSON object each.
+/// Settings of the access log, which has one JSON object per line.
 #[derive(Clone, Debug, Default)]
 pub struct AccessLogConfig {
-    /// Where they go.
+    /// The output.
     pub target: AccessLogTarget,
     /// Also one line when a session has reached its endpoint.
     pub open_lines: bool,
@@ -14,12 +14,12 @@ pub struct AccessLogConfig {
 /// Where access log lines go.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum AccessLogTarget {
-    /// Nowhere.
+    /// The log is disabled.
     #[default]
     Off,
     /// Standard output.
     Stdout,
-    /// Appended to this file, which is created if it is not there. When it is renamed or deleted, the path is opened
-    /// anew within a second; what was handed over until then goes into the renamed file.
+    /// Append to this file, creating it if needed. After a rename or deletion, the path is reopened within a second;
+    /// until then, lines go to the old file.
     File(PathBuf),
 }

@@ -11,7 +11,7 @@ use serde::{Serialize, Serializer};
 use crate::close_reason::CloseReason;
 use crate::counters::Names;
 
-/// What a line says, before it is text.
+/// An access log entry before formatting.
 #[derive(Debug)]
 pub struct Line {
     /// When the event happened.
@@ -20,13 +20,13 @@ pub struct Line {
     pub protocol: Protocol,
     /// The listener and route.
     pub names: Arc<Names>,
-    /// The client, and the address it dialed.
+    /// The client's address.
     pub client: SocketAddr,
-    /// The other end of the client's connection, where a PROXY header says who the client is.
+    /// The TCP peer, if a PROXY header supplied the client's address.
     pub peer: Option<SocketAddr>,
     /// The address that the client connected to.
     pub local: SocketAddr,
-    /// This node's address toward the endpoint, and the endpoint.
+    /// This node's source address toward the endpoint.
     pub source: Option<SocketAddr>,
     /// The last endpoint that was tried.
     pub endpoint: Option<SocketAddr>,
@@ -34,9 +34,9 @@ pub struct Line {
     pub tries: u8,
     /// The errno of the last failed attempt.
     pub connect_errno: Option<u16>,
-    /// What the client asked for; `None` on ports of other protocols, and if it never told.
+    /// The ClientHello's fields, if one was read.
     pub hello: Option<TlsInfo>,
-    /// Whom the certificate is for that the client has shown.
+    /// The identity in the client's certificate.
     pub identity: Option<Arc<ClientIdentity>>,
     /// `None` in an open line.
     pub closing: Option<Closing>,
@@ -68,7 +68,7 @@ pub struct Closing {
     pub reason: CloseReason,
 }
 
-/// The line as JSON has it; the order of the fields is the order in the file.
+/// The JSON form of a line. Fields are written in this order.
 #[derive(Serialize)]
 struct Json<'a> {
     /// RFC 3339 with milliseconds, UTC.
@@ -103,11 +103,11 @@ struct JsonHello<'a> {
     sni: Option<&'a str>,
     /// Offered protocols, separated by commas.
     alpn: Option<&'a str>,
-    /// The newest version offered, or the one agreed on where TLS ended here.
+    /// The highest version offered, or the negotiated one if TLS is terminated.
     tls_version: &'static str,
 }
 
-/// Only in lines of sessions whose client has shown a certificate.
+/// Only in lines of sessions whose client presented a certificate.
 #[derive(Serialize)]
 struct JsonIdentity<'a> {
     /// As RFC 4514 writes it.
@@ -167,7 +167,7 @@ impl Line {
         let start = text.len();
         match serde_json::to_writer(&mut *text, &json) {
             Ok(()) => text.push(b'\n'),
-            // Writing to memory fails only if a value refuses to be text, and then half a line helps no one.
+            // Only serialization can fail here. Discard the partial line.
             Err(_) => text.truncate(start),
         }
     }
@@ -193,7 +193,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_close_line_has_every_field_in_order() {
+    fn close_line_has_every_field_in_order() {
         let line = Line {
             time: SystemTime::UNIX_EPOCH + Duration::from_millis(1_700_000_000_007),
             protocol: Protocol::Tcp,

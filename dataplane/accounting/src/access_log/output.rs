@@ -1,30 +1,27 @@
-//! Where the access log's text goes.
+//! Access log outputs.
 
 use std::fs::{File, Metadata, OpenOptions};
 use std::io::{self, Write};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
-/// Where the text goes.
 #[derive(Debug)]
 pub(super) enum Output {
     Stdout(io::Stdout),
     File(LogFile),
 }
 
-/// A file that stays the one its path names: when it was moved away or deleted, the path is opened anew. So a log is
-/// rotated by renaming it, without a signal.
+/// A log file that is reopened after it is renamed or deleted, so rotation needs no signal.
 #[derive(Debug)]
 pub(super) struct LogFile {
     path: PathBuf,
     file: File,
     identity: (u64, u64),
-    /// The path could not be opened anew; the old file is written on.
+    /// Reopening failed, and writes still go to the old file.
     failing: bool,
 }
 
 impl Output {
-    /// Writes all of it.
     pub(super) fn write(&mut self, text: &[u8]) -> io::Result<()> {
         match self {
             Output::Stdout(stdout) => stdout.write_all(text).and_then(|()| stdout.flush()),
@@ -32,7 +29,7 @@ impl Output {
         }
     }
 
-    /// Looks whether the file was moved away.
+    /// Reopens the file if it has been rotated.
     pub(super) fn follow(&mut self) {
         match self {
             Output::Stdout(_) => {}
@@ -42,7 +39,7 @@ impl Output {
 }
 
 impl LogFile {
-    /// Opens the file to append to it, and makes it if it is not there.
+    /// Opens or creates the file for appending.
     pub(super) fn open(path: &Path) -> io::Result<LogFile> {
         let file = OpenOptions::new().append(true).create(true).open(path)?;
         Ok(LogFile {

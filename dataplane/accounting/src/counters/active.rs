@@ -12,7 +12,7 @@ use crate::counters::Names;
 
 type Counters = BTreeMap<(SocketKey, Arc<ListenerName>), Weak<AtomicI64>>;
 
-/// The active sessions of each listener, over all threads.
+/// The active sessions of each listener, over all workers.
 #[derive(Debug, Default)]
 pub struct FairShare {
     counters: Mutex<Counters>,
@@ -21,7 +21,7 @@ pub struct FairShare {
 }
 
 impl FairShare {
-    /// The counter of a listener, the same for all threads and plans.
+    /// The counter of a listener, the same for all workers and plans.
     pub(crate) fn counter(&self, names: &Names) -> Arc<AtomicI64> {
         let mut counters = self.counters();
         let key = (names.listener_socket(), Arc::clone(&names.listener));

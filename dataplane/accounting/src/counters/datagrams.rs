@@ -1,4 +1,4 @@
-//! Plain counters of datagrams, beside the tallies of the sessions that they belong to.
+//! Worker-local datagram counters.
 
 use std::cell::{Cell, OnceCell};
 use std::rc::Rc;
@@ -15,7 +15,7 @@ use crate::side::Side;
 
 const REASONS: usize = DropReason::ALL.len();
 
-/// What drops tell. That an endpoint could not be connected to was told with the attempt.
+/// The diagnosis cause of each drop reason. Connect failures are counted with their attempt.
 const CAUSES: [(DropReason, Cause); 7] = [
     (DropReason::NoRoute, Cause::NoRoute),
     (DropReason::NoEndpoint, Cause::NoEndpoints),
@@ -31,7 +31,7 @@ const CAUSES: [(DropReason, Cause); 7] = [
 pub struct DatagramCounters {
     names: Arc<Names>,
     taken: [Cell<u64>; 2],
-    /// Of those from clients, how many came before any answer.
+    /// Client datagrams that arrived before their flow's first reply.
     unanswered: Cell<u64>,
     handed_over: Cell<u64>,
     dropped: [Cell<u64>; REASONS],
@@ -42,7 +42,7 @@ pub struct DatagramCounters {
     handles: OnceCell<Handles>,
 }
 
-/// The thread's tallies that have changed since the last flush.
+/// One worker's counters that have changed since the last flush.
 #[derive(Debug)]
 pub struct UdpCounters {
     dirty: Vec<Rc<DatagramCounters>>,
@@ -50,7 +50,6 @@ pub struct UdpCounters {
 }
 
 impl UdpCounters {
-    /// Nothing has changed yet; what went wrong is summed up on `board`.
     pub(crate) fn new(board: &Arc<FailureBoard>) -> UdpCounters {
         UdpCounters {
             dirty: Vec::new(),
@@ -65,7 +64,7 @@ impl UdpCounters {
         self.mark(tally);
     }
 
-    /// So many of the datagrams that were taken from a client came before any answer.
+    /// Counts client datagrams that arrived before their flow's first reply.
     #[inline]
     pub fn unanswered(&mut self, tally: &Rc<DatagramCounters>, datagrams: u64) {
         add(&tally.unanswered, datagrams);
@@ -91,7 +90,7 @@ impl UdpCounters {
         !self.dirty.is_empty()
     }
 
-    /// Hands every change to the recorder.
+    /// Flushes all changes to the recorder.
     pub fn flush(&mut self) {
         for tally in self.dirty.drain(..) {
             tally.flush(&self.board);
@@ -197,7 +196,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_dropped_is_told() {
+    fn drops_count_as_failure_causes() {
         let names = Arc::new(Names {
             first_port: None,
             socket: SocketKey {
@@ -220,7 +219,7 @@ mod tests {
             tallies.dropped(&tally, reason, 2);
         }
         tallies.flush();
-        let counts = board.counts().into_values().next().expect("it is watched");
+        let counts = board.counts().into_values().next().expect("the listener is tracked");
         let seen = |cause: Cause| counts.seen[cause.index()];
         assert_eq!((seen(Cause::NoRoute), seen(Cause::NoEndpoints)), (2, 4));
         assert_eq!(
@@ -228,6 +227,10 @@ mod tests {
             (2, 5)
         );
         let refused = 2 * (CAUSES.len() as u64 - 1);
-        assert_eq!(counts.of[Basis::Sessions as usize], refused, "each is one that came");
+        assert_eq!(
+            counts.of[Basis::Sessions as usize],
+            refused,
+            "each rejection counts as a session"
+        );
     }
 }

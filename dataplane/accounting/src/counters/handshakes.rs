@@ -22,7 +22,7 @@ struct Counts {
 }
 
 impl Handshakes {
-    /// A handshake is over; how long it took counts if it is `Ok`.
+    /// Counts a finished handshake, and records its duration if it succeeded.
     pub(crate) fn count(&self, side: Side, outcome: Outcome, took: Duration) {
         let counts = &self.0[side.index()];
         let cell = &counts.outcomes[outcome as usize];
@@ -32,13 +32,13 @@ impl Handshakes {
         }
     }
 
-    /// Whether they should be handed on before the flush that is due.
+    /// Whether a sample buffer is full and needs an early flush.
     #[inline]
     pub(crate) fn is_full(&self) -> bool {
         self.0.iter().any(|counts| counts.durations.is_full())
     }
 
-    /// Hands them to the recorder. A handshake is dear beside the look-up of its handles.
+    /// Flushes to the recorder. Handle lookups are cheap compared with handshakes.
     pub(crate) fn flush(&self, labels: impl Fn() -> Vec<Label>) {
         for (side, counts) in ["client", "endpoint"].into_iter().zip(&self.0) {
             let labels = || {
@@ -62,29 +62,29 @@ impl Handshakes {
     }
 }
 
-/// How a handshake came out: `ok`, or what it failed for.
+/// The result of a TLS handshake.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Outcome {
-    /// Done.
+    /// The handshake succeeded.
     Ok,
-    /// This node has no certificate that is fit for use.
+    /// This node has no usable certificate.
     NoCertificate,
-    /// The endpoint's certificate did not verify, or it showed none.
+    /// The endpoint's certificate did not verify, or it presented none.
     Certificate,
     /// The peer sent an alert.
     Alert,
     /// The two sides have no version, cipher or group in common.
     Incompatible,
-    /// What the peer sent is no handshake.
+    /// The peer violated the protocol.
     Protocol,
     /// The peer ended or reset the connection.
     Closed,
-    /// It took too long.
+    /// The handshake timed out.
     Timeout,
 }
 
 impl Outcome {
-    /// Every outcome, in the order of the documents.
+    /// All outcomes, in declaration order.
     pub(crate) const ALL: [Outcome; 8] = [
         Outcome::Ok,
         Outcome::NoCertificate,
@@ -96,7 +96,7 @@ impl Outcome {
         Outcome::Timeout,
     ];
 
-    /// The word in metrics.
+    /// The metric label value.
     pub(crate) const fn word(self) -> &'static str {
         match self {
             Outcome::Ok => "ok",
@@ -116,7 +116,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_outcome_has_its_place_and_its_own_word() {
+    fn outcome_indexes_and_labels_are_unique() {
         let words: std::collections::BTreeSet<_> = Outcome::ALL.iter().map(|outcome| outcome.word()).collect();
         assert_eq!(words.len(), Outcome::ALL.len());
         for (index, outcome) in Outcome::ALL.into_iter().enumerate() {

@@ -1,4 +1,4 @@
-//! PROXY headers of one listener, counted by what they were.
+//! Counts a listener's inbound PROXY headers by kind.
 
 use std::cell::Cell;
 
@@ -6,14 +6,14 @@ use metrics::Label;
 
 use crate::metrics as list;
 
-/// What a connection began with where a PROXY header is expected.
+/// The kind of an inbound PROXY header.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum HeaderKind {
     /// A header of version 1 that names the client.
     V1,
     /// A header of version 2 that names the client.
     V2,
-    /// A header that names nobody.
+    /// A header without a client address.
     Local,
     /// No header, where it is optional.
     None,
@@ -42,7 +42,7 @@ impl Headers {
         cell.set(cell.get() + 1);
     }
 
-    /// Hands them to the recorder. Few listeners have any, so handles are looked up each time.
+    /// Flushes to the recorder. Few listeners use the PROXY protocol, so handles are not cached.
     pub(crate) fn flush(&self, labels: impl Fn() -> Vec<Label>) {
         for (kind, cell) in HeaderKind::ALL.into_iter().zip(&self.0) {
             let count = cell.take();

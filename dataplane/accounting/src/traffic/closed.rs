@@ -1,7 +1,7 @@
 //! The node's recently closed sessions.
 //!
-//! Each [`Class`] has its own budget, so successes never evict failures. Within a class, the listeners and routes with the most
-//! records lose their oldest first, so a flood on one route does not evict the records of another.
+//! Each [`Class`] has its own budget, so successes never evict failures. Within a class, the listeners and routes with
+//! the most records lose their oldest first, so a flood on one route does not evict the records of another.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::net::SocketAddr;

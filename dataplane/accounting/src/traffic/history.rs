@@ -46,8 +46,8 @@ impl Ring {
     /// Adds to the current step. `active` is the number of open sessions afterwards.
     pub(super) fn add(&mut self, delta: &Totals, active: u64, now: UnixMillis) {
         let step = step_of(now, self.resolution);
-        // A worker that read the clock just before a step began adds to that step. Anything newer means that the clock was
-        // set back.
+        // A worker that read the clock just before a step began adds to that step. Anything newer means that the clock
+        // was set back.
         while self
             .samples
             .back()
@@ -161,7 +161,7 @@ mod tests {
     }
 
     #[test]
-    fn a_ring_holds_its_whole_window_and_no_more() {
+    fn ring_holds_its_whole_window_and_no_more() {
         for resolution in [Resolution::Fine, Resolution::Coarse] {
             let mut ring = Ring::new(resolution);
             for step in 0..=1000 {
@@ -175,7 +175,7 @@ mod tests {
     }
 
     #[test]
-    fn the_history_continues_after_the_clock_was_set_back() {
+    fn history_continues_after_the_clock_was_set_back() {
         let mut ring = Ring::new(Resolution::Fine);
         ring.add(&sessions(1), 0, at(0));
         ring.add(&sessions(2), 0, at(5000));

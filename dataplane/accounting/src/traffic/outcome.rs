@@ -34,8 +34,8 @@ pub(super) fn outcome(reason: CloseReason, protocol: Protocol) -> Outcome {
     }
 }
 
-/// Whether a session that ends like this counts as an error. Healthy clients reset connections and leave them idle, and a
-/// denial is a policy at work.
+/// Whether a session that ends like this counts as an error. Healthy clients reset connections and leave them idle, and
+/// a denial is a policy at work.
 pub(super) fn is_error(reason: CloseReason, protocol: Protocol) -> bool {
     !matches!(reason, CloseReason::ClientRst | CloseReason::IdleTimeout)
         && !matches!(outcome(reason, protocol), Outcome::Normal | Outcome::Denied)

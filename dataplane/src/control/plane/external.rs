@@ -1,5 +1,5 @@
-//! Sessions that no worker carries, such as those that the kernel forwards. They are listed, closed, counted and logged like the
-//! workers' own.
+//! Sessions that no worker carries, such as those that the kernel forwards. They are listed, closed, counted and logged
+//! like the workers' own.
 
 use std::net::SocketAddr;
 use std::sync::{Arc, Weak};
@@ -21,7 +21,8 @@ pub struct ExternalReporter {
 }
 
 impl DataPlane {
-    /// Includes these sessions in listings and counts by endpoint, and passes requests to close them on. Only the first call counts.
+    /// Includes these sessions in listings and counts by endpoint, and passes requests to close them on. Only the first
+    /// call counts.
     pub fn include_sessions(&self, sessions: Weak<dyn ExternalSessions>) {
         self.shared.external.get_or_init(|| sessions);
     }
@@ -44,14 +45,16 @@ impl DataPlane {
 }
 
 impl ExternalReporter {
-    /// Counts events in the traffic statistics, the closed sessions, the listener and endpoint metrics and the access log.
+    /// Counts events in the traffic statistics, the closed sessions, the listener and endpoint metrics and the access
+    /// log.
     ///
-    /// Each call resolves the metric handles of its listeners and endpoints, so report in batches, a few times a second.
+    /// Each call resolves the metric handles of its listeners and endpoints, so report in batches, a few times a
+    /// second.
     pub fn count(&self, events: &[(ExternalSession, ExternalEvent)]) {
         self.shared.accounting.report(events);
     }
 
-    /// Tells the watchers of sessions that one has opened, or has closed for a reason.
+    /// Sends watchers a close event if there is a `reason`, and otherwise an open event.
     pub fn tell_watchers(&self, row: &SessionRow, reason: Option<CloseReason>) {
         self.shared.accounting.publish(reason, || Some(row.clone()));
     }

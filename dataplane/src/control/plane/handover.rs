@@ -1,8 +1,9 @@
 //! Hands listening sockets, TCP sessions, UDP flows and affinity entries to another process.
 //!
-//! The old process sends the parts of an [`Export`] while it serves, then those of the [`Frozen`] data plane. The new one gives all
-//! of them, in order, to its [`Import`], and touches no socket before [`Import::adopt`]. Until [`Frozen::commit`] nothing is lost if
-//! either side gives up. The caller provides the transport. Every call here blocks.
+//! The old process sends the parts of an [`Export`] while it serves, then those of the [`Frozen`] data plane. The new
+//! one gives all of them, in order, to its [`Import`], and touches no socket before [`Import::adopt`]. Until
+//! [`Frozen::commit`] nothing is lost if either side gives up. The caller provides the transport. Every call here
+//! blocks.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::os::fd::{BorrowedFd, OwnedFd};
@@ -23,7 +24,7 @@ use crate::state::{Shared, WorkerCommand, affinity};
 /// How long a worker may take to answer. The watchdog ends a process whose worker is stuck for as long.
 const WORKER_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// A worker did not answer; the data plane goes on serving.
+/// A worker did not answer; the data plane continues serving.
 #[derive(Debug, thiserror::Error)]
 #[error("a worker thread did not answer within {} s", WORKER_TIMEOUT.as_secs())]
 pub struct ExportError;
@@ -59,7 +60,8 @@ impl DataPlane {
         }
     }
 
-    /// Starts with the [`DataPlane::clock_origin`] of the old process. It takes plans, but binds nothing before [`Import::adopt`].
+    /// Starts with the [`DataPlane::clock_origin`] of the old process. It takes plans, but binds nothing before
+    /// [`Import::adopt`].
     ///
     /// # Errors
     /// As [`DataPlane::start`].
@@ -90,7 +92,7 @@ impl DataPlane {
     }
 }
 
-/// Copies the large things while traffic continues: affinity entries, and bytes that wait for slow receivers.
+/// Copies bulk state while traffic continues: affinity entries, and bytes that wait for slow receivers.
 #[derive(Debug)]
 pub struct Export {
     shared: Arc<Shared>,
@@ -168,8 +170,8 @@ impl Frozen {
         let mut parts = Vec::new();
         for worker in &self.workers {
             let borrow = |number: &i32| {
-                // SAFETY: the worker owns the descriptor, and does nothing but wait until `self.commits` is used or dropped,
-                // which cannot happen while `self` is borrowed.
+                // SAFETY: the worker owns the descriptor, and does nothing but wait until `self.commits` is used or
+                // dropped, which cannot happen while `self` is borrowed.
                 unsafe { BorrowedFd::borrow_raw(*number) }
             };
             parts.push((worker.buffers.payload.as_slice(), Vec::new()));
@@ -187,7 +189,7 @@ impl Frozen {
         })
     }
 
-    /// The workers close their copies of what was exported, and go on with the remaining sessions.
+    /// The workers close their copies of what was exported, and continue with the remaining sessions.
     pub fn commit(self) {
         for commit in self.commits {
             // The channel has room, and its worker is waiting.
@@ -251,7 +253,8 @@ impl Import {
         Ok(())
     }
 
-    /// Serves everything that was added, and binds the plan's other listeners. Call it only after the old process has committed.
+    /// Serves everything that was added, and binds the plan's other listeners. Call it only after the old process has
+    /// committed.
     pub fn adopt(self) {
         // The channel has room, and the control thread lives as long as the data plane.
         self.commit.try_send(self.inherited).ok();

@@ -1,5 +1,5 @@
-//! Live sessions: to look at, to count and to close. Each call blocks its caller until the relay threads have answered, two
-//! seconds at most; they answer between their other work.
+//! Lists, counts and closes active sessions. Each call blocks for up to two seconds while the workers respond between
+//! rounds.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
@@ -13,18 +13,18 @@ use super::DataPlane;
 use crate::core::close_reason::CloseReason;
 use crate::state::inspect::{self, Piece, Question};
 
-/// What was found, and whether that is all.
+/// The result of a query, which may be partial.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Answer<T> {
-    /// What was found.
+    /// The result.
     pub found: T,
-    /// Relay threads that did not answer in time: their sessions are not all in it.
+    /// The number of workers that timed out. Their sessions may be missing.
     pub silent: usize,
 }
 
 impl DataPlane {
-    /// Shows every live session to `visit`, in no order. One that begins or ends meanwhile may be shown or not; none is
-    /// shown twice. Blocks; gives how many relay threads did not answer in time.
+    /// Calls `visit` once for each active session, in no order. Sessions that open or close meanwhile may be missed.
+    /// Blocks, and returns the number of workers that timed out.
     pub fn visit_sessions(&self, mut visit: impl FnMut(SessionRow)) -> usize {
         if let Some(external) = self.external() {
             external.visit(&mut visit);
@@ -36,7 +36,7 @@ impl DataPlane {
         })
     }
 
-    /// The live sessions that are wanted, in no order. Blocks. The filter runs on the caller's thread.
+    /// The active sessions that match a filter, in no order. Blocks. The filter runs on the caller's thread.
     pub fn sessions(&self, wanted: impl Fn(&SessionRow) -> bool) -> Answer<Vec<SessionRow>> {
         let mut found = Vec::new();
         let silent = self.visit_sessions(|row| {
@@ -47,7 +47,7 @@ impl DataPlane {
         Answer { found, silent }
     }
 
-    /// The workers' live sessions whose clients dialled one of these local addresses, in no order. Blocks.
+    /// The workers' active sessions whose clients dialled one of these local addresses, in no order. Blocks.
     pub fn sessions_at(&self, addresses: BTreeSet<IpAddr>) -> Answer<Vec<SessionRow>> {
         let mut found = Vec::new();
         if addresses.is_empty() {
@@ -61,7 +61,7 @@ impl DataPlane {
         Answer { found, silent }
     }
 
-    /// All about one session; `None` if it has ended. Blocks.
+    /// The details of one session; `None` if it has ended. Blocks.
     pub fn session(&self, id: LocalSessionId) -> Answer<Option<SessionDetail>> {
         if id.forwarding() != ForwardingMode::Proxy {
             let found = self.external().and_then(|external| external.detail(id));
@@ -74,7 +74,7 @@ impl DataPlane {
                 found = Some(*detail);
             }
         });
-        // A seat that there is not has no session.
+        // An unknown worker index means no such session, not a timeout.
         let exists = usize::from(id.seat) < self.shared.seats.len();
         Answer {
             found,
@@ -82,8 +82,8 @@ impl DataPlane {
         }
     }
 
-    /// Closes sessions; gives how many of them still lived. The connections are reset. Blocks; what a thread that does not
-    /// answer in time closes later is not counted.
+    /// Resets sessions and returns how many were still active. Blocks. Sessions of a worker that times out are not
+    /// counted.
     pub fn close_sessions(&self, ids: &[LocalSessionId], reason: CloseReason) -> Answer<usize> {
         let mut by_seat: BTreeMap<usize, Vec<LocalSessionId>> = BTreeMap::new();
         for id in ids {
@@ -104,7 +104,7 @@ impl DataPlane {
         Answer { found, silent }
     }
 
-    /// How many live sessions go to each of these endpoints, those that still dial them included. Blocks.
+    /// Counts the sessions to each endpoint, including those still connecting. Blocks.
     pub fn count_at(&self, endpoints: &[SocketAddr]) -> Answer<BTreeMap<SocketAddr, u64>> {
         let wanted: BTreeSet<SocketAddr> = endpoints.iter().copied().collect();
         let mut found: BTreeMap<SocketAddr, u64> = wanted.iter().map(|endpoint| (*endpoint, 0)).collect();
@@ -125,7 +125,7 @@ impl DataPlane {
         Answer { found, silent }
     }
 
-    /// Watches sessions open and close from here on. Costs each of them a row while someone watches, and nothing else.
+    /// Subscribes to open and close events. Events are built only while there is a subscriber.
     pub fn watch_sessions(&self) -> SessionWatch {
         self.shared.accounting.watch_sessions()
     }

@@ -5,7 +5,8 @@ use guideway_model::traffic::{ClosedQuery, ClosedSession, Stats, StatsQuery};
 use super::DataPlane;
 
 impl DataPlane {
-    /// The statistics of each key of the query, as of the workers' last flush; `None` where this node has had no traffic.
+    /// The statistics of each key of the query, as of the workers' last flush; `None` where this node has had no
+    /// traffic.
     pub fn traffic_stats(&self, query: &StatsQuery) -> Vec<Option<Stats>> {
         self.shared.accounting.traffic_stats(query)
     }

@@ -24,7 +24,7 @@ fn table(endpoints: &[u8]) -> Table {
     Table::build(TableSize::DEFAULT, SEED, &weighted).expect("table")
 }
 
-/// A pool with these endpoints, and others that it only knows.
+/// A pool with `endpoints` in its table, and `others` outside it.
 fn pool(endpoints: &[u8], others: &[(u8, Standing)]) -> Pool {
     let known = endpoints.iter().map(|last| (*last, Standing::Ready));
     let entries = known
@@ -95,7 +95,7 @@ fn pools(pool: &Pool) -> Pools {
     Pools::from([(pool.number, Arc::new(pool.clone()))])
 }
 
-/// What is needed after all changes.
+/// Applies pending pin changes and returns the number of pins.
 fn needs(entries: &mut Affinities, record: &mut BTreeMap<PinKey, SocketAddr>) -> usize {
     for change in entries.moves.drain(..) {
         if let Some(from) = change.from {
@@ -109,7 +109,7 @@ fn needs(entries: &mut Affinities, record: &mut BTreeMap<PinKey, SocketAddr>) ->
 }
 
 #[test]
-fn a_client_stays_while_it_has_sessions_and_for_the_timeout_after_the_last() {
+fn entry_expires_after_last_session() {
     let (few, many) = (pool(&[1], &[]), pool(&[1, 2, 3, 4, 5, 6, 7, 8, 9], &[]));
     let mut entries = Affinities::new(1000);
     for client in 0..100 {
@@ -126,7 +126,7 @@ fn a_client_stays_while_it_has_sessions_and_for_the_timeout_after_the_last() {
         entries.release(three, seconds(600));
     }
     assert_eq!(entries.len(), 100);
-    // Over, but not yet cleared away.
+    // Expired but not yet removed.
     let whys: BTreeSet<Why> = (0..50)
         .map(|client| open(&mut entries, &many, client, seconds(660)).1)
         .collect();
@@ -136,13 +136,13 @@ fn a_client_stays_while_it_has_sessions_and_for_the_timeout_after_the_last() {
 }
 
 #[test]
-fn of_a_full_table_the_idle_client_that_ends_first_makes_room() {
+fn full_table_evicts_oldest_idle_entry() {
     let pool = pool(&[1, 2, 3], &[]);
     let mut entries = Affinities::new(3);
     let places: Vec<Key> = (0..3)
         .map(|client| open(&mut entries, &pool, client, seconds(0)).2)
         .collect();
-    // Every one has sessions: the next is served, and not remembered.
+    // No entry is idle, so the next client is served without one.
     let taken = entries
         .take(asker(&pool, 9), seconds(1), &undisputed)
         .expect("an endpoint");
@@ -156,7 +156,7 @@ fn of_a_full_table_the_idle_client_that_ends_first_makes_room() {
 }
 
 #[test]
-fn an_endpoint_that_takes_nothing_new_loses_the_clients_next_session() {
+fn unready_endpoint_causes_reselection() {
     let before = pool(&[1], &[(2, Standing::Ready)]);
     for standing in [Standing::Draining, Standing::Leaving] {
         let mut entries = Affinities::new(10);
@@ -181,9 +181,9 @@ fn an_endpoint_that_takes_nothing_new_loses_the_clients_next_session() {
     assert_eq!(open(&mut entries, &before, 5, seconds(3)).1, Why::Affinity);
 }
 
-/// What it was pinned to before would hide the pin of the node to which the client goes instead.
+/// The old pin would hide the pin of the node that the client moves to.
 #[test]
-fn an_endpoint_that_leaves_keeps_neither_pins_nor_clients_though_it_comes_back() {
+fn returning_endpoint_regains_no_clients() {
     let before = pool(&[1, 2], &[]);
     let standings = [Standing::Draining, Standing::Closing, Standing::Leaving, Standing::Down];
     for after in standings.map(|standing| pool(&[2], &[(1, standing)])) {
@@ -204,7 +204,7 @@ fn an_endpoint_that_leaves_keeps_neither_pins_nor_clients_though_it_comes_back()
 }
 
 #[test]
-fn a_client_that_never_reached_its_endpoint_is_not_kept_to_it() {
+fn unconfirmed_entry_is_dropped() {
     let pool = pool(&[1, 2], &[]);
     let mut entries = Affinities::new(10);
     let taken = entries
@@ -216,7 +216,7 @@ fn a_client_that_never_reached_its_endpoint_is_not_kept_to_it() {
 }
 
 #[test]
-fn a_redispatched_session_takes_its_client_along_and_is_pinned_when_it_has_lived() {
+fn redispatch_moves_entry_and_defers_pin() {
     let pool = pool(&[1, 2], &[]);
     let mut record = BTreeMap::new();
     let mut entries = Affinities::new(10);
@@ -236,14 +236,14 @@ fn a_redispatched_session_takes_its_client_along_and_is_pinned_when_it_has_lived
     assert_eq!(needs(&mut entries, &mut record), 0);
     entries.prove(seconds(6), &pools(&pool), &undisputed);
     assert_eq!(needs(&mut entries, &mut record), 1);
-    // Of a client with another session at its endpoint a redispatched one does not take the rest along.
+    // A redispatch does not move a client that has another session at its endpoint.
     entries.settle(second, address(9), true, seconds(7));
     assert_eq!(open(&mut entries, &pool, 1, seconds(8)).0, other);
     assert_eq!(needs(&mut entries, &mut record), 1);
 }
 
 #[test]
-fn needs_are_those_that_two_tables_disagree_on_and_end_when_they_agree() {
+fn pins_track_table_differences() {
     const CLIENTS: u32 = 400;
     let old = pool(&[1, 2], &[]);
     let mut both = pool(&[1, 2], &[(3, Standing::Ready)]);
@@ -274,7 +274,7 @@ fn needs_are_those_that_two_tables_disagree_on_and_end_when_they_agree() {
     walk(&mut entries, &both);
     needs(&mut entries, &mut record);
     assert_eq!(record.keys().copied().collect::<BTreeSet<_>>(), moving);
-    // With the new table active the same entries differ from it; those that are over with their sessions do not.
+    // With the new table active, the same entries need pins until they expire.
     walk(&mut entries, &new);
     needs(&mut entries, &mut record);
     assert_eq!(record.keys().copied().collect::<BTreeSet<_>>(), moving);
@@ -291,7 +291,7 @@ fn needs_are_those_that_two_tables_disagree_on_and_end_when_they_agree() {
     // Back to the old table: nothing differs.
     walk(&mut entries, &old);
     assert_eq!(needs(&mut entries, &mut record), 0);
-    // A pool that is gone leaves only those that still have sessions, and they need nothing.
+    // Removing the pool leaves only entries with sessions, and no pins.
     entries.release(places[200].1, seconds(62));
     walk(&mut entries, &both);
     let mut from = Some(0);
@@ -303,7 +303,7 @@ fn needs_are_those_that_two_tables_disagree_on_and_end_when_they_agree() {
 }
 
 #[test]
-fn with_replication_always_each_entry_is_needed_while_it_is_there() {
+fn replication_always_pins_every_entry() {
     let mut always = pool(&[1, 2], &[]);
     always.affinity.replication = Replication::Always;
     let mut record = BTreeMap::new();
@@ -329,7 +329,7 @@ fn with_replication_always_each_entry_is_needed_while_it_is_there() {
 }
 
 #[test]
-fn an_entry_that_a_lost_node_had_elsewhere_needs_a_pin_while_it_stands() {
+fn conflicting_pin_requires_own_pin() {
     let (pool, mut record) = (pool(&[1, 2], &[]), BTreeMap::new());
     let mut entries = Affinities::new(10);
     let elsewhere = |_: &PinKey, endpoint| endpoint == address(1);
@@ -348,9 +348,9 @@ fn an_entry_that_a_lost_node_had_elsewhere_needs_a_pin_while_it_stands() {
     assert_eq!(needs(&mut entries, &mut record), 0);
 }
 
-/// Whatever happens in whatever order: what is on record as needed is what is there and needs it, and nothing leaks.
+/// After any sequence of operations, the reported pins match the entries and nothing leaks.
 #[test]
-fn many_steps_leave_every_part_in_step() {
+fn random_operations_keep_indexes_consistent() {
     let mut always = pool(&[1, 2], &[(3, Standing::Draining)]);
     always.affinity.replication = Replication::Always;
     let pools_by_turn = [pool(&[1, 2, 3], &[]), pool(&[1], &[(2, Standing::Leaving)]), always];

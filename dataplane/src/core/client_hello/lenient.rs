@@ -13,7 +13,8 @@ const ALPN: [u8; 2] = [0, 16];
 const NAME_BYTES: usize = 260;
 
 impl Hello {
-    /// Reads the records of a whole ClientHello; `None` if they are not that. Extensions are read as far as they are well-formed.
+    /// Reads the records of a whole ClientHello; `None` if they are not that. Extensions are read as far as they are
+    /// well-formed.
     pub fn parse_leniently(records: &[u8]) -> Option<Hello> {
         let message = first_message(records.get(..HELLO_BYTES).unwrap_or(records))?;
         let mut body = Reader(&message);
@@ -64,7 +65,8 @@ fn first_message(records: &[u8]) -> Option<Vec<u8>> {
     }
 }
 
-/// The first name, less a port that some MQTT clients append. Only printable ASCII is a name, because it goes into logs.
+/// The first name, less a port that some MQTT clients append. Only printable ASCII is a name, because it goes into
+/// logs.
 fn server_name(extension: &mut Reader<'_>) -> Option<Arc<str>> {
     let mut list = extension.vector(2)?;
     let (_name_type, name) = (list.take(1)?, list.vector(2)?.0);

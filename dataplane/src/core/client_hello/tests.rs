@@ -1,4 +1,4 @@
-//! ClientHellos as rustls' own client writes them, cut in every way.
+//! Parses ClientHellos from the rustls client, split at every position.
 
 use std::sync::Arc;
 
@@ -41,7 +41,7 @@ fn both() -> [&'static SupportedProtocolVersion; 2] {
     [&TLS13, &TLS12]
 }
 
-/// Gives `bytes` in pieces that end at `cuts`.
+/// Feeds `bytes` to a reader, split at `cuts`.
 fn read(bytes: &[u8], cuts: &[usize]) -> Result<Option<Greeting>, BadHello> {
     let mut reader = HelloReader::default();
     let mut start = 0;
@@ -60,7 +60,7 @@ fn name(outcome: Result<Option<Greeting>, BadHello>) -> Option<Arc<str>> {
 }
 
 #[test]
-fn a_post_quantum_hello_cut_anywhere() {
+fn post_quantum_hello_parses_when_split() {
     let bytes = written("Shop.Test", &both(), &["h2", "http/1.1"], None);
     assert!(bytes.len() > 1200, "{} bytes hold no key share of ML-KEM", bytes.len());
     for cut in 1..bytes.len() {
@@ -74,7 +74,7 @@ fn a_post_quantum_hello_cut_anywhere() {
 }
 
 #[test]
-fn byte_by_byte_and_over_several_records() {
+fn fragmented_records_are_parsed() {
     for record in [None, Some(32), Some(100), Some(700)] {
         let bytes = written("a.test", &both(), &[], record);
         let cuts: Vec<usize> = (1..bytes.len()).collect();
@@ -90,7 +90,7 @@ fn byte_by_byte_and_over_several_records() {
 }
 
 #[test]
-fn an_older_client_without_a_name() {
+fn tls12_hello_without_sni_parses() {
     let greeting = read(&written("192.0.2.1", &[&TLS12], &[], None), &[])
         .expect("good")
         .expect("whole");
@@ -103,7 +103,7 @@ fn an_older_client_without_a_name() {
 }
 
 #[test]
-fn what_follows_the_hello_is_kept_and_told_apart() {
+fn trailing_bytes_are_preserved() {
     let mut bytes = written("a.test", &both(), &[], None);
     let hello = bytes.len();
     bytes.extend_from_slice(&[7; 9000]);
@@ -127,7 +127,7 @@ fn garbage_is_refused_at_once() {
 }
 
 #[test]
-fn a_client_that_is_too_old_is_told_apart() {
+fn old_tls_has_own_close_reason() {
     // As TLS 1.1 allows it, without extensions: a random, no session, one suite, no compression.
     let pieces: [&[u8]; 3] = [
         &[22, 3, 1, 0, 45, 1, 0, 0, 41, 3, 2],
@@ -136,13 +136,13 @@ fn a_client_that_is_too_old_is_told_apart() {
     ];
     let old = read(&pieces.concat(), &[]).expect_err("it is too old");
     assert_eq!(old.reason, CloseReason::TlsTooOld);
-    assert!(!old.alert.is_empty(), "it is told so");
+    assert!(!old.alert.is_empty(), "an alert is sent");
     let garbage = read(b"GET / HTTP/1.1\r\n\r\n", &[]).expect_err("it is no ClientHello");
     assert_eq!(garbage.reason, CloseReason::BadHello);
 }
 
 #[test]
-fn the_lenient_parser_agrees_with_rustls_and_needs_a_whole_hello() {
+fn lenient_parser_agrees_with_rustls_and_needs_a_whole_hello() {
     for record in [None, Some(32)] {
         let bytes = written("Shop.Test", &both(), &["h2", "http/1.1"], record);
         let greeting = read(&bytes, &[]).expect("good").expect("whole");
@@ -153,7 +153,7 @@ fn the_lenient_parser_agrees_with_rustls_and_needs_a_whole_hello() {
 }
 
 #[test]
-fn the_lenient_parser_reads_names_that_rustls_refuses() {
+fn lenient_parser_reads_names_that_rustls_refuses() {
     let bytes = written("aaaaaaa.test", &both(), &[], None);
     let place = bytes
         .windows(12)
@@ -184,7 +184,7 @@ fn long(length: usize) -> Vec<u8> {
 }
 
 #[test]
-fn a_hello_of_more_than_64_kib_is_refused_before_it_is_whole() {
+fn oversized_hello_is_rejected_early() {
     for length in [HELLO_BYTES, HELLO_BYTES * 2, (1 << 24) - 1] {
         let bytes = long(length);
         let mut reader = HelloReader::default();
@@ -194,7 +194,7 @@ fn a_hello_of_more_than_64_kib_is_refused_before_it_is_whole() {
             "{length}: {refused:?}"
         );
     }
-    // Small records cost the sender their headers.
+    // Record headers count toward the limit.
     let bytes = written("a.test", &both(), &[], Some(32));
     let tiny: Vec<u8> = bytes
         .iter()
@@ -210,9 +210,9 @@ fn a_hello_of_more_than_64_kib_is_refused_before_it_is_whole() {
 proptest! {
     #![proptest_config(ProptestConfig { cases: 512, failure_persistence: None, ..ProptestConfig::default() })]
 
-    /// Whatever comes, however it is cut: no panic, no more than the bound is held, and what is kept is what came.
+    /// For any input and split, the reader does not panic, stays bounded and preserves the bytes.
     #[test]
-    fn any_bytes_in_any_pieces(
+    fn mutated_hellos_do_not_panic(
         hello in prop::sample::select(vec![None, Some(40), Some(300)]),
         changes in prop::collection::vec((any::<prop::sample::Index>(), any::<u8>()), 0..6),
         cuts in prop::collection::vec(any::<prop::sample::Index>(), 0..20),
@@ -234,7 +234,7 @@ proptest! {
     }
 
     #[test]
-    fn noise(bytes in prop::collection::vec(any::<u8>(), 0..3000)) {
+    fn random_input_stays_bounded(bytes in prop::collection::vec(any::<u8>(), 0..3000)) {
         let mut reader = HelloReader::default();
         for piece in bytes.chunks(97) {
             if !matches!(reader.read(piece), Ok(None)) {

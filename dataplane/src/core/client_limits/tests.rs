@@ -1,4 +1,4 @@
-//! Limits of clients, and who is forgotten.
+//! Per-client limits and eviction.
 
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
@@ -34,7 +34,7 @@ fn enter(bookings: &mut Bookings<()>, number: u32, allowance: &Allowance, second
 }
 
 #[test]
-fn a_client_has_no_more_sessions_than_it_may() {
+fn per_client_session_limit_is_enforced() {
     let mut bookings = Bookings::new(10);
     let allowance = Allowance {
         sessions: Some(2),
@@ -48,8 +48,8 @@ fn a_client_has_no_more_sessions_than_it_may() {
     let again = enter(&mut bookings, 1, &allowance, 1).expect("one has ended");
     bookings.leave(again, 0, Micros(SECOND));
     bookings.leave(first, 0, Micros(SECOND));
-    assert_eq!(bookings.len(), 1, "nothing is to be remembered of the first client");
-    // The same client of another listener is another one.
+    assert_eq!(bookings.len(), 1, "the first client's entry is removed");
+    // Each listener tracks a client separately.
     let other = Booker { scope: 2, ..booker(2) };
     let limit = Allowance {
         sessions: Some(1),
@@ -61,7 +61,7 @@ fn a_client_has_no_more_sessions_than_it_may() {
 }
 
 #[test]
-fn a_rate_is_remembered_after_the_last_session_and_no_longer_than_it_matters() {
+fn entry_lives_until_bucket_refills() {
     let mut bookings = Bookings::new(10);
     let allowance = Allowance {
         sessions: None,
@@ -74,7 +74,7 @@ fn a_rate_is_remembered_after_the_last_session_and_no_longer_than_it_matters() {
     assert_eq!(enter(&mut bookings, 1, &allowance, 10), Err(Denied::Rate));
     assert!(!bookings.expire(Micros(12 * SECOND), 9));
     assert_eq!(bookings.len(), 1);
-    let place = enter(&mut bookings, 1, &allowance, 12).expect("two more have flowed in");
+    let place = enter(&mut bookings, 1, &allowance, 12).expect("two tokens have refilled");
     assert!(!bookings.expire(Micros(99 * SECOND), 9), "a live one stays");
     assert_eq!(bookings.len(), 1);
     bookings.leave(place, 0, Micros(12 * SECOND));
@@ -83,14 +83,14 @@ fn a_rate_is_remembered_after_the_last_session_and_no_longer_than_it_matters() {
 }
 
 #[test]
-fn a_flood_of_sources_sheds_itself() {
+fn source_flood_evicts_own_entries() {
     const CAPACITY: usize = 100;
     let mut bookings = Bookings::new(CAPACITY);
     let allowance = Allowance {
         sessions: Some(50),
         rate: Some(rate(1, 20)),
     };
-    // One has used up its rate, one has a session, and they say no more.
+    // One client exhausts its rate and another holds a session; both then stay quiet.
     for _ in 0..20 {
         let place = enter(&mut bookings, 1, &allowance, 1).expect("within the burst");
         bookings.leave(place, 0, Micros(SECOND));
@@ -110,7 +110,7 @@ fn a_flood_of_sources_sheds_itself() {
 }
 
 #[test]
-fn what_is_kept_with_a_client_lasts_as_long_as_it_matters() {
+fn client_data_lives_until_expiry() {
     let mut bookings: Bookings<u32> = Bookings::new(10);
     let nothing = Allowance::default();
     let place = bookings.enter(booker(1), hash(1), &nothing, Micros(0)).expect("enter");
@@ -126,9 +126,9 @@ fn what_is_kept_with_a_client_lasts_as_long_as_it_matters() {
     assert_eq!(bookings.kept(place, || 9), None);
 }
 
-/// Many steps against a map without a bound.
+/// Compares random operations with an unbounded map.
 #[test]
-fn it_agrees_with_a_map_over_many_steps() {
+fn random_operations_match_reference_map() {
     let mut bookings: Bookings<()> = Bookings::new(1000);
     let bucket = rate(5, 10);
     let allowance = Allowance {

@@ -17,9 +17,9 @@ fn at(seconds: u64) -> Micros {
     Micros(seconds * 1_000_000)
 }
 
-/// Every standing and every event, one row each: what was in a row before, and after, and what follows.
+/// Each row has a state, the consecutive counts, an event, the new counts and the result.
 #[test]
-fn every_standing_meets_every_event() {
+fn transition_table_is_complete() {
     use EjectionCause::{NotAccepting, Resetting};
     use Event::{Accepted, Answered, NotAccepted, Reset};
     for (standing, runs, event, then, cause) in [
@@ -55,13 +55,13 @@ fn every_standing_meets_every_event() {
 }
 
 #[test]
-fn an_ejection_lasts_longer_each_time_and_shorter_after_calm() {
+fn ejection_backoff_grows_and_decays() {
     let mut machine = Machine::default();
     let mut now = at(0);
     for expected in [10, 20, 40, 60, 60] {
         let until = machine.eject(&passive(), now);
         assert_eq!(until.since(now), Duration::from_secs(expected));
-        assert_eq!(machine.on(Event::NotAccepted, &passive(), now), None, "it is out");
+        assert_eq!(machine.on(Event::NotAccepted, &passive(), now), None, "already ejected");
         assert!(!machine.is_forgotten(&passive(), now));
         now = until;
     }
@@ -75,7 +75,7 @@ fn an_ejection_lasts_longer_each_time_and_shorter_after_calm() {
 }
 
 #[test]
-fn among_attempts_that_succeed_the_share_of_failures_counts() {
+fn failure_percentage_triggers_ejection() {
     let mut machine = Machine::default();
     let mut tell = |event, now| machine.on(event, &passive(), now);
     let mut causes = Vec::new();
@@ -84,7 +84,10 @@ fn among_attempts_that_succeed_the_share_of_failures_counts() {
         causes.push(tell(Event::NotAccepted, at(1)));
     }
     assert_eq!(causes.pop(), Some(Some(EjectionCause::OftenFailing)));
-    assert!(causes.iter().all(Option::is_none), "fewer are no sample: {causes:?}");
+    assert!(
+        causes.iter().all(Option::is_none),
+        "ejected below the minimum sample: {causes:?}"
+    );
     // The same number, but over two windows.
     machine.spare();
     let mut tell = |event, now| machine.on(event, &passive(), now);
@@ -96,7 +99,7 @@ fn among_attempts_that_succeed_the_share_of_failures_counts() {
 }
 
 #[test]
-fn who_is_spared_is_judged_anew() {
+fn skipped_ejection_resets_counts() {
     let mut machine = Machine::default();
     let mut causes = [None; 4];
     for (place, cause) in causes.iter_mut().enumerate() {

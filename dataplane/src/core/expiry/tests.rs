@@ -29,7 +29,7 @@ fn moments() -> Moments {
 }
 
 #[test]
-fn the_timer_means_greeting_then_connect_then_idle() {
+fn each_phase_has_its_timeout() {
     let look = |phase, now| timeouts().expiry(phase, &moments(), second(now));
     assert_eq!(look(Phase::Greeting, 11), Expiry::Later(second(12)));
     assert_eq!(look(Phase::Greeting, 12), Expiry::Greeting);
@@ -40,7 +40,7 @@ fn the_timer_means_greeting_then_connect_then_idle() {
 }
 
 #[test]
-fn the_first_byte_is_due_from_the_first_question_until_the_first_answer() {
+fn first_byte_timeout_starts_with_request() {
     let timeouts = Timeouts {
         first_byte: Some(Duration::from_secs(5)),
         ..timeouts()
@@ -54,7 +54,7 @@ fn the_first_byte_is_due_from_the_first_question_until_the_first_answer() {
         ..asked
     };
     let look = |moments: &Moments, now| timeouts.expiry(Phase::Relaying, moments, second(now));
-    // Nothing was asked: only a look at the time a question of this very moment would be due.
+    // Without a request, the timer only schedules another check.
     assert_eq!(look(&moments(), 30), Expiry::Later(second(35)));
     assert_eq!(look(&asked, 24), Expiry::Later(second(25)));
     assert_eq!(look(&asked, 25), Expiry::FirstByte);
@@ -66,7 +66,7 @@ fn the_first_byte_is_due_from_the_first_question_until_the_first_answer() {
 }
 
 #[test]
-fn the_longest_duration_counts_from_the_accept_and_in_every_phase() {
+fn max_duration_applies_in_every_phase() {
     let timeouts = Timeouts {
         duration: Some(Duration::from_secs(3)),
         connect: Duration::from_secs(100),
@@ -82,7 +82,7 @@ fn the_longest_duration_counts_from_the_accept_and_in_every_phase() {
 }
 
 #[test]
-fn of_two_that_have_run_out_the_earlier_is_told() {
+fn earliest_expired_timeout_wins() {
     let timeouts = Timeouts {
         duration: Some(Duration::from_secs(30)),
         first_byte: Some(Duration::from_secs(5)),
@@ -101,7 +101,7 @@ fn of_two_that_have_run_out_the_earlier_is_told() {
 }
 
 #[test]
-fn keepalive_is_listened_for_from_half_way_on() {
+fn keepalive_detection_starts_halfway() {
     let hears = Timeouts {
         hears_keepalive: true,
         ..timeouts()
@@ -171,7 +171,7 @@ impl Life {
         }
     }
 
-    /// What is known at `now`, the bytes of this very moment included.
+    /// The timestamps up to and including `now`.
     fn moments(&self, now: Micros) -> Moments {
         let moved = self.client.iter().chain(&self.endpoint).filter(|at| **at <= now).max();
         Moments {
@@ -183,7 +183,7 @@ impl Life {
         }
     }
 
-    /// The first moment, and what it is, at which a limit has run out, found by trying each moment that may be one.
+    /// Finds the first expiry by brute force.
     fn oracle(&self, timeouts: &Timeouts) -> (Micros, Vec<Expiry>) {
         let connected = Micros(0).after(self.dials);
         let mut ends = vec![];
@@ -212,19 +212,19 @@ impl Life {
 }
 
 proptest! {
-    /// Looking only when told to, and whenever the wheel comes early, finds the first limit at its very moment.
+    /// Checking only at the returned deadlines, plus spurious wake-ups, finds the first expiry exactly.
     #[test]
-    fn looks_find_the_first_limit_at_its_moment(timeouts in any_timeouts(), life in any_life(),
+    fn timer_finds_first_expiry_exactly(timeouts in any_timeouts(), life in any_life(),
         early in proptest::collection::vec(0u64..5_000_000, 0..4)) {
         let (due, which) = life.oracle(&timeouts);
         let connected = Micros(0).after(life.dials);
         let mut now = Micros(0);
         for look in 0.. {
-            prop_assert!(look < 10_000, "looks do not end");
+            prop_assert!(look < 10_000, "the timer never expires");
             match timeouts.expiry(life.phase(now), &life.moments(now), now) {
                 Expiry::Later(next) => {
-                    prop_assert!(next > now, "a look at {next:?} was asked for at {now:?}");
-                    // The driver looks again, too, when the endpoint has accepted.
+                    prop_assert!(next > now, "deadline {next:?} is not after {now:?}");
+                    // The driver also checks after the connect.
                     let sooner = early.iter().map(|at| Micros(*at)).chain([connected]).filter(|at| *at > now).min();
                     now = sooner.map_or(next, |sooner| sooner.min(next));
                 }

@@ -7,7 +7,7 @@ fn alert(description: u8) -> [u8; 7] {
     [21, 3, 3, 0, 2, 2, description]
 }
 
-/// A session that ran for long enough, with what its client and its endpoint said, piece by piece.
+/// A finished session with the given client and endpoint writes.
 fn course(client: &[&[u8]], endpoint: &[&[u8]], reason: CloseReason) -> Course {
     let mut marks = Marks::CONNECTED;
     let mut bytes = [0; 2];
@@ -31,7 +31,7 @@ fn cause(client: &[&[u8]], endpoint: &[&[u8]], reason: CloseReason) -> Option<Ca
 }
 
 #[test]
-fn sessions_that_ran_well_tell_nothing() {
+fn healthy_sessions_have_no_cause() {
     let (get, ok): (&[u8], &[u8]) = (b"GET /", b"200 OK");
     for reason in [
         CloseReason::ClientFin,
@@ -41,7 +41,7 @@ fn sessions_that_ran_well_tell_nothing() {
     ] {
         assert_eq!(cause(&[get], &[ok], reason), None);
         assert_eq!(cause(&[&HELLO], &[&SERVER_HELLO, ok], reason), None);
-        // The alert that ends every TLS session in order.
+        // close_notify.
         assert_eq!(cause(&[&HELLO], &[&SERVER_HELLO, &alert(0)], reason), None);
     }
     assert_eq!(cause(&[], &[], CloseReason::ClientFin), None);
@@ -49,10 +49,10 @@ fn sessions_that_ran_well_tell_nothing() {
 }
 
 #[test]
-fn tls_that_meets_plain_text_is_told_apart() {
+fn tls_mismatches_are_classified() {
     let tls = Some(Cause::TlsToPlaintextEndpoint);
     assert_eq!(cause(&[&HELLO], &[b"HTTP/1.1 400"], CloseReason::BackendFin), tls);
-    // Nobody knows what it speaks.
+    // Without a response, the endpoint's protocol is unknown.
     let hangs_up = Some(Cause::EndpointHangsUp);
     assert_eq!(cause(&[&HELLO], &[], CloseReason::BackendRst), hangs_up);
     let plain = Some(Cause::PlaintextToTlsEndpoint);
@@ -70,7 +70,7 @@ fn tls_that_meets_plain_text_is_told_apart() {
 }
 
 #[test]
-fn silence_is_told_apart_from_haste() {
+fn silent_endpoint_needs_minimum_wait() {
     let silent = Some(Cause::EndpointSilent);
     for first in [b"PING".as_slice(), HELLO.as_slice()] {
         assert_eq!(cause(&[first], &[], CloseReason::ClientFin), silent);
@@ -105,7 +105,7 @@ fn silence_is_told_apart_from_haste() {
 }
 
 #[test]
-fn an_end_after_a_silence_is_told_where_something_was_lost() {
+fn idle_close_counts_only_with_loss() {
     let idle = |reason, too_late, silence| {
         let mut ended = course(&[b"GET /"], &[b"200 OK"], reason);
         if too_late {
@@ -117,20 +117,24 @@ fn an_end_after_a_silence_is_told_where_something_was_lost() {
         assert_eq!(idle(reason, too_late, SILENCE), Some(Cause::EndpointClosesIdle));
         assert_eq!(idle(reason, too_late, SILENCE - Duration::from_micros(1)), None);
     }
-    // As HTTP keep-alive ends.
+    // A normal end of HTTP keep-alive.
     assert_eq!(idle(CloseReason::BackendFin, false, SILENCE), None);
     assert_eq!(idle(CloseReason::ClientFin, false, SILENCE), None);
 }
 
 #[test]
-fn attempts_tell_what_they_failed_for() {
+fn connect_failures_map_to_causes() {
     assert_eq!(of_failure(ConnectFailure::NoLocalPort), Some(Cause::NoLocalPort));
     assert_eq!(of_failure(ConnectFailure::Refused), Some(Cause::ConnectRefused));
-    assert_eq!(of_failure(ConnectFailure::Full), None, "sessions tell it");
+    assert_eq!(
+        of_failure(ConnectFailure::Full),
+        None,
+        "counted by close reason instead"
+    );
 }
 
 #[test]
-fn a_session_that_never_reached_an_endpoint_tells_by_its_reason_alone() {
+fn close_reasons_map_to_causes() {
     let refused = |reason| {
         of_course(&Course {
             marks: Marks::HELLO,
@@ -155,7 +159,7 @@ fn a_session_that_never_reached_an_endpoint_tells_by_its_reason_alone() {
 }
 
 #[test]
-fn an_end_at_a_proxy_header_is_told_before_what_was_said() {
+fn proxy_header_causes_take_precedence() {
     let mut resentful = course(&[&HELLO], &[], CloseReason::BackendRst);
     resentful.marks.set(Marks::HEADER_REFUSED);
     assert_eq!(of_course(&resentful), Some(Cause::EndpointRefusesProxyHeader));

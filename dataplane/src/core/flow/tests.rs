@@ -9,7 +9,7 @@ const TERMS: Terms = Terms {
 };
 const NOW: Micros = Micros(5_000_000);
 
-/// One that has been answered.
+/// A flow that has had a reply.
 fn flow(state: State) -> Flow {
     Flow {
         state,
@@ -19,7 +19,7 @@ fn flow(state: State) -> Flow {
 }
 
 #[test]
-fn every_state_knows_every_event() {
+fn transition_table_is_complete() {
     use Event as E;
     let answering = |errors| State::Answering { errors };
     let killed = E::Killed(CloseReason::NodeShutdown);
@@ -68,14 +68,14 @@ fn every_state_knows_every_event() {
 }
 
 #[test]
-fn the_first_error_is_enough_for_an_endpoint_that_has_not_answered() {
+fn unanswered_flow_moves_after_first_error() {
     let mut flow = Flow::open(TERMS, NOW);
     flow.on(Event::Datagrams(1), NOW);
     assert!(flow.is_unanswered());
     assert_eq!(flow.on(Event::Error, NOW), Step::Nothing);
     assert_eq!(flow.state(), State::Silent);
     assert_eq!(flow.on(Event::Datagrams(1), NOW), Step::Choose(Choice::Next));
-    // It has, after all.
+    // A late reply revives the flow.
     flow.on(Event::Replies(1), NOW);
     assert!(!flow.is_unanswered());
     flow.on(Event::Error, NOW);
@@ -83,7 +83,7 @@ fn the_first_error_is_enough_for_an_endpoint_that_has_not_answered() {
 }
 
 #[test]
-fn a_one_way_flow_moves_after_the_first_error() {
+fn one_way_flow_moves_after_the_first_error() {
     let terms = Terms { one_way: true, ..TERMS };
     let mut flow = Flow::open(terms, NOW);
     assert_eq!(flow.on(Event::Datagrams(100), NOW), Step::Forward);
@@ -93,7 +93,7 @@ fn a_one_way_flow_moves_after_the_first_error() {
 }
 
 #[test]
-fn expected_replies_are_counted_for_each_datagram_of_the_client() {
+fn expected_replies_scale_with_requests() {
     let terms = Terms { replies: 2, ..TERMS };
     let mut flow = Flow::open(terms, NOW);
     // A reply that no one asked for does not end the flow.
@@ -107,7 +107,7 @@ fn expected_replies_are_counted_for_each_datagram_of_the_client() {
 }
 
 #[test]
-fn only_datagrams_put_the_end_off() {
+fn only_datagrams_extend_idle_deadline() {
     let mut flow = Flow::open(TERMS, Micros(0));
     let at = |seconds| Micros(0).after(Duration::from_secs(seconds));
     assert_eq!(flow.expiry(at(59)), Expiry::Later(at(60)));
@@ -119,7 +119,7 @@ fn only_datagrams_put_the_end_off() {
 }
 
 #[test]
-fn terms_that_end_a_flow_earlier_say_so() {
+fn shorter_timeout_requests_rearm() {
     let mut flow = Flow::open(TERMS, Micros(0));
     let shorter = Terms {
         idle: Duration::from_secs(1),
@@ -131,7 +131,7 @@ fn terms_that_end_a_flow_earlier_say_so() {
 }
 
 #[test]
-fn settings_give_terms_and_leave_the_rest_to_the_node() {
+fn settings_override_node_defaults() {
     let idle = Duration::from_secs(7);
     assert_eq!(Terms::new(&UdpSettings::default(), idle).idle, idle);
     let settings = UdpSettings {

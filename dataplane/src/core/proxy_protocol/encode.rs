@@ -2,40 +2,40 @@
 
 use super::{Addresses, Tlvs, Transport, Version, tlv, v1, v2};
 
-/// The client has spoken TLS with the sender (section 2.2.6).
+/// `PP2_CLIENT_SSL`: the client connected with TLS (section 2.2.6).
 const CLIENT_SSL: u8 = 0x01;
-/// It showed a certificate in this connection.
+/// `PP2_CLIENT_CERT_CONN`: it presented a certificate on this connection.
 const CLIENT_CERTIFICATE: u8 = 0x02;
-/// It showed one in the session that this connection goes on with.
+/// `PP2_CLIENT_CERT_SESS`: it presented one in this TLS session.
 const CLIENT_CERTIFICATE_BEFORE: u8 = 0x04;
 
-/// What a header is to say.
+/// The contents of a header to encode.
 #[derive(Clone, Copy, Debug)]
 pub struct Message<'a> {
-    /// For whom the node speaks.
+    /// The original addresses.
     pub addresses: Addresses,
-    /// What carries it; a datagram's header is of version 2 whatever is asked for.
+    /// The transport. Datagrams always get version 2.
     pub transport: Transport,
     /// The server name that the client asked for.
     pub authority: Option<&'a str>,
     /// The application protocol that it offers first.
     pub protocol: Option<&'a str>,
-    /// What the session is called; cut off after 128 bytes.
+    /// The session ID, truncated to 128 bytes.
     pub unique_id: &'a str,
-    /// What is known of its TLS, where that ends at the node.
+    /// The client's TLS details, if TLS is terminated.
     pub secured: Option<Secured<'a>>,
-    /// What a header said that the connection came with: passed on as far as nothing here says the same.
+    /// The inbound header's TLVs, forwarded unless another field overrides them.
     pub passed_on: Option<&'a Tlvs>,
     /// Whether the header carries a checksum.
     pub checked: bool,
 }
 
-/// What is known of a client's TLS.
+/// A client's TLS details.
 #[derive(Clone, Copy, Debug)]
 pub struct Secured<'a> {
     /// Its version, such as `TLSv1.3`.
     pub version: &'a str,
-    /// The certificate that it showed and that was found to be valid.
+    /// The verified client certificate.
     pub certificate: Option<ClientCertificate<'a>>,
 }
 
@@ -44,7 +44,7 @@ pub struct Secured<'a> {
 pub struct ClientCertificate<'a> {
     /// The common name of its subject.
     pub common_name: Option<&'a str>,
-    /// The whole in DER, for its subject and alternative names.
+    /// The certificate in DER, for its subject and alternative names.
     pub der: &'a [u8],
 }
 
@@ -79,7 +79,7 @@ fn tlvs(message: &Message<'_>, bytes: &mut Vec<u8>) {
             tlv::AUTHORITY => message.authority.is_some(),
             tlv::UNIQUE_ID => !id.is_empty(),
             tlv::SSL => message.secured.is_some(),
-            // Of the header that it was in.
+            // These apply only to the inbound header.
             tlv::CRC32C | tlv::NOOP => true,
             _ => false,
         };

@@ -1,22 +1,22 @@
-//! The header of one connection, taken as its bytes come.
+//! An incremental header reader.
 
 use super::{BadHeader, Header, Instead, Parsed, Transport, parse};
 
-/// What the bytes of a connection have come to.
+/// The result of a read.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Reading {
     /// More are needed.
     More,
-    /// They begin no header. Those that the reader holds are the connection's first.
+    /// There is no header, and the buffered bytes are payload.
     Absent(Instead),
-    /// The header; of the bytes given last, so many are its own and the others the connection's first.
+    /// The header, and how many bytes of the last input belong to it.
     Whole(Header, usize),
 }
 
-/// Takes the bytes of one connection until its header is whole.
+/// Buffers a connection's bytes until its header is complete.
 ///
-/// It holds at most as many as the header may have, and looks at all of them anew with each piece: a header is short, and
-/// whoever sends it byte by byte pays for each with a packet.
+/// The buffer is bounded by the header limit and reparsed on each read. That is cheap, since headers are short and each
+/// read costs the sender a packet.
 #[derive(Clone, Debug)]
 pub struct HeaderReader {
     held: Vec<u8>,
@@ -32,13 +32,13 @@ impl HeaderReader {
         }
     }
 
-    /// Takes the next bytes. After anything but `More` it takes none.
+    /// Consumes more bytes. Call again only after `More`.
     ///
     /// # Errors
-    /// They begin as a header does, and are none.
+    /// The header is malformed or too long.
     pub fn read(&mut self, bytes: &[u8]) -> Result<Reading, BadHeader> {
         let before = self.held.len();
-        // Where nothing is held the bytes are looked at where they lie.
+        // Parse in place if nothing is buffered.
         if before > 0 {
             let room = (self.bound + 1).saturating_sub(before);
             self.held.extend_from_slice(&bytes[..bytes.len().min(room)]);

@@ -30,7 +30,7 @@ fn binary(command: u8, family: u8, body: &[u8]) -> Vec<u8> {
 const INET: [u8; 12] = [192, 0, 2, 1, 198, 51, 100, 2, 0x03, 0xe8, 0x01, 0xbb];
 
 #[test]
-fn lines_of_the_specification() {
+fn valid_v1_headers_parse() {
     for (line, expected) in [
         (
             "PROXY TCP4 255.255.255.255 255.255.255.255 65535 65535\r\n",
@@ -54,7 +54,7 @@ fn lines_of_the_specification() {
 }
 
 #[test]
-fn lines_that_are_none() {
+fn invalid_v1_headers_are_rejected() {
     let long = format!("PROXY UNKNOWN {}\r\n", "x".repeat(107));
     for line in [
         "PROXY TCP4 192.0.2.1 192.0.2.2 1\r\n",
@@ -80,7 +80,7 @@ fn lines_that_are_none() {
 }
 
 #[test]
-fn what_is_no_header_is_told_apart() {
+fn missing_header_is_classified() {
     for (bytes, instead) in [
         (&b"GET / HTTP/1.1\r\n"[..], Instead::Other),
         (b"\r\n\r\n\0\r\nQUIX", Instead::Other),
@@ -90,7 +90,7 @@ fn what_is_no_header_is_told_apart() {
         let absent = Ok(Parsed::Absent(instead));
         assert_eq!(parse(bytes, Transport::Stream, BOUND), absent, "{bytes:02x?}");
     }
-    // A line has no place in a datagram.
+    // Version 1 is not valid in datagrams.
     let line = b"PROXY UNKNOWN\r\n";
     assert_eq!(
         parse(line, Transport::Datagram, BOUND),
@@ -99,11 +99,11 @@ fn what_is_no_header_is_told_apart() {
 }
 
 #[test]
-fn a_sender_that_speaks_for_itself_names_nobody() {
+fn local_header_has_no_addresses() {
     for header in [
         binary(0x20, 0x00, &[]),
         binary(0x20, 0x11, &INET),
-        // Whatever its block says is ignored.
+        // The address block of `LOCAL` is ignored.
         binary(0x20, 0xff, &[1, 2, 3]),
         binary(0x21, 0x00, &[]),
         binary(0x21, 0x31, &[0; 216]),
@@ -114,7 +114,7 @@ fn a_sender_that_speaks_for_itself_names_nobody() {
 }
 
 #[test]
-fn binary_headers_that_are_none() {
+fn invalid_v2_headers_are_rejected() {
     let with = |rest: &[u8]| binary(0x21, 0x11, &[&INET, rest].concat());
     let unknown = |place, found| BadHeader::Unknown { place, found };
     let cases = [
@@ -148,7 +148,7 @@ fn binary_headers_that_are_none() {
         let found = parse(&header, Transport::Stream, BOUND);
         assert_eq!(found, Err(expected), "{header:02x?}");
     }
-    // Length and version are judged before the rest is there: nothing waits for what cannot be taken.
+    // A bad length or version is rejected without waiting for the rest.
     let mut long = binary(0x21, 0x11, &INET);
     long[14] = 0xff;
     assert!(parse(&long[..16], Transport::Stream, BOUND).is_err());
@@ -156,7 +156,7 @@ fn binary_headers_that_are_none() {
 }
 
 #[test]
-fn a_header_of_two_families_has_one() {
+fn mixed_address_families_round_trip() {
     let mixed = addresses("192.0.2.1:1", "[2001:db8::2]:2");
     for version in [Version::V1, Version::V2] {
         let mut bytes = Vec::new();
@@ -169,7 +169,7 @@ fn a_header_of_two_families_has_one() {
 }
 
 #[test]
-fn tls_of_the_client_is_told() {
+fn ssl_tlv_describes_client_tls() {
     let certificate = ClientCertificate {
         common_name: Some("alice"),
         der: &[0x30, 0x00],
@@ -223,9 +223,9 @@ fn any_address() -> impl Strategy<Value = SocketAddr> {
 proptest! {
     #![proptest_config(ProptestConfig { cases: 512, failure_persistence: None, ..ProptestConfig::default() })]
 
-    /// What is written is read, in pieces of any size, and nothing that follows is lost.
+    /// A header round-trips however it is split, and the payload is preserved.
     #[test]
-    fn what_is_written_is_read(
+    fn headers_round_trip(
         source in any_address(),
         destination in any_address(),
         first in any::<bool>(),
@@ -279,10 +279,9 @@ proptest! {
         }
     }
 
-    /// One bit that is wrong in a header with a checksum is noticed, wherever it is: it is refused, or asks for bytes that
-    /// do not come, or is no header any more, or says nothing of anybody.
+    /// No single-bit error yields a header with addresses and a valid checksum.
     #[test]
-    fn a_flipped_bit_is_noticed(source in any_address(), bit in 0usize..8 * 200) {
+    fn flipped_bit_is_noticed(source in any_address(), bit in 0usize..8 * 200) {
         let checked = Message {
             checked: true,
             ..message(Addresses::new(source, source), Transport::Stream)
@@ -298,9 +297,9 @@ proptest! {
         prop_assert!(!names);
     }
 
-    /// Whatever comes is answered within the bound, and in the same way however it is cut.
+    /// Any input stays within the bound, and parses the same however it is split.
     #[test]
-    fn anything_is_answered(
+    fn parsing_is_independent_of_splits(
         version in 0u8..3,
         mut bytes in proptest::collection::vec(any::<u8>(), 0..400),
         cut in any::<proptest::sample::Index>(),

@@ -1,18 +1,18 @@
-//! What a header of version 2 says beside addresses: values with their type and length (section 2.2).
+//! The type-length-value fields of version 2 (section 2.2).
 
 use super::BadHeader;
 
-/// The protocol that is spoken above, as ALPN names it (2.2.1).
+/// The application protocol (2.2.1).
 pub const ALPN: u8 = 0x01;
 /// The host name that the client asked for (2.2.2).
 pub const AUTHORITY: u8 = 0x02;
 /// The header's checksum (2.2.3).
 pub const CRC32C: u8 = 0x03;
-/// Nothing; it takes up room (2.2.4).
+/// Padding (2.2.4).
 pub const NOOP: u8 = 0x04;
-/// A name of the connection of up to 128 bytes (2.2.5).
+/// A connection ID of up to 128 bytes (2.2.5).
 pub const UNIQUE_ID: u8 = 0x05;
-/// What is known of the client's TLS (2.2.6).
+/// The client's TLS details (2.2.6).
 pub const SSL: u8 = 0x20;
 /// In [`SSL`]: the version of TLS.
 pub const SSL_VERSION: u8 = 0x21;
@@ -24,7 +24,7 @@ pub const SSL_CLIENT_CERTIFICATE: u8 = 0x28;
 /// The longest [`UNIQUE_ID`].
 pub const LONGEST_UNIQUE_ID: usize = 128;
 
-/// The TLVs of one header, as they were: kept whole within the bound of the header.
+/// The raw TLVs of one header, bounded by the header limit.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Tlvs(Box<[u8]>);
 
@@ -72,7 +72,7 @@ impl Tlvs {
         self.iter().find(|(other, _)| *other == kind).map(|(_, value)| value)
     }
 
-    /// The value of a TLV that is text; what is no UTF-8 is not given.
+    /// A TLV's value as text; `None` if it is not UTF-8.
     pub fn text(&self, kind: u8) -> Option<&str> {
         std::str::from_utf8(self.get(kind)?).ok()
     }

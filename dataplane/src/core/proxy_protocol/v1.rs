@@ -19,7 +19,7 @@ pub(super) fn parse(bytes: &[u8], bound: usize) -> Result<Parsed, BadHeader> {
     let looked_at = &bytes[..bytes.len().min(bound)];
     let end = match looked_at.iter().position(|byte| matches!(byte, b'\r' | b'\n')) {
         Some(place) if looked_at[place..].starts_with(b"\r\n") => place,
-        // A line feed or a carriage return alone: whatever follows does not make a line of it.
+        // A lone CR or LF is invalid.
         Some(place) if looked_at[place..] != *b"\r" => return Err(BadHeader::Line),
         Some(_) | None if bytes.len() >= bound => {
             return Err(BadHeader::TooLong {

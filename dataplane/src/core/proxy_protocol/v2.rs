@@ -20,7 +20,7 @@ const UNIX: u8 = 0x30;
 const STREAM: u8 = 1;
 const DATAGRAM: u8 = 2;
 
-/// Two paths of a machine's own sockets.
+/// Two Unix socket paths.
 const UNIX_BYTES: usize = 216;
 
 /// Whether bytes are, or can become, the beginning of such a header. The signature was chosen so that no other protocol
@@ -32,7 +32,7 @@ pub(super) fn begins(bytes: &[u8]) -> bool {
 
 pub(super) fn parse(bytes: &[u8], transport: Transport, bound: usize) -> Result<Parsed, BadHeader> {
     let Some((fixed, _)) = bytes.split_first_chunk::<FIXED>() else {
-        // What is wrong already does not get better.
+        // Reject a bad version or command early.
         if let Some(found) = bytes.get(12) {
             command(*found)?;
         }
@@ -48,7 +48,7 @@ pub(super) fn parse(bytes: &[u8], transport: Transport, bound: usize) -> Result<
         return Ok(Parsed::Partial);
     };
     let body = &whole[FIXED..];
-    // The sender speaks for itself: whatever the block says is to be ignored.
+    // The address block of `LOCAL` is ignored.
     let (addresses, tlvs) = match command {
         LOCAL => (None, Tlvs::default()),
         _ => proxied(family_and_transport, body, transport)?,
@@ -164,7 +164,7 @@ pub(super) fn write(
     if checked {
         tlv::write(tlv::CRC32C, &[0; 4], bytes);
     }
-    // What no length can tell is left out: a header without TLVs is one still.
+    // Omit the TLVs if they overflow the length field; the header stays valid.
     let length = u16::try_from(bytes.len() - start - FIXED).unwrap_or_else(|_| {
         bytes.truncate(first);
         u16::try_from(first - start - FIXED).unwrap_or_default()

@@ -70,7 +70,7 @@ fn round_robin_interleaves_by_weight_and_skips() {
 }
 
 #[test]
-fn least_connections_fills_by_weight_and_refills_what_has_ended() {
+fn least_connections_follows_weights_and_closes() {
     let pool = pool(Algorithm::LeastConnections, &[1, 3]);
     let mut scheduler = Scheduler::default();
     let open = |scheduler: &mut Scheduler| {
@@ -88,7 +88,7 @@ fn least_connections_fills_by_weight_and_refills_what_has_ended() {
 }
 
 #[test]
-fn endpoints_that_have_left_are_forgotten_unless_they_have_sessions() {
+fn removed_idle_endpoints_are_pruned() {
     let mut scheduler = Scheduler::default();
     scheduler.select(&pool(Algorithm::RoundRobin, &[1; 9]), |_| false);
     scheduler.opened(address(8));
@@ -98,7 +98,7 @@ fn endpoints_that_have_left_are_forgotten_unless_they_have_sessions() {
 }
 
 #[test]
-fn datagrams_skip_a_suspended_endpoint_until_its_time_is_over() {
+fn datagrams_skip_suspended_endpoint() {
     let pool = with_standby(pool(Algorithm::RoundRobin, &[1, 1]));
     let mut rotation = Rotation::default();
     let four = |rotation: &mut Rotation, now: Micros| {

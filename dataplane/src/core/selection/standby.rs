@@ -6,8 +6,9 @@ use super::{Attempt, ConnectFailure, TryLimits, along_to};
 
 /// The attempt after `failed`, whose `slow` counts its own failure already.
 ///
-/// Standby endpoints come when the tables or the limits are exhausted, and may use the limits once more. An endpoint that is merely
-/// full, or that this node lacks a port for, has answered: its sessions do not overflow to a standby endpoint.
+/// Standby endpoints come when the tables or the limits are exhausted, and may use the limits once more. An endpoint
+/// that is merely full, or that this node lacks a port for, has answered: its sessions do not overflow to a standby
+/// endpoint.
 pub(super) fn next(
     pool: &Pool,
     hash: u64,
@@ -56,7 +57,7 @@ pub(super) fn why(pool: &Pool, entry: u16) -> Why {
     }
 }
 
-/// Whether the tables are behind a session. One that a pin or an affinity entry sent to a standby endpoint has yet to try them.
+/// Whether a session has exhausted the tables. One that a pin or an affinity entry sent to a standby endpoint has not.
 fn has_reached_standby(pool: &Pool, attempt: Attempt) -> bool {
     attempt.entry != attempt.first && pool.is_standby(attempt.entry)
 }

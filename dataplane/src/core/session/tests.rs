@@ -1,4 +1,4 @@
-//! Every pair of state and event, against tables written out by hand.
+//! Every pair of state and event, against explicit tables.
 
 use guideway_model::plan::Why;
 
@@ -31,7 +31,7 @@ const HALVES: [Half; 7] = [
     Half::Ended,
 ];
 
-/// What can happen to the half that carries bytes from `from`.
+/// The events of the direction that starts at `from`.
 fn half_events(from: Side) -> [Event; 8] {
     let to = from.other();
     [
@@ -46,7 +46,7 @@ fn half_events(from: Side) -> [Event; 8] {
     ]
 }
 
-/// What ends a session whatever its halves do, with the reason.
+/// The events that abort a relaying session, with their close reasons.
 fn aborts() -> [(Event, CloseReason); 5] {
     [
         (Event::Reset { side: Side::Client }, CloseReason::ClientRst),
@@ -108,14 +108,14 @@ fn close(reason: CloseReason, reset: bool) -> Ops {
 }
 
 #[test]
-fn a_session_starts_by_dialing() {
+fn session_starts_by_dialing() {
     let (session, ops) = Session::start(FIRST);
     assert_eq!(session.state(), State::Dialing);
     assert_eq!(ops, Ops(Some(Op::Connect(FIRST)), None));
 }
 
 #[test]
-fn greeting() {
+fn preread_transitions_match_table() {
     for event in every_event() {
         let (mut session, ops) = Session::greet();
         assert_eq!(ops, Ops(Some(Op::Greet), None));
@@ -133,7 +133,7 @@ fn greeting() {
 }
 
 #[test]
-fn dialing() {
+fn connect_transitions_match_table() {
     let connected = |client: Half, op: Op| {
         let state = State::Relaying {
             halves: [client, Half::Receiving],
@@ -206,7 +206,7 @@ fn operation(half: Half, from: Side) -> Option<Op> {
 }
 
 #[test]
-fn each_half_on_each_event_beside_each_other_half() {
+fn relay_transitions_match_table() {
     for from in Side::BOTH {
         for half in HALVES {
             for beside in HALVES {
@@ -272,7 +272,7 @@ fn nothing_happens_to_a_closed_session() {
 }
 
 #[test]
-fn outstanding_is_what_was_asked_for_and_not_completed() {
+fn outstanding_lists_incomplete_operations() {
     let (greeting, _) = Session::greet();
     assert_eq!(greeting.outstanding(Side::Client), Ops(Some(Op::Greet), None));
     assert_eq!(greeting.outstanding(Side::Endpoint), Ops::NONE);
@@ -293,6 +293,6 @@ fn outstanding_is_what_was_asked_for_and_not_completed() {
 }
 
 #[test]
-fn the_machine_is_small() {
+fn machine_is_small() {
     assert!(size_of::<Session>() <= 8, "{}", size_of::<Session>());
 }

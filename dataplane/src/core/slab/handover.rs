@@ -12,7 +12,8 @@ impl<T> Slab<T> {
         (self.slots(), generations.max().unwrap_or(0).wrapping_add(1))
     }
 
-    /// Continues after the [`Slab::used_keys`] of another slab, so that none of its keys is given out again. Takes no memory for slots.
+    /// Continues after the [`Slab::used_keys`] of another slab, so that none of its keys is given out again. Takes no
+    /// memory for slots.
     pub(crate) fn skip_keys(&mut self, (slots, generation): (u32, u32)) {
         while self.slots() < slots {
             self.chunks.push(Chunk {

@@ -1,5 +1,5 @@
-//! Values in pages of their own, which go back to the system when they are dropped: the allocator would keep them for as long
-//! as anything above them lives.
+//! An array in its own memory mapping, which is unmapped on drop. The heap allocator could not release it while higher
+//! allocations live.
 
 use std::alloc::{Layout, handle_alloc_error};
 use std::ops::{Deref, DerefMut};
@@ -7,7 +7,7 @@ use std::ptr::{self, NonNull};
 
 use rustix::mm::{self, MapFlags, ProtFlags};
 
-/// As many values as it was made with; none by default.
+/// A fixed-length array; empty by default.
 #[derive(Debug)]
 pub(super) struct Pages<T> {
     first: NonNull<T>,
@@ -27,13 +27,13 @@ impl<T> Default for Pages<T> {
 }
 
 impl<T> Pages<T> {
-    /// `length` values, each made from its place. Without memory the process ends, as with any other allocation.
+    /// Builds each value from its index. Aborts when out of memory, like any allocation.
     pub(super) fn new(length: usize, make: impl Fn(usize) -> T) -> Pages<T> {
         let layout = Layout::array::<T>(length).unwrap_or_else(|error| panic!("{length} values: {error}"));
         if layout.size() == 0 {
             return Pages::default();
         }
-        // SAFETY: the kernel chooses where, so nothing that is there already is touched.
+        // SAFETY: the kernel chooses the address, so no existing mapping is affected.
         let mapped = unsafe {
             mm::mmap_anonymous(
                 ptr::null_mut(),
@@ -64,7 +64,7 @@ impl<T> Deref for Pages<T> {
 
 impl<T> DerefMut for Pages<T> {
     fn deref_mut(&mut self) -> &mut [T] {
-        // SAFETY: as above, and whoever has `self` alone has them alone.
+        // SAFETY: `length` values are initialized, and `&mut self` guarantees exclusive access.
         unsafe { std::slice::from_raw_parts_mut(self.first.as_ptr(), self.length) }
     }
 }
@@ -75,7 +75,7 @@ impl<T> Drop for Pages<T> {
         if bytes == 0 {
             return;
         }
-        // SAFETY: the values are dropped once, and nobody can ask for them any more.
+        // SAFETY: the values are dropped once and never accessed again.
         unsafe { ptr::drop_in_place::<[T]>(&raw mut **self) };
         // SAFETY: mapped with this length, and empty now.
         let unmapped = unsafe { mm::munmap(self.first.as_ptr().cast(), bytes) };

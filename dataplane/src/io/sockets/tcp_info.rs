@@ -4,7 +4,8 @@ use std::os::fd::{AsRawFd, OwnedFd};
 
 use guideway_model::session::TcpFacts;
 
-/// Bytes in the send queue: those that the peer's machine has not acknowledged (tcp(7), `SIOCOUTQ`). A FIN counts as one.
+/// Bytes in the send queue: those that the peer's machine has not acknowledged (tcp(7), `SIOCOUTQ`). A FIN counts as
+/// one.
 pub(crate) fn unacknowledged(socket: &OwnedFd) -> u64 {
     let mut bytes: libc::c_int = 0;
     // SAFETY: the descriptor is open for the duration of the call, and the kernel writes one integer to the pointer,
@@ -17,16 +18,15 @@ pub(crate) fn unacknowledged(socket: &OwnedFd) -> u64 {
     }
 }
 
-/// Segments received, those without data included (tcp(7), `TCP_INFO`). A keepalive probe is one, and of everything
-/// that the kernel tells this alone moves with it: the probe lies before the window, so the time of the last
-/// acknowledgement stays as it was. `None` where the kernel does not count them (before Linux 4.2).
+/// Segments received, including empty ones (tcp(7), `TCP_INFO`); `None` before Linux 4.2. This is the only field that a
+/// keepalive probe changes: the probe is outside the window, so it does not update the time of the last ACK.
 pub(crate) fn segments_received(socket: &OwnedFd) -> Option<u32> {
     let (info, length) = tcp_info(socket)?;
     let end = std::mem::offset_of!(libc::tcp_info, tcpi_segs_in) + size_of_val(&info.tcpi_segs_in);
     (length >= end).then_some(info.tcpi_segs_in)
 }
 
-/// What the kernel says of a connection, for those who look at it.
+/// A connection's TCP statistics, for session details.
 pub(crate) fn facts(socket: &OwnedFd) -> Option<TcpFacts> {
     // These are at the front of the structure, and in every kernel that is supported.
     let (info, _) = tcp_info(socket)?;
@@ -72,7 +72,7 @@ mod tests {
     }
 
     #[test]
-    fn bytes_that_a_closed_window_holds_back_are_unacknowledged() {
+    fn zero_window_leaves_bytes_unacknowledged() {
         let (client, server) = pair();
         server.set_nonblocking(true).expect("nonblocking");
         let chunk = [0; 1 << 16];

@@ -10,11 +10,12 @@ use guideway_model::plan::{ClientSettings, Keepalive, ListenerService};
 use rustix::io::Errno;
 use rustix::net::sockopt;
 
-/// What the kernel takes for `TCP_KEEPIDLE` and `TCP_KEEPINTVL`, in seconds (`MAX_TCP_KEEPIDLE`), and for `TCP_KEEPCNT`.
+/// The kernel's maximums for `TCP_KEEPIDLE` and `TCP_KEEPINTVL`, in seconds (`MAX_TCP_KEEPIDLE`), and for
+/// `TCP_KEEPCNT`.
 const MOST_SECONDS: u64 = 32_767;
 const MOST_PROBES: u32 = 127;
 
-/// What a policy sets for the sockets of one side; `None` leaves it to the kernel.
+/// One side's socket options; `None` keeps the kernel's default.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Tuning {
     /// TCP keepalive; off without.
@@ -24,7 +25,7 @@ pub(crate) struct Tuning {
 }
 
 impl Tuning {
-    /// For clients of a socket that `plan` has a listener for. Those of a TLS port are tuned when it is known which.
+    /// The client options of a socket's listener. On a TLS port they are set after routing.
     pub(crate) fn of_listener(plan: &Plan, key: SocketKey) -> Tuning {
         match crate::core::plan_change::service(plan, key) {
             Some(ListenerService::Opaque(listener)) => Tuning::toward_clients(&listener.settings),
@@ -32,7 +33,7 @@ impl Tuning {
         }
     }
 
-    /// For the sockets toward the clients of one listener.
+    /// The client options of one listener.
     pub(crate) fn toward_clients(settings: &ClientSettings) -> Tuning {
         Tuning {
             keepalive: settings.keepalive,
@@ -40,7 +41,7 @@ impl Tuning {
         }
     }
 
-    /// Sets what is not left to the kernel; no system call if all is.
+    /// Applies the options that are set. Makes no system call if none is.
     pub(crate) fn tune(&self, socket: &OwnedFd) -> Result<(), Errno> {
         if let Some(keepalive) = self.keepalive {
             if let Some(idle) = keepalive.idle {
@@ -61,11 +62,10 @@ impl Tuning {
         Ok(())
     }
 
-    /// Sets everything on a listening socket, whatever was set before. Connections inherit it when their handshake is
-    /// done, so those that already wait to be accepted keep what was set then.
+    /// Replaces all options of a listening socket. Connections that are already queued keep the ones they inherited.
     pub(crate) fn retune(&self, listener: &OwnedFd, address: SocketAddr) -> Result<(), Errno> {
         let kernel = super::stream(address)?;
-        // Only what is not set anew: a client that comes meanwhile must not find it gone.
+        // Reset only the unset options, so that a concurrent connection never inherits a temporary default.
         let keepalive = self.keepalive;
         if keepalive.and_then(|keepalive| keepalive.idle).is_none() {
             sockopt::set_tcp_keepidle(listener, sockopt::tcp_keepidle(&kernel)?)?;
@@ -86,7 +86,7 @@ impl Tuning {
     }
 }
 
-/// Rounded up, and cut to what the kernel takes.
+/// Rounds up and clamps to the kernel's range.
 fn whole_seconds(span: Duration) -> Duration {
     let seconds = span.as_secs().saturating_add(u64::from(span.subsec_nanos() > 0));
     Duration::from_secs(seconds.clamp(1, MOST_SECONDS))
@@ -125,7 +125,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_set_is_read_back_and_the_rest_is_the_kernels() {
+    fn unset_options_keep_kernel_defaults() {
         let untouched = read_back(&socket());
         let tuned = socket();
         tuning().tune(&tuned).expect("tune");
@@ -144,7 +144,7 @@ mod tests {
     }
 
     #[test]
-    fn values_beyond_the_kernels_are_cut_to_them() {
+    fn options_are_clamped_to_kernel_limits() {
         let tuned = socket();
         let keepalive = |idle, probes| {
             Some(Keepalive {
@@ -168,7 +168,7 @@ mod tests {
     }
 
     #[test]
-    fn accepted_sockets_inherit_what_their_listener_has_at_the_time() {
+    fn accepted_sockets_inherit_listener_options() {
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).expect("bind");
         let address = listener.local_addr().expect("address");
         let listener = OwnedFd::from(listener);
@@ -186,7 +186,7 @@ mod tests {
     }
 
     #[test]
-    fn a_socket_that_listens_has_been_tuned() {
+    fn listen_applies_socket_options() {
         let listen = super::super::Listen {
             address: SocketAddr::from((Ipv4Addr::LOCALHOST, 0)),
             freebind: false,

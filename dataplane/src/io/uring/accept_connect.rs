@@ -1,4 +1,4 @@
-//! How connections begin in a ring: accepts that go on by themselves, and connects with the first bytes linked to them.
+//! Multishot accepts, and connects with a linked first send.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -14,30 +14,30 @@ use super::{COMPLETIONS, Ring};
 use crate::io::memory;
 use crate::io::sockaddr::Name;
 
-/// Connects that are under way at most.
+/// Maximum concurrent connects.
 const CONNECTS: u8 = 128;
 
-/// What the ring says of a listening socket.
+/// An accept completion.
 #[derive(Debug)]
 pub(crate) struct Accepted {
-    /// The word that the accept was asked for with.
+    /// The accept's user data.
     pub(crate) word: u64,
-    /// Or why the accept has failed; `ECANCELED` if it was cancelled.
+    /// The new socket or the error; `ECANCELED` after cancellation.
     pub(crate) socket: Result<OwnedFd, Errno>,
-    /// The accept goes on.
+    /// Whether the multishot accept continues.
     pub(crate) more: bool,
 }
 
-/// What a connect has of the ring's memory until [`Ring::end_connect`].
+/// A connect's buffer slot, held until [`Ring::end_connect`].
 #[derive(Debug)]
 pub(crate) struct Connecting(u8);
 
-/// Accepts and connects that are under way.
+/// Accepts and connects that are in progress.
 pub(super) struct Openings {
-    /// Words whose completions are descriptors.
+    /// The user data of active accepts, whose results are file descriptors.
     accepting: BTreeSet<u64>,
     accepted: Vec<Accepted>,
-    /// Of each connect: where to, and [`Ring::FIRST_BYTES`] for what follows it.
+    /// Each connect's address; `first` has [`Ring::FIRST_BYTES`] for each linked send.
     names: Box<[Name]>,
     first: Box<[u8]>,
     free: Vec<Connecting>,
@@ -54,14 +54,14 @@ impl Openings {
         }
     }
 
-    /// Gives the memory of first bytes back, unless a connect is under way.
+    /// Releases the send buffers' memory, unless a connect is in progress.
     pub(super) fn release(&mut self) {
         if self.free.len() == usize::from(CONNECTS) {
             memory::release(&mut self.first);
         }
     }
 
-    /// Keeps a completion if it is one of an accept.
+    /// Consumes a completion if it belongs to an accept.
     pub(super) fn take(&mut self, entry: &cqueue::Entry) -> bool {
         let (word, more) = (entry.user_data(), cqueue::more(entry.flags()));
         if !self.accepting.contains(&word) {
@@ -71,7 +71,8 @@ impl Openings {
             self.accepting.remove(&word);
         }
         let socket = match entry.result() {
-            // SAFETY: an accept completes with a new descriptor that nobody else knows of, and each completion is reaped once.
+            // SAFETY: an accept completes with a new descriptor that nobody else knows of, and each completion is
+            // reaped once.
             descriptor @ 0.. => Ok(unsafe { OwnedFd::from_raw_fd(descriptor) }),
             failure => Err(Errno::from_raw_os_error(-failure)),
         };
@@ -81,13 +82,13 @@ impl Openings {
 }
 
 impl Ring {
-    /// As many bytes can be linked to a connect: a ClientHello with a post-quantum key share fits.
+    /// The maximum size of a linked send. A ClientHello with a post-quantum key share fits.
     pub(crate) const FIRST_BYTES: usize = 2 << 10;
-    /// Connections that one call accepts at most: an accept ends when its completion finds no room.
+    /// Maximum accepts per call, since a multishot accept stops when the completion queue is full.
     pub(crate) const MOST_ACCEPTED: u32 = COMPLETIONS;
 
-    /// Asks for every connection that comes to a listening socket, until that fails or is cancelled; see [`Ring::accepted`].
-    /// Until then the socket listens, even if it is closed, and no other operation may have this `word`.
+    /// Queues a multishot accept; see [`Ring::accepted`]. Until it fails or is cancelled, the socket listens even if
+    /// closed, and `word` must stay unique.
     pub(crate) fn accept(&mut self, listener: &OwnedFd, word: u64) -> Result<(), Full> {
         let entry = opcode::AcceptMulti::new(types::Fd(listener.as_raw_fd()))
             .flags(libc::SOCK_NONBLOCK | libc::SOCK_CLOEXEC)
@@ -104,14 +105,14 @@ impl Ring {
         !self.openings.accepted.is_empty()
     }
 
-    /// Takes what was reaped of accepts, the oldest first.
+    /// Drains the reaped accept completions in order.
     pub(crate) fn accepted(&mut self) -> impl Iterator<Item = Accepted> {
         self.openings.accepted.drain(..)
     }
 
-    /// Connects a socket, and then sends `first`, of which [`Ring::FIRST_BYTES`] count. One completion follows: with `sent` and
-    /// the bytes that have left, or with `word` if there were none or no connection was made. Until then the socket must stay
-    /// open. A connect that is cancelled goes on outside of the ring, and nothing is sent.
+    /// Queues a connect and a linked send of up to [`Ring::FIRST_BYTES`]. One completion follows: `sent` with the byte
+    /// count, or `word` if `first` is empty or the connect fails. The socket must stay open until then. A cancelled
+    /// connect continues outside the ring, without the send.
     pub(crate) fn connect(
         &mut self,
         socket: &OwnedFd,
@@ -134,20 +135,21 @@ impl Ring {
         let send = opcode::Send::new(socket, bytes.as_ptr(), length).flags(WHOLE).build();
         let entries: &[_] = match first {
             [] => &[connect],
-            // What is silent about success also silences what is linked to it when it fails (io_uring_enter(2)).
+            // If a `SKIP_SUCCESS` request fails, its linked requests post no completion (io_uring_enter(2)).
             _ => &[
                 connect.flags(Flags::IO_LINK | Flags::SKIP_SUCCESS),
                 send.user_data(sent),
             ],
         };
         for entry in entries {
-            // SAFETY: name and bytes are on the heap for as long as the ring lives, and this connect's until it is ended.
+            // SAFETY: name and bytes are on the heap for as long as the ring lives, and this connect's until it is
+            // ended.
             unsafe { self.push(entry) }?;
         }
         Ok(connecting)
     }
 
-    /// The completion of a connect is here.
+    /// Frees a connect's slot after its completion.
     pub(crate) fn end_connect(&mut self, connecting: Connecting) {
         self.openings.free.push(connecting);
     }

@@ -1,4 +1,4 @@
-//! Buffers that receives choose from by themselves (`IORING_REGISTER_PBUF_RING`).
+//! Provided buffer rings (`IORING_REGISTER_PBUF_RING`).
 
 use std::alloc::Layout;
 use std::io;
@@ -15,28 +15,27 @@ use crate::io::memory;
 use crate::io::recv_batch::LONGEST;
 use crate::io::sockaddr::{Control, Name};
 
-/// Buffers of one size, which receives name by their number.
+/// A group of equally sized buffers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Group {
     pub(super) number: u16,
-    /// How many may be in the thread's hands at once. A power of two. When they are out, what comes waits in its socket.
+    /// The number of buffers, a power of two. When they run out, data waits in the sockets.
     count: u16,
     /// Bytes of a buffer.
     pub(super) length: u32,
-    /// Bytes between the end of a buffer and the next: the first bytes of all of them would compete for the same lines of
-    /// the processor's cache if buffers began at multiples of a power of two.
+    /// Padding between buffers, to avoid the cache set conflicts of a power-of-two stride.
     gap: usize,
 }
 
-/// Each for a datagram, or a piece of several, with what the kernel tells of it: 8 MiB for each thread, of which only what
-/// datagrams have filled is ever in memory.
+/// Each buffer holds a datagram or GRO batch with its metadata. Of the 8 MiB per worker, only touched pages are
+/// resident.
 pub(super) const DATAGRAMS: Group = Group {
     number: 0,
     count: 128,
     length: 16 + 32 + 96 + (64 << 10),
     gap: 176,
 };
-/// Each for a message on a connection: 2 MiB for each thread.
+/// Each buffer holds a small TCP message; 2 MiB per worker.
 pub(super) const STREAMS: Group = Group {
     number: 1,
     count: 512,
@@ -56,8 +55,8 @@ impl Group {
         self.length as usize + self.gap
     }
 
-    /// Of the list of buffers. The kernel wants it to begin where a page does, and pins whole pages; they are 16 or 64 KiB on some
-    /// arm64 and POWER kernels.
+    /// The layout of the buffer ring. The kernel requires page alignment, and pins whole pages; they are 16 or 64 KiB
+    /// on some arm64 and POWER kernels.
     fn layout(self, page_bytes: usize) -> Layout {
         let size = usize::from(self.count) * size_of::<BufRingEntry>();
         let layout = Layout::from_size_align(size, page_bytes).unwrap_or_else(|error| panic!("{self:?}: {error}"));
@@ -73,13 +72,13 @@ pub(super) struct Buffers {
     tail: u16,
 }
 
-/// One datagram, or a piece of several, in a buffer.
+/// A datagram or GRO batch in a buffer.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct BufferPosition {
     /// `None` if it was not asked for.
     pub(crate) sender: Option<SocketAddr>,
     pub(crate) control: Control,
-    /// Where the bytes are.
+    /// The payload's byte range.
     pub(crate) bytes: Range<usize>,
 }
 
@@ -100,24 +99,24 @@ impl Buffers {
         buffers
     }
 
-    /// Tells the kernel of them.
+    /// Registers the buffer ring with the kernel.
     pub(super) fn register(&self, io: &IoUring) -> io::Result<()> {
         let Group { number, count, .. } = self.group;
-        // SAFETY: the list has room for `count` entries, begins at a page, and lives longer than the ring: it is dropped
-        // after it, with the buffers that its entries name.
+        // SAFETY: the list has room for `count` entries, begins at a page, and lives longer than the ring: it is
+        // dropped after it, with the buffers that its entries name.
         unsafe {
             io.submitter()
                 .register_buf_ring_with_flags(self.list.as_ptr().expose_provenance() as u64, count, number, 0)
         }
     }
 
-    /// Lets the kernel have these buffers.
+    /// Provides buffers to the kernel.
     pub(super) fn give_all(&mut self, buffers: impl IntoIterator<Item = u16>) {
         buffers.into_iter().for_each(|buffer| self.give(buffer));
         self.publish();
     }
 
-    /// Forgets what they hold, and gives their memory back.
+    /// Discards the contents and releases their memory.
     pub(super) fn release(&mut self) {
         memory::release(&mut self.bytes);
     }
@@ -130,8 +129,8 @@ impl Buffers {
             return;
         };
         let address = bytes.as_mut_ptr().expose_provenance() as u64;
-        // SAFETY: the place is in the list, which nobody else refers to: the kernel reads an entry only after the tail has
-        // passed it, and has read this one before it named the buffer that is given back.
+        // SAFETY: the place is in the list, which nobody else refers to: the kernel reads an entry only after the tail
+        // has passed it, and has read this one before it named the buffer that is given back.
         let entry = unsafe { &mut *self.list.as_ptr().add(usize::from(self.tail % count)) };
         entry.set_addr(address);
         entry.set_len(length);
@@ -139,10 +138,10 @@ impl Buffers {
         self.tail = self.tail.wrapping_add(1);
     }
 
-    /// Lets the kernel have what was given.
+    /// Publishes the tail to the kernel.
     fn publish(&self) {
-        // SAFETY: the first entry is initialised, and the field that its padding serves as is an aligned `u16` that is only
-        // ever used as an atomic after the ring exists; it lives as long as `self`.
+        // SAFETY: the first entry is initialised, and the field that its padding serves as is an aligned `u16` that is
+        // only ever used as an atomic after the ring exists; it lives as long as `self`.
         let tail = unsafe { AtomicU16::from_ptr(BufRingEntry::tail(self.list.as_ptr()).cast_mut()) };
         tail.store(self.tail, Ordering::Release);
     }
@@ -151,15 +150,14 @@ impl Buffers {
         &self.bytes
     }
 
-    /// The first bytes of a buffer, as far as it has them.
+    /// Up to `length` bytes of a buffer.
     pub(super) fn first(&self, buffer: u16, length: u32) -> &[u8] {
         let start = usize::from(buffer) * self.group.stride();
         let length = length.min(self.group.length) as usize;
         self.bytes.get(start..start + length).unwrap_or_default()
     }
 
-    /// What the kernel has written into a buffer, in all `length` bytes, after a receive that reserved so much room for
-    /// the sender's address and control messages (`struct io_uring_recvmsg_out`).
+    /// Parses the `io_uring_recvmsg_out` in a buffer, given the space reserved for the address and control messages.
     pub(super) fn message(
         &self,
         buffer: u16,
@@ -212,7 +210,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_list_takes_whole_pages_of_any_size() {
+    fn list_takes_whole_pages_of_any_size() {
         for page in [4 << 10, 16 << 10, 64 << 10] {
             for group in [DATAGRAMS, STREAMS] {
                 let layout = group.layout(page);
@@ -222,7 +220,7 @@ mod tests {
     }
 
     #[test]
-    fn nonsense_is_not_read_beyond_its_end() {
+    fn malformed_lengths_stay_in_bounds() {
         let mut buffers = Buffers::new(DATAGRAMS);
         let last = DATAGRAMS.count - 1;
         for length in [0, 1, 15, 16, 47, 48, 143, 144, 145, u32::MAX] {

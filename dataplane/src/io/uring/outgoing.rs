@@ -1,4 +1,4 @@
-//! Messages on their way out: what the kernel reads of them lies here until it has.
+//! Storage for the headers of queued sends, valid until submission.
 
 use std::net::{IpAddr, SocketAddr};
 use std::ops::Range;
@@ -10,38 +10,35 @@ use crate::core::slab::Key;
 use crate::io::recv_batch::NO_MESSAGE;
 use crate::io::sockaddr::{Control, Name};
 
-/// Messages at most.
+/// Maximum queued messages.
 const MESSAGES: usize = 256;
-/// Pieces of bytes in all of them at most.
+/// Maximum iovecs over all queued messages.
 const VECTORS: usize = 1024;
 
-/// There is no room for another operation until the ring was entered.
+/// The queue is full until the next submission.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Full;
 
-/// Datagrams that leave together, in one piece (UDP_SEGMENT) if there are several.
+/// One datagram or GSO batch to send.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Sent {
-    /// Whose they are.
     pub(crate) flow: Key,
-    /// The door that they leave by; `None` if they go to the flow's endpoint.
+    /// The listener socket of a reply; `None` toward the endpoint.
     pub(crate) door: Option<Key>,
     /// `None` on a connected socket.
     pub(crate) to: Option<SocketAddr>,
-    /// The address that it leaves from; `None` if the socket has only one.
+    /// The source address; `None` unless the socket is bound to a wildcard.
     pub(crate) from: Option<IpAddr>,
-    /// The size into which the bytes are cut.
+    /// The GSO segment size.
     pub(crate) segment: Option<u16>,
     /// Where the datagrams are in the ring's buffers.
     pub(crate) datagrams: Datagrams,
 }
 
-/// The places of datagrams.
+/// The byte ranges of datagrams.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Datagrams {
-    /// One.
     One(Range<usize>),
-    /// Several.
     Many(Box<[Range<usize>]>),
 }
 
@@ -65,7 +62,7 @@ impl Datagrams {
 pub(super) struct Outgoing {
     sent: Vec<Sent>,
     slots: Box<[Slot]>,
-    /// Never grows: the kernel is told where its parts are.
+    /// Must never reallocate, because queued entries point into it.
     vectors: Vec<libc::iovec>,
 }
 
@@ -91,7 +88,7 @@ impl Outgoing {
         }
     }
 
-    /// Keeps what the kernel is to read of a message; gives the operation, and the message's number.
+    /// Stores a message's header; returns its submission entry and number.
     pub(super) fn put(
         &mut self,
         socket: types::Fd,
@@ -165,6 +162,5 @@ impl Outgoing {
     }
 }
 
-/// A datagram that cannot leave at once is dropped: a queue would only make it late. No send waits, which is what lets the
-/// memory of one be used again after the call that hands it over.
+/// Sends never block: queueing would only delay datagrams, and their memory can be reused right after submission.
 const FLAGS: i32 = libc::MSG_DONTWAIT | libc::MSG_NOSIGNAL;

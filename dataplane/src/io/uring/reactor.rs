@@ -20,16 +20,14 @@ pub(crate) struct Reactor {
     /// UDP sends that failed.
     pub(crate) failed: Vec<(u32, Errno)>,
     watch: Watch,
-    /// Receives that stopped for want of buffers.
+    /// Receives that stopped for lack of buffers.
     exhausted: Counter,
 }
 
-/// What is known of the epoll instance, in which everything but datagrams is waited for.
+/// The state of the ring's poll on the epoll instance.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Watch {
-    /// Nothing.
     Unasked,
-    /// It is being watched.
     Asked,
     /// It has events.
     Ready,
@@ -74,12 +72,12 @@ impl Reactor {
         is_ready
     }
 
-    /// Hands over what was asked for, and takes the completions that are there.
+    /// Submits queued operations and reaps completions.
     pub(crate) fn enter(&mut self) {
         self.enter_for(Duration::ZERO);
     }
 
-    /// The same; waits for a completion, at most this long.
+    /// Submits, and waits up to `longest` for a completion.
     pub(crate) fn enter_for(&mut self, longest: Duration) {
         self.ring.enter(longest);
         self.reap();
@@ -117,7 +115,7 @@ impl Reactor {
         self.pending.extract_if(first.., is_own).for_each(drop);
     }
 
-    /// Asks for what comes to a socket.
+    /// Queues a multishot receive, submitting first if the queue is full.
     pub(crate) fn receive(&mut self, socket: &OwnedFd, telling: Telling, word: u64) {
         while self.ring.receive(socket, telling, word).is_err() {
             self.enter();

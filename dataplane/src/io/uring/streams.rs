@@ -1,4 +1,4 @@
-//! Connections in a ring: receives that go on by themselves, and sends of what they brought.
+//! Multishot receives and sends on TCP connections.
 
 use std::os::fd::{AsRawFd, OwnedFd};
 use std::time::Duration;
@@ -10,29 +10,28 @@ use super::Ring;
 use super::buffers::STREAMS;
 use super::outgoing::Full;
 
-/// All bytes or a failure that tells how many: a send never waits for room, so that the kernel is done with its bytes when
-/// it has taken it.
+/// A short send completes with its byte count. Sends never block, so the buffer is free after submission.
 pub(super) const WHOLE: i32 = libc::MSG_WAITALL | libc::MSG_DONTWAIT | libc::MSG_NOSIGNAL;
 
 impl Ring {
-    /// As many bytes are no message any more, but likely a part of a bulk transfer: they fill a buffer.
+    /// A receive of this size fills a buffer, which suggests a bulk transfer.
     pub(crate) const MESSAGE_BYTES: u32 = STREAMS.length;
 
-    /// Operations that can be asked for before the ring is entered.
+    /// Free entries in the submission queue.
     pub(crate) fn room(&mut self) -> usize {
         let queue = self.io.submission();
         queue.capacity() - queue.len()
     }
 
-    /// Hands over what was asked for, unless so many more can be. Completions stay until they are reaped.
+    /// Submits if fewer than `operations` entries are free. Does not reap completions.
     pub(crate) fn make_room(&mut self, operations: usize) {
         if self.room() < operations {
             self.enter(Duration::ZERO);
         }
     }
 
-    /// Asks for whatever comes on a connection, each piece completed with `word`, until it ends, fails, is cancelled or runs
-    /// out of buffers. The socket must stay open until the completion that says that no more follows.
+    /// Queues a multishot receive, which runs until EOF, an error, cancellation or buffer exhaustion. The socket must
+    /// stay open until its final completion.
     pub(crate) fn receive_stream(&mut self, socket: &OwnedFd, word: u64) -> Result<(), Full> {
         let entry = opcode::RecvMulti::new(types::Fd(socket.as_raw_fd()), STREAMS.number)
             .build()
@@ -41,9 +40,8 @@ impl Ring {
         unsafe { self.push(&entry) }
     }
 
-    /// Sends what was received into a buffer when the ring is entered next. A completion with `word` follows only if not
-    /// all of it could be sent at once, and tells how much was. Until then the socket must stay open, and the buffer must
-    /// not be given back.
+    /// Queues a send of a received buffer. Only a short or failed send produces a completion. Until submission, the
+    /// socket must stay open and the buffer must not be recycled.
     pub(crate) fn send_stream(&mut self, socket: &OwnedFd, buffer: u16, length: u32, word: u64) -> Result<(), Full> {
         let bytes = self.streams.first(buffer, length);
         let length = u32::try_from(bytes.len()).map_err(|_| Full)?;
@@ -52,13 +50,13 @@ impl Ring {
             .build()
             .flags(Flags::SKIP_SUCCESS)
             .user_data(word);
-        // SAFETY: the bytes lie in `streams`, which lives as long as the ring, and stay as they are until their buffer is
-        // given back, which `Ring::give_back_streams` allows only after the kernel has taken the entry; it is done with
-        // them then, since the send may not wait.
+        // SAFETY: the bytes lie in `streams`, which lives as long as the ring, and stay as they are until their buffer
+        // is given back, which `Ring::give_back_streams` allows only after the kernel has taken the entry; it is done
+        // with them then, since the send may not wait.
         unsafe { self.push(&entry) }
     }
 
-    /// What was received into a buffer.
+    /// The bytes received into a buffer.
     pub(crate) fn stream(&self, buffer: u16, length: u32) -> &[u8] {
         self.streams.first(buffer, length)
     }

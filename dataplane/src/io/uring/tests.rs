@@ -19,7 +19,7 @@ fn door() -> (OwnedFd, SocketAddr) {
     (socket.into(), address)
 }
 
-/// Enters until there are so many completions.
+/// Waits for `count` completions.
 fn completions(ring: &mut Ring, count: usize) -> Vec<Completion> {
     let deadline = Instant::now() + Duration::from_secs(30);
     let mut taken = Vec::new();
@@ -46,7 +46,7 @@ fn reply(to: SocketAddr, places: &[std::ops::Range<usize>], segment: Option<u16>
 }
 
 #[test]
-fn datagrams_come_with_their_sender_and_go_back() {
+fn datagrams_are_received_and_echoed() {
     let Some(mut ring) = ring() else { return };
     let (door, address) = door();
     ring.receive(&door, Telling::Sender, DOOR).expect("room");
@@ -57,13 +57,13 @@ fn datagrams_come_with_their_sender_and_go_back() {
             panic!("one datagram, one completion")
         };
         if !completion.more {
-            // The kernel takes an empty datagram for an end.
+            // An empty datagram ends a multishot receive.
             assert_eq!(length, 0, "{completion:?}");
             ring.receive(&door, Telling::Sender, DOOR).expect("room");
         }
         let buffer = completion.buffer.expect("a buffer");
         let place = ring.received(buffer, completion.result.expect("bytes"), Telling::Sender);
-        let place = place.expect("as the kernel writes it");
+        let place = place.expect("a valid message");
         assert_eq!(place.sender, client.local_addr().ok());
         assert_eq!(place.bytes.len(), length);
         let sent = reply(client.local_addr().expect("address"), &[place.bytes], None);
@@ -80,7 +80,7 @@ fn datagrams_come_with_their_sender_and_go_back() {
 }
 
 #[test]
-fn without_buffers_datagrams_wait_and_none_is_lost() {
+fn buffer_exhaustion_loses_no_datagrams() {
     // More than there are buffers, and fewer than a socket of the default size holds.
     const COUNT: usize = 160;
     let Some(mut ring) = ring() else { return };
@@ -116,7 +116,7 @@ fn without_buffers_datagrams_wait_and_none_is_lost() {
 }
 
 #[test]
-fn buffers_are_released_only_when_none_holds_anything() {
+fn buffers_in_use_are_not_released() {
     let Some(mut ring) = ring() else { return };
     let (door, address) = door();
     let client = UdpSocket::bind("127.0.0.1:0").expect("client");
@@ -139,12 +139,12 @@ fn buffers_are_released_only_when_none_holds_anything() {
 }
 
 #[test]
-fn only_a_message_that_does_not_go_is_told_of() {
+fn only_failed_sends_post_completions() {
     let Some(mut ring) = ring() else { return };
     let (door, _) = door();
     let client = UdpSocket::bind("127.0.0.1:0").expect("client");
     let to = client.local_addr().expect("address");
-    // Three of one size leave as one; a broadcast is forbidden without asking for it.
+    // The GSO batch succeeds, and the broadcast fails without `SO_BROADCAST`.
     let good = reply(to, &[0..10, 10..20, 20..25], Some(10));
     let bad = reply(
         "255.255.255.255:9".parse().expect("address"),
@@ -166,7 +166,7 @@ fn only_a_message_that_does_not_go_is_told_of() {
 }
 
 #[test]
-fn a_cancelled_receive_says_its_last_word() {
+fn cancelled_receive_posts_final_completion() {
     let Some(mut ring) = ring() else { return };
     let (door, _) = door();
     ring.receive(&door, Telling::Control, DOOR).expect("room");
@@ -178,7 +178,7 @@ fn a_cancelled_receive_says_its_last_word() {
 }
 
 #[test]
-fn what_does_not_fit_is_refused_until_the_ring_is_entered() {
+fn full_queue_rejects_until_submitted() {
     let Some(mut ring) = ring() else { return };
     let (door, _) = door();
     let client = UdpSocket::bind("127.0.0.1:0").expect("client");
@@ -199,7 +199,7 @@ fn what_does_not_fit_is_refused_until_the_ring_is_entered() {
         .expect("room again");
 }
 
-/// Two ends of a connection, the first of which does not wait.
+/// A connected pair, of which the first is non-blocking.
 fn connection() -> (OwnedFd, std::net::TcpStream) {
     let listener = std::net::TcpListener::bind("127.0.0.1:0").expect("listener");
     let far = std::net::TcpStream::connect(listener.local_addr().expect("address")).expect("connect");
@@ -209,7 +209,7 @@ fn connection() -> (OwnedFd, std::net::TcpStream) {
 }
 
 #[test]
-fn a_connection_is_received_until_its_end_and_answered_in_silence() {
+fn stream_is_echoed_until_eof() {
     use std::io::{Read, Write};
     let Some(mut ring) = ring() else { return };
     let (near, mut far) = connection();
@@ -238,7 +238,7 @@ fn a_connection_is_received_until_its_end_and_answered_in_silence() {
 }
 
 #[test]
-fn a_send_that_finds_too_little_room_tells_how_much_has_left() {
+fn short_send_reports_byte_count() {
     use std::io::{Read, Write};
     let Some(mut ring) = ring() else { return };
     let (near, mut far) = connection();
@@ -265,7 +265,7 @@ fn a_send_that_finds_too_little_room_tells_how_much_has_left() {
     }
     ring.cancel(DOOR).expect("room");
     let [last] = completions(&mut ring, 1)[..] else {
-        panic!("the last word")
+        panic!("expected one final completion")
     };
     assert_eq!(last.result, Err(Errno::CANCELED));
     drop(near);
@@ -290,11 +290,11 @@ fn next_accepted(ring: &mut Ring) -> accept_connect::Accepted {
             return accepted;
         }
     }
-    panic!("the accept says nothing");
+    panic!("no accept completion");
 }
 
 #[test]
-fn one_accept_takes_every_client_even_one_that_is_gone() {
+fn multishot_accept_handles_reset_clients() {
     let Some(mut ring) = ring() else { return };
     for ip in ["127.0.0.1", "::1"] {
         let (listener, address) = listener(ip);
@@ -319,10 +319,10 @@ fn one_accept_takes_every_client_even_one_that_is_gone() {
 }
 
 #[test]
-fn a_connect_and_its_first_bytes_complete_once() {
+fn connect_and_its_first_bytes_complete_once() {
     let Some(mut ring) = ring() else { return };
     let (listener, open) = listener("127.0.0.1");
-    // Has its port, and does not listen.
+    // Bound but not listening.
     let deaf = crate::io::sockets::stream(open).expect("socket");
     rustix::net::bind(&deaf, &SocketAddr::new(open.ip(), 0)).expect("bind");
     let closed = crate::io::sockets::local_address(&deaf);

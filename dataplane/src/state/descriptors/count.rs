@@ -1,7 +1,7 @@
 //! Counts the process's open file descriptors.
 //!
-//! Since Linux 6.2 the count is the size of `/proc/self/fd`. Older kernels report 0, and the directory must be listed, which takes
-//! about a second for a million entries. So the more entries a listing has, the longer its result is used.
+//! Since Linux 6.2 the count is the size of `/proc/self/fd`. Older kernels report 0, and the directory must be listed,
+//! which takes about a second for a million entries. So the more entries a listing has, the longer its result is used.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Mutex, PoisonError};
@@ -11,8 +11,8 @@ const DIRECTORY: &str = "/proc/self/fd";
 /// How long a listing is used, for each of its entries: 2 000 entries are listed in a second on average.
 const REUSE_PER_ENTRY: Duration = Duration::from_micros(500);
 
-/// How many file descriptors the process has open; `None` without `/proc`. Before Linux 6.2 the result may be old: by a second for
-/// each 2 000 descriptors.
+/// How many file descriptors the process has open; `None` without `/proc`. Before Linux 6.2 the result may be old: by a
+/// second for each 2 000 descriptors.
 pub fn open_descriptors() -> Option<u64> {
     static COUNTER: Counter = Counter::new();
     let last = || Some(COUNTER.listed.load(Ordering::Relaxed)).filter(|count| *count > 0);
@@ -68,7 +68,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_listing_is_reused_in_proportion_to_its_length_unless_descriptors_run_out() {
+    fn directory_listings_are_rate_limited() {
         let open = |_| std::fs::File::open("/dev/null").expect("a file");
         let _held: Vec<_> = (0..500).map(open).collect();
         let (counter, start) = (Counter::new(), Instant::now());

@@ -10,24 +10,24 @@ use guideway_model::plan::ClientPrefix;
 
 use crate::state::limits::masked;
 
-/// Parts with a lock each.
+/// The number of independently locked shards.
 const SHARDS: usize = 16;
 
-/// The flows of one listener. When a limit is reached new flows are refused; those that live stay.
+/// The flow counts of one listener. At a limit, new flows are refused and existing ones stay.
 #[derive(Debug)]
 pub(crate) struct FlowCounts {
     flows: AtomicU64,
     clients: [Mutex<BTreeMap<IpAddr, u32>>; SHARDS],
 }
 
-/// Flows at most.
+/// Flow limits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Limits {
-    /// Of the listener.
+    /// Per listener.
     pub(crate) flows: u32,
-    /// Of one client.
+    /// Per client.
     pub(crate) per_client: u32,
-    /// What is one.
+    /// The prefix length that defines a client.
     pub(crate) client: ClientPrefix,
 }
 
@@ -39,7 +39,7 @@ impl FlowCounts {
         }
     }
 
-    /// Counts a new flow from an address in, unless it would be one too many.
+    /// Counts a new flow, unless that would exceed a limit.
     pub(crate) fn admit(&self, source: IpAddr, limits: Limits) -> bool {
         let client = masked(source, limits.client);
         if self.flows.fetch_add(1, Ordering::AcqRel) >= u64::from(limits.flows) {
@@ -60,7 +60,7 @@ impl FlowCounts {
         false
     }
 
-    /// Counts a flow out; `prefix` is what was one client when it was counted in.
+    /// Removes a flow from the counts. `prefix` must be the one under which it was admitted.
     pub(crate) fn leave(&self, source: IpAddr, prefix: ClientPrefix) {
         let client = masked(source, prefix);
         self.flows.fetch_sub(1, Ordering::AcqRel);
@@ -88,12 +88,12 @@ impl FlowCounts {
     }
 }
 
-/// The census of each listener; kept while a thread or a flow has it.
+/// Each listener's flow counts, kept while a worker or a flow refers to them.
 #[derive(Debug, Default)]
 pub(crate) struct Registry(Mutex<BTreeMap<SocketKey, Weak<FlowCounts>>>);
 
 impl Registry {
-    /// The census of a listener, the same for all threads.
+    /// The flow counts of a listener, shared by all workers.
     pub(crate) fn census(&self, listener: SocketKey) -> Arc<FlowCounts> {
         let mut registry = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(census) = registry.get(&listener).and_then(Weak::upgrade) {
@@ -127,7 +127,7 @@ mod tests {
     }
 
     #[test]
-    fn a_client_and_a_listener_have_no_more_than_they_may() {
+    fn client_and_listener_limits_are_enforced() {
         let census = FlowCounts::new();
         let (limits, prefix) = (limits(5, 3), ClientPrefix::default());
         let admitted = |last| (0..10).filter(|_| census.admit(client(last), limits)).count();
@@ -151,20 +151,20 @@ mod tests {
     }
 
     #[test]
-    fn the_addresses_of_one_network_are_one_client() {
+    fn addresses_in_one_prefix_share_limit() {
         let census = FlowCounts::new();
         let host = |last: u16| IpAddr::from([0x2001, 0xdb8, 1, 2, 3, 4, 5, last]);
         let admitted = (0..100).filter(|last| census.admit(host(*last), limits(10, 3))).count();
         assert_eq!(admitted, 3);
         let neighbour = IpAddr::from([0x2001, 0xdb8, 1, 3, 0, 0, 0, 1]);
         assert!(census.admit(neighbour, limits(10, 3)));
-        // Whichever of its addresses a flow is from that ends.
+        // Closing a flow frees capacity for any address in the prefix.
         census.leave(host(0), ClientPrefix::default());
         assert!(census.admit(host(7), limits(10, 3)));
     }
 
     #[test]
-    fn threads_share_a_census_and_none_outlives_them() {
+    fn flow_counts_are_shared_and_freed() {
         let registry = Registry::default();
         let listener = |port| SocketKey {
             protocol: Protocol::Udp,

@@ -1,25 +1,24 @@
-//! Which relay thread has a flow.
+//! Maps UDP flows to the workers that own them.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use crate::core::flow_id::FlowId;
 
-/// Parts with a lock each.
+/// The number of independently locked shards.
 const SHARDS: usize = 64;
 
-/// Which relay thread has a flow: asked when a thread meets a flow that it does not know, and when one ends.
+/// Consulted when a worker sees an unknown flow, and when a flow closes.
 #[derive(Debug)]
 pub(crate) struct Directory {
     shards: Box<[Mutex<BTreeMap<FlowId, u16>>]>,
 }
 
-/// Who has a flow.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Owner {
-    /// Whoever asked, from here on.
+    /// The calling worker.
     Asker,
-    /// Another thread: its seat.
+    /// Another worker, by index.
     Other(usize),
 }
 
@@ -32,7 +31,7 @@ impl Default for Directory {
 }
 
 impl Directory {
-    /// The owner of a flow, which is the asker if it had none. `hash` is the flow's.
+    /// Returns a flow's owner, assigning it to the caller if it has none.
     pub(crate) fn claim(&self, id: FlowId, hash: u64, asker: usize) -> Owner {
         let Ok(seat) = u16::try_from(asker) else {
             return Owner::Asker;
@@ -45,7 +44,6 @@ impl Directory {
         }
     }
 
-    /// The flow has ended.
     pub(crate) fn release(&self, id: FlowId, hash: u64) {
         self.shard(hash).remove(&id);
     }
@@ -62,7 +60,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_first_to_claim_a_flow_has_it_until_it_ends() {
+    fn first_claim_owns_flow_until_release() {
         let directory = Directory::default();
         for port in 1..500 {
             let id = FlowId::new(([192, 0, 2, 1], port).into(), ([192, 0, 2, 2], 53).into());

@@ -1,4 +1,4 @@
-//! Datagrams on their way from the thread that received them to the thread that has their flow.
+//! Queues that pass datagrams to the worker that owns their flow.
 
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 use std::sync::{Mutex, PoisonError};
@@ -7,15 +7,14 @@ use guideway_model::node::SocketKey;
 
 use crate::core::flow_id::FlowId;
 
-/// Pieces that may wait for one thread, each of at most 64 KiB. Beyond them datagrams are dropped and counted.
+/// Queue entries per worker, each up to 64 KiB. Beyond this, datagrams are dropped and counted.
 const DEPTH: usize = 256;
 
-/// What was received at once for one flow.
+/// One datagram or GRO batch.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Handed {
-    /// Where it was received.
+    /// The listener that received it.
     pub(crate) listener: SocketKey,
-    /// Its flow.
     pub(crate) id: FlowId,
     /// One datagram, or several of `segment` bytes each, the last of which may be shorter.
     pub(crate) bytes: Box<[u8]>,
@@ -23,7 +22,7 @@ pub(crate) struct Handed {
     pub(crate) segment: Option<u16>,
 }
 
-/// The way to one thread: filled by the others, emptied by itself, in order.
+/// One worker's inbound FIFO queue.
 #[derive(Debug)]
 pub(crate) struct Ring {
     sender: SyncSender<Handed>,
@@ -39,12 +38,11 @@ impl Ring {
         }
     }
 
-    /// Puts a piece in; `false` if the ring is full.
+    /// Returns `false` if the queue is full.
     pub(crate) fn push(&self, handed: Handed) -> bool {
         self.sender.try_send(handed).is_ok()
     }
 
-    /// Takes the oldest piece out.
     pub(crate) fn pop(&self) -> Option<Handed> {
         // Locked by the owning thread alone, and only when it was woken.
         let receiver = self.receiver.lock().unwrap_or_else(PoisonError::into_inner);
@@ -59,7 +57,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_ring_keeps_the_order_and_refuses_what_it_cannot_hold() {
+    fn queue_is_fifo_and_bounded() {
         let ring = Ring::new();
         let handed = |number: usize| Handed {
             listener: SocketKey {

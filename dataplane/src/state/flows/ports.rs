@@ -1,9 +1,9 @@
-//! The local ports of UDP flows: unique for each source address, endpoint and port, over all threads.
+//! The local ports of UDP flows: unique for each source address, endpoint and port, over all workers.
 //!
-//! The kernel would spend one port for all destinations, so ports are chosen here and each serves as many endpoints as
-//! there are. Two sockets may share a port only if both say so (`SO_REUSEADDR`), and the kernel does not see to it that
-//! they have different peers. Hence the first flow on a port binds it without sharing, which fails if any other process
-//! has it, and shares it afterwards with flows of this process alone: a port belongs to one process.
+//! The kernel would reserve a port for all destinations, so ports are allocated here and reused across endpoints.
+//! Sharing needs `SO_REUSEADDR` on both sockets, and the kernel does not check that their peers differ. So the first
+//! flow binds a port exclusively, which fails if another process has it, and enables sharing afterwards for this
+//! process's flows.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
@@ -17,20 +17,20 @@ use rustix::io::Errno;
 use crate::core::port_set::PortSet;
 use crate::io::udp_socket;
 
-/// Where the kernel says which ports it chooses for itself, and which it must not.
+/// The sysctls for the ephemeral port range and the reserved ports.
 const RANGE: &str = "/proc/sys/net/ipv4/ip_local_port_range";
 const RESERVED: &str = "/proc/sys/net/ipv4/ip_local_reserved_ports";
 /// The kernel's own default.
 const DEFAULT_RANGE: RangeInclusive<u16> = 32_768..=60_999;
-/// Parts with a lock each.
+/// The number of independently locked shards.
 const SHARDS: usize = 16;
-/// Ports tried for one flow that other processes turn out to have.
+/// Maximum ports tried per flow when other processes hold them.
 const TRIES: usize = 64;
 const PORTS: usize = 1 << 16;
 
 type Route = (IpAddr, SocketAddr);
 
-/// Who uses which port.
+/// The source port allocator.
 #[derive(Debug)]
 pub(crate) struct Ports {
     range: RangeInclusive<u16>,
@@ -51,7 +51,7 @@ pub(crate) struct Lease {
 }
 
 impl Ports {
-    /// The ports that this machine has set aside for outgoing traffic.
+    /// Uses the host's ephemeral port range.
     pub(crate) fn of_this_machine() -> Ports {
         let read = |path| std::fs::read_to_string(path).unwrap_or_default();
         Ports::new(parse_range(&read(RANGE)), parse_reserved(&read(RESERVED)))
@@ -67,8 +67,8 @@ impl Ports {
         }
     }
 
-    /// A socket connected to `endpoint` from a port of `source` that no other flow to it has. The search begins at a
-    /// port that follows from `hash`, which is secret: ports cannot be foretold (RFC 6056). `EADDRINUSE` when there is none.
+    /// Connects a socket to `endpoint` from a free port of `source`. The search starts from the secret `hash`, so ports
+    /// are unpredictable (RFC 6056). Fails with `EADDRINUSE` if none is free.
     pub(crate) fn connect(
         &self,
         endpoint: SocketAddr,
@@ -117,7 +117,7 @@ impl Ports {
         set.lease(u64::from(lease.port - self.range.start()), |port| port != lease.port);
     }
 
-    /// Gives a port back; its socket is closed.
+    /// Releases a port. Its socket must be closed already.
     pub(crate) fn release(&self, endpoint: SocketAddr, lease: Lease) {
         let route = (lease.source, endpoint);
         let mut shard = self.shard(route);
@@ -133,7 +133,7 @@ impl Ports {
         }
     }
 
-    /// Keeps flows off these ports, and lets them have those barred before. Gives whether that changed anything.
+    /// Replaces the set of ports that flows must not use; returns whether it changed.
     pub(crate) fn bar(&self, ports: &BTreeSet<u16>) -> bool {
         let mut words = vec![0; self.barred.len()];
         for port in ports {
@@ -171,7 +171,7 @@ impl Ports {
     fn open(&self, endpoint: SocketAddr, lease: Lease) -> Result<OwnedFd, Errno> {
         let local = SocketAddr::new(lease.source, lease.port);
         match udp_socket::connect(endpoint, local, false) {
-            // One of those leases is this one.
+            // The count includes this lease.
             Err(Errno::ADDRINUSE)
                 if self
                     .leases(lease.port)
@@ -228,7 +228,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_kernels_files_are_read_and_nonsense_gives_its_defaults() {
+    fn invalid_sysctls_fall_back_to_defaults() {
         assert_eq!(parse_range("20000\t20009\n"), 20_000..=20_009);
         for nonsense in ["", "7", "9 8", "0 9", "1 2 3", "a b", "1 70000"] {
             assert_eq!(parse_range(nonsense), DEFAULT_RANGE, "{nonsense}");
@@ -241,7 +241,7 @@ mod tests {
     }
 
     #[test]
-    fn one_port_serves_many_endpoints_once_each() {
+    fn ports_are_unique_per_endpoint() {
         let ports = Ports::new(40_000..=40_009, BTreeSet::from([40_003]));
         assert!(ports.bar(&BTreeSet::from([40_000, 65_535])) && ports.bar(&BTreeSet::from([40_001, 53])));
         assert!(!ports.bar(&BTreeSet::from([40_001, 53])));
@@ -263,8 +263,8 @@ mod tests {
     }
 
     #[test]
-    fn a_port_that_another_process_shares_is_not_shared_with_it() {
-        // Bound as another process would have it: willing to share.
+    fn port_of_another_process_is_skipped() {
+        // Stands in for another process's socket with `SO_REUSEADDR`.
         let other = udp_socket::connect(([127, 0, 0, 1], 9).into(), ([127, 0, 0, 1], 0).into(), false).expect("socket");
         let local = rustix::net::getsockname(&other).expect("name");
         let port = SocketAddr::try_from(local).expect("address").port();
@@ -279,7 +279,7 @@ mod tests {
         drop(other);
         let (first, lease) = only.connect(endpoint, source, 0).expect("free");
         assert_eq!(lease.port, port);
-        // Toward another endpoint this process shares it with itself.
+        // The port is reused toward another endpoint.
         let elsewhere = SocketAddr::from(([127, 0, 0, 1], 10));
         let (second, _) = only.connect(elsewhere, source, 0).expect("shared");
         assert_eq!(

@@ -1,7 +1,7 @@
 //! The data plane's state as it passes between processes, in postcard.
 //!
-//! Fields are encoded by position, so any change needs a new [`FORMAT`]. Times are microseconds of the data plane's clock, whose
-//! origin the new process inherits.
+//! Fields are encoded by position, so any change needs a new [`FORMAT`]. Times are microseconds of the data plane's
+//! clock, whose origin the new process inherits.
 
 use std::net::{IpAddr, SocketAddr};
 use std::num::{NonZeroU16, NonZeroU32, NonZeroU64};
@@ -30,8 +30,8 @@ pub(crate) enum Payload {
     Worker(WorkerState),
 }
 
-/// Names bytes that wait for a slow receiver. A buffer is never modified, and the next one of the same direction has another
-/// `received` or `length`, so an earlier copy with the same ID is still valid.
+/// Names bytes that wait for a slow receiver. A buffer is never modified, and the next one of the same direction has
+/// another `received` or `length`, so an earlier copy with the same ID is still valid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) struct BufferId {
     pub(crate) seat: usize,
@@ -57,7 +57,7 @@ pub(crate) struct WorkerState {
     pub(crate) flow_keys: (u32, u32),
 }
 
-/// What many connections have in common.
+/// Settings shared by many connections.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct Profile {
     pub(crate) socket: SocketKey,
@@ -82,7 +82,7 @@ pub(crate) struct Connection {
     pub(crate) phase: Phase,
     pub(crate) client: Socket,
     pub(crate) endpoint: Option<Socket>,
-    /// From the client, from the endpoint.
+    /// Pending bytes from the client and from the endpoint.
     pub(crate) halves: [Half; 2],
     pub(crate) stats: Stats,
     pub(crate) hello: Option<Hello>,

@@ -1,7 +1,5 @@
-//! The table of per-client limits, sharded over locks.
-//!
-//! The clients that listeners limit, over all threads of this node: [`core::bookings`](crate::core::client_limits) in parts with
-//! a lock each, asked when a session begins and when it ends.
+//! The node's per-client limits: a sharded [`client_limits`](crate::core::client_limits) table, consulted when a
+//! session opens and closes.
 
 use std::hash::{BuildHasher, RandomState};
 use std::net::IpAddr;
@@ -16,11 +14,11 @@ use crate::core::time::Micros;
 use crate::state::Shared;
 use crate::state::limits::meter::Meter;
 
-/// Parts with a lock each, at most.
+/// The maximum number of shards.
 const SHARDS: usize = 64;
-/// Clients that a part should have room for, so that a crowded part does not shed what others have room for.
+/// Minimum clients per shard, so that uneven hashing does not cause early evictions.
 const ROOM: usize = 1024;
-/// Clients forgotten under one lock.
+/// Clients expired per lock acquisition.
 const SLICE: usize = 256;
 
 /// The clients of this node.
@@ -28,12 +26,12 @@ const SLICE: usize = 256;
 pub(crate) struct SourceTable {
     shards: Box<[Mutex<Bookings<Arc<Meter>>>]>,
     capacity: usize,
-    /// Key of the hash under which clients are found: secret, so that nobody can fill one part with sources of his choice.
+    /// The hash key. It is secret, so that an attacker cannot target one shard.
     seed: Seed,
 }
 
 impl SourceTable {
-    /// Room for `capacity` clients without sessions, or a few more.
+    /// `capacity` bounds the clients without sessions, and is rounded up to a multiple of the shard count.
     pub(crate) fn new(capacity: usize) -> SourceTable {
         let count = (capacity / ROOM).clamp(1, SHARDS);
         let each = capacity.div_ceil(count);
@@ -48,25 +46,25 @@ impl SourceTable {
         }
     }
 
-    /// Clients that are remembered, and those without sessions at most.
+    /// The number of tracked clients, and the capacity for those without sessions.
     pub(crate) fn figures(&self) -> [usize; 2] {
         let used = (0..self.shards.len()).map(|place| self.shard(place).len()).sum();
         [used, self.capacity]
     }
 
-    /// Counts a session of a client in; gives where it is counted.
+    /// Counts a client's new session; returns the hash and key of its entry.
     pub(crate) fn enter(&self, booker: Booker, allowance: &Allowance, now: Micros) -> Result<(u64, Key), Denied> {
         let hash = self.hash(booker);
         let place = self.of(hash).enter(booker, hash, allowance, now)?;
         Ok((hash, place))
     }
 
-    /// What the client's datagrams are measured by.
+    /// The client's datagram rate meter.
     pub(crate) fn meter(&self, hash: u64, place: Key) -> Option<Arc<Meter>> {
         self.of(hash).kept(place, Arc::default)
     }
 
-    /// Counts a session out. The client's meter says something until `matters`.
+    /// Counts a closed session. The entry is kept at least until `matters`, when its meter has refilled.
     pub(crate) fn leave(&self, hash: u64, place: Key, matters: Full, now: Micros) {
         self.of(hash).leave(place, matters, now);
     }
@@ -83,7 +81,7 @@ impl SourceTable {
     }
 
     fn of(&self, hash: u64) -> MutexGuard<'_, Bookings<Arc<Meter>>> {
-        // The table of a part uses the lower half of the hash.
+        // A shard's table uses the lower half of the hash.
         self.shard(usize::try_from((hash >> 32) % self.shards.len() as u64).unwrap_or(0))
     }
 
@@ -92,7 +90,7 @@ impl SourceTable {
     }
 }
 
-/// Forgets the clients of which nothing is to be remembered.
+/// Expires idle clients whose buckets have refilled.
 pub(crate) fn tick(shared: &Shared, now: Micros) {
     let table = &shared.guards.table;
     for place in 0..table.shards.len() {

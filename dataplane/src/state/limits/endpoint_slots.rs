@@ -1,11 +1,7 @@
 //! Connection slots of endpoints that have a limit.
 //!
-//! ```text
-//!   take ── a place is free, and nobody waits ───▶ Has ── dropped ─▶ free; the threads look who waits
-//!     ├──── else, if few wait ─────▶ Waits ── seat ──▲
-//!     │                                └── dropped ─▶ waits no more
-//!     └──── many wait ─▶ Full
-//! ```
+//! A session gets a slot at once if one is free and no other session is waiting. Otherwise it waits, or fails with
+//! [`Full`] if the wait queue is full. Freeing a slot wakes the workers to serve their queues.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -16,19 +12,19 @@ use guideway_model::plan::{BackendSettings, PoolId};
 
 use crate::state::Shared;
 
-/// The sessions of one endpoint through one route, over all threads of this node.
+/// The sessions of one endpoint through one route, over all workers of this node.
 #[derive(Debug, Default)]
 pub(crate) struct Places {
     taken: AtomicU64,
     waiting: AtomicU64,
 }
 
-/// The places of each endpoint that gets only so many sessions; kept while a thread or a session has them.
+/// The slot counts of each limited endpoint, kept while a worker or a session refers to them.
 #[derive(Debug, Default)]
 pub(crate) struct Endpoints(Mutex<BTreeMap<(PoolId, SocketAddr), Weak<Places>>>);
 
 impl Endpoints {
-    /// What an endpoint of a pool gets, if its settings say; the same for all threads.
+    /// An endpoint's connection limit, if it has one. Its counts are shared by all workers.
     pub(crate) fn limit(
         &self,
         pool: &PoolId,
@@ -52,17 +48,17 @@ impl Endpoints {
     }
 }
 
-/// What one endpoint gets.
+/// One endpoint's connection limit.
 #[derive(Clone, Debug)]
 pub(crate) struct EndpointLimit {
     pub(crate) places: Arc<Places>,
-    /// Sessions at most.
+    /// Maximum sessions.
     pub(crate) most: u32,
-    /// Sessions that may wait, at most.
+    /// Maximum waiting sessions.
     pub(crate) most_waiting: u32,
 }
 
-/// A session's place at an endpoint, or among those that wait for one.
+/// A session's slot at an endpoint, or its position in the wait queue.
 #[derive(Debug)]
 pub(crate) struct EndpointSlot {
     shared: Arc<Shared>,
@@ -70,12 +66,12 @@ pub(crate) struct EndpointSlot {
     waits: bool,
 }
 
-/// The endpoint has as many sessions as it may, and as many wait for it as may.
+/// The endpoint is at its limit, and its wait queue is full.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Full;
 
 impl EndpointSlot {
-    /// A place at an endpoint, or one among those that wait.
+    /// Acquires a slot or joins the wait queue.
     pub(crate) fn take(shared: &Arc<Shared>, limit: &EndpointLimit) -> Result<Box<EndpointSlot>, Full> {
         let mut place = Box::new(EndpointSlot {
             shared: Arc::clone(shared),
@@ -83,11 +79,11 @@ impl EndpointSlot {
             waits: false,
         });
         let places = &limit.places;
-        // Who comes now does not overtake those that wait.
+        // New sessions must not overtake waiting ones.
         if places.waiting.load(Ordering::SeqCst) == 0 && places.enter(limit.most) {
             return Ok(place);
         }
-        // Sequentially consistent, here and where a place is given back: either that sees who waits, or this sees the place.
+        // `SeqCst` here and on release: either the release sees this waiter, or this waiter sees the free slot.
         let waiting = places.waiting.fetch_add(1, Ordering::SeqCst);
         shared.metrics.sessions_waiting.increment(1);
         place.waits = true;
@@ -103,7 +99,7 @@ impl EndpointSlot {
         self.waits
     }
 
-    /// Gives a session that waits a place, if one is free.
+    /// Tries to acquire a slot for a waiting session.
     pub(crate) fn seat(&mut self) -> bool {
         if self.waits && self.limit.places.enter(self.limit.most) {
             self.wait_no_more();
@@ -111,7 +107,7 @@ impl EndpointSlot {
         !self.waits
     }
 
-    /// Whether it is a place at the endpoint that has this limit.
+    /// Whether the slot belongs to this limit.
     pub(crate) fn is_for(&self, limit: Option<&EndpointLimit>) -> bool {
         limit.is_some_and(|limit| Arc::ptr_eq(&self.limit.places, &limit.places))
     }

@@ -6,8 +6,8 @@ use crate::core::amplification::whole;
 use crate::core::bucket::{Bucket, Full};
 use crate::core::time::Micros;
 
-/// Buckets of one client: numbers that threads change without a lock. A client's flows are rarely in two threads at once, so
-/// neither is the line that they lie in.
+/// One client's lock-free token buckets. Its flows are rarely on two workers at once, so the cache line is rarely
+/// contended.
 #[derive(Debug, Default)]
 pub(crate) struct Meter {
     packets: AtomicU64,
@@ -15,8 +15,8 @@ pub(crate) struct Meter {
 }
 
 impl Meter {
-    /// Takes what the buckets have of `bytes`, which are cut into datagrams of `segment` bytes: whole datagrams, from the first
-    /// on. Gives their bytes; `None` if not one passes.
+    /// Takes tokens for as many leading datagrams of size `segment` as the buckets allow. Returns their bytes; `None`
+    /// if none passes.
     pub(crate) fn take(
         &self,
         (packets, contents): (Option<&Bucket>, Option<&Bucket>),
@@ -33,7 +33,7 @@ impl Meter {
             None => bytes,
         };
         match contents {
-            // What has no bytes takes none.
+            // An empty datagram needs no byte tokens.
             Some(_) if passed == 0 => Some(0),
             Some(bucket) => take_whole(&self.bytes, bucket, now, (passed, segment)),
             None => Some(passed),
@@ -47,7 +47,7 @@ impl Meter {
     }
 }
 
-/// Takes as much as there is, `most` at most; `None` if there is nothing.
+/// Takes up to `most` tokens; `None` if the bucket is empty.
 fn take_most(full: &AtomicU64, bucket: &Bucket, now: Micros, most: u64) -> Option<u64> {
     let mut taken = 0;
     let take = |full| {
@@ -58,7 +58,7 @@ fn take_most(full: &AtomicU64, bucket: &Bucket, now: Micros, most: u64) -> Optio
     Some(taken)
 }
 
-/// The same for bytes of whole datagrams.
+/// Takes byte tokens for whole datagrams only.
 fn take_whole(full: &AtomicU64, bucket: &Bucket, now: Micros, (bytes, segment): (usize, Option<u16>)) -> Option<usize> {
     let mut taken = 0;
     let take = |full| {
@@ -86,7 +86,7 @@ mod tests {
     }
 
     #[test]
-    fn whole_datagrams_pass_as_far_as_both_buckets_go() {
+    fn packet_and_byte_limits_both_apply() {
         let (packets, bytes) = (bucket(5), bucket(1000));
         let both = (Some(&packets), Some(&bytes));
         let meter = Meter::default();
@@ -97,13 +97,17 @@ mod tests {
         assert_eq!(meter.full(), 2_000_000_000);
         let later = Micros(1_400_000);
         assert_eq!(meter.take(both, (0, None), later), Some(0));
-        assert_eq!(meter.take(both, (501, None), later), None, "500 bytes are in");
+        assert_eq!(
+            meter.take(both, (501, None), later),
+            None,
+            "only 500 byte tokens are available"
+        );
         let much = Micros(9_000_000);
         assert_eq!(meter.take(both, (1000, Some(100)), much), Some(500));
     }
 
     #[test]
-    fn what_is_not_bounded_passes() {
+    fn unlimited_meter_passes_everything() {
         let meter = Meter::default();
         assert_eq!(meter.take((None, None), (60_000, Some(100)), Micros(0)), Some(60_000));
         assert_eq!(meter.take((None, None), (0, None), Micros(0)), Some(0));

@@ -10,28 +10,27 @@ use guideway_model::plan::{ListenerName, PoolId};
 use crate::core::bucket::Bucket;
 use crate::core::time::Micros;
 
-/// What is counted.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum ScopeKey {
     /// The sessions of a listener.
     Listener(SocketKey, ListenerName),
-    /// Those of a route, through whichever listener.
+    /// The sessions of a route, over all listeners.
     Route(PoolId),
-    /// Those of a TLS port, before it is known for which of its listeners they are.
+    /// The sessions of a TLS port that have not been routed yet.
     Port(SocketKey),
 }
 
-/// Sessions of one of these, and the bucket of its new ones.
+/// The session count and rate bucket of one scope.
 #[derive(Debug)]
 pub(crate) struct Scope {
-    /// Names it among the clients' places; never given twice.
+    /// A unique ID, used in the per-client table.
     pub(crate) number: u32,
     sessions: AtomicU64,
     full: AtomicU64,
 }
 
 impl Scope {
-    /// Counts a session in, unless there are `most` already.
+    /// Counts a session, unless there are already `most`.
     pub(crate) fn enter(scope: &Arc<Scope>, most: u32) -> Option<Arc<Scope>> {
         if scope.sessions.fetch_add(1, Ordering::AcqRel) >= u64::from(most) {
             scope.leave();
@@ -40,12 +39,11 @@ impl Scope {
         Some(Arc::clone(scope))
     }
 
-    /// Counts a session out.
     pub(crate) fn leave(&self) {
         self.sessions.fetch_sub(1, Ordering::AcqRel);
     }
 
-    /// Takes one from the bucket; gives whether one was in.
+    /// Takes one token; returns whether there was one.
     pub(crate) fn take(&self, bucket: &Bucket, now: Micros) -> bool {
         let taken = |full| bucket.take(full, now, 1);
         self.full
@@ -65,7 +63,7 @@ struct Known {
 }
 
 impl Scopes {
-    /// The scope of a key, the same for all threads. Asked once for each listener and route of a plan.
+    /// The scope of a key, the same for all workers. Asked once for each listener and route of a plan.
     pub(crate) fn scope(&self, key: ScopeKey) -> Arc<Scope> {
         let mut known = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(scope) = known.scopes.get(&key).and_then(Weak::upgrade) {
@@ -100,7 +98,7 @@ mod tests {
     }
 
     #[test]
-    fn threads_share_a_scope_and_none_outlives_them() {
+    fn scopes_are_shared_and_freed() {
         let scopes = Scopes::default();
         let (one, other) = (scopes.scope(route("a")), scopes.scope(route("a")));
         assert!(Arc::ptr_eq(&one, &other));
@@ -114,7 +112,7 @@ mod tests {
     }
 
     #[test]
-    fn new_sessions_of_all_threads_come_from_one_bucket() {
+    fn threads_share_one_rate_bucket() {
         let scopes = Scopes::default();
         let scope = scopes.scope(route("a"));
         let bucket = Bucket::new(&Rate {

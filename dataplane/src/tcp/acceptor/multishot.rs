@@ -1,8 +1,7 @@
 //! Multishot accept through io_uring during bursts of connections.
 //!
-//! The ring takes whoever waits, without asking whether there may be one more session. So it accepts only while there are
-//! descriptors for all that one call can bring, and is recalled as soon as the thread does not keep up or a limit is met. Those
-//! it has brought by then wait here, in their order, as the others do in the kernel's queue.
+//! Multishot accept bypasses the capacity check. So it runs only while there are file descriptors for a full batch, and
+//! is cancelled when the worker falls behind or a limit is reached. Connections accepted by then wait here in order.
 
 use std::collections::VecDeque;
 use std::os::fd::OwnedFd;
@@ -20,20 +19,19 @@ use crate::io::uring::Ring;
 use crate::state::Shared;
 use crate::tcp::sessions::Sessions;
 
-/// A rush is over when there has been no crowd for so long.
+/// Multishot mode ends after this long without a burst.
 const CALM: Duration = Duration::from_millis(20);
 
-/// What a listening socket has while readiness events say nothing of it.
+/// The state of a listening socket that accepts through the ring instead of epoll.
 #[derive(Debug)]
 pub(super) struct MultishotAccept {
     stage: Stage,
-    /// When the last crowd came; `None` once it is recalled.
+    /// The time of the last burst; `None` once cancellation is requested.
     crowded: Option<Micros>,
-    /// Accepted, and no sessions yet.
+    /// Accepted connections that have no session yet.
     pub(super) waiting: VecDeque<OwnedFd>,
 }
 
-/// How far the ring's accept is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Stage {
     Wanted,
@@ -54,14 +52,14 @@ impl MultishotAccept {
 }
 
 impl Drop for MultishotAccept {
-    /// As the kernel does to those in the queue of a listening socket that is closed.
+    /// Resets pending connections, as the kernel does when a listening socket closes.
     fn drop(&mut self) {
         self.waiting.iter().for_each(sockets::reset_on_close);
     }
 }
 
 impl Acceptors {
-    /// So many clients were all that waited at a socket: the ring accepts the next ones if they were a crowd.
+    /// Switches a socket to multishot accept if `count` connections make a burst.
     pub(super) fn consider(&mut self, place: u32, count: usize, sessions: &Sessions) {
         if let Some(Some(acceptor)) = self.places.get_mut(place as usize)
             && acceptor.rush.is_none()
@@ -78,12 +76,11 @@ impl Acceptors {
         }
     }
 
-    /// Whether any socket has a rush.
     pub(crate) fn has_rush(&self) -> bool {
         !self.rushed.is_empty()
     }
 
-    /// Whether the thread has to wait in the ring.
+    /// Whether the worker has to wait in the ring.
     pub(crate) fn waits_in_ring(&self) -> bool {
         self.rushed
             .iter()
@@ -91,12 +88,12 @@ impl Acceptors {
             .any(MultishotAccept::is_in_ring)
     }
 
-    /// Whether connections can be taken in at once.
+    /// Whether accepted connections are ready to become sessions.
     pub(crate) fn has_waiting(&self) -> bool {
         self.rushed.iter().any(|place| self.due(*place) > 0)
     }
 
-    /// Takes in what the ring has accepted.
+    /// Starts sessions for the connections that the ring has accepted.
     #[inline(never)]
     pub(crate) fn carry(&mut self, ring: &mut Ring, sessions: &mut Sessions) {
         for accepted in ring.accepted() {
@@ -107,7 +104,7 @@ impl Acceptors {
                 match accepted.socket {
                     Ok(socket) => rush.waiting.push_back(socket),
                     Err(Errno::CANCELED) => {}
-                    // A failure that lasts is met again by a system call, and dealt with there.
+                    // A persistent error recurs in the accept system call, and is handled there.
                     Err(errno) => self.shared.metrics.accept_error(errno),
                 }
                 if !accepted.more {
@@ -121,7 +118,7 @@ impl Acceptors {
         }
     }
 
-    /// Asks the ring to accept, or to stop it, and gives sockets back to readiness events whose rush is over.
+    /// Starts or cancels multishot accepts, and returns finished sockets to epoll.
     #[inline(never)]
     pub(crate) fn hand_over(&mut self, ring: &mut Ring, sessions: &Sessions) {
         for index in (0..self.rushed.len()).rev() {
@@ -139,7 +136,7 @@ impl Acceptors {
                 }
                 Stage::Wanted => Stage::Over,
                 Stage::Accepting if !goes_on => {
-                    // It cannot wait for a round in which others leave room: there may be none.
+                    // The submission queue may be full in every round, so the cancellation cannot wait.
                     ring.make_room(1);
                     ring.cancel(word).map_or(Stage::Accepting, |()| Stage::Cancelled)
                 }
@@ -155,7 +152,7 @@ impl Acceptors {
         }
     }
 
-    /// Takes the sockets that are to be closed back from the ring; `false` until all of them are back.
+    /// Cancels multishot accept on the sockets that will close; returns `false` until all have stopped.
     pub(crate) fn recall(&mut self, closes: impl Fn(SocketKey) -> bool) -> bool {
         let mut are_back = true;
         for place in &self.rushed {
@@ -173,7 +170,7 @@ impl Acceptors {
         self.places.get(place as usize)?.as_ref()?.rush.as_ref()
     }
 
-    /// Connections of a socket that are to be taken in within one round.
+    /// The number of pending connections to start in this round.
     fn due(&self, place: u32) -> usize {
         let rush = self.rush(place).filter(|_| !self.is_paused(place));
         rush.map_or(0, |rush| rush.waiting.len().min(BATCH))
@@ -202,7 +199,7 @@ impl Acceptors {
     }
 }
 
-/// Whether the rings of all threads may accept as many as they can at once.
+/// Whether there are file descriptors for a full multishot batch on every worker.
 fn has_descriptors(shared: &Shared) -> bool {
     shared.descriptors.spare() >= shared.seats.len() as u64 * u64::from(Ring::MOST_ACCEPTED)
 }

@@ -18,7 +18,7 @@ const COPY_SLOTS: u32 = 4096;
 const COPY_BYTES: usize = 1 << 20;
 
 impl Sessions {
-    /// Copies some buffers, from slot `from` on; also returns where to go on.
+    /// Copies some buffers, from slot `from` on; also returns where to continue.
     pub(crate) fn copy_buffers(&self, from: u32) -> (Buffers, Option<u32>) {
         let (mut buffers, mut next) = (Buffers::new(), from);
         let end = self.records.slots().min(from.saturating_add(COPY_SLOTS));

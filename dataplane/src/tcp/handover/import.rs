@@ -1,4 +1,5 @@
-//! The new process's side: rebuilds sessions under its own plan. Epoll reports what each socket is ready for when it is added.
+//! The new process's side: rebuilds sessions under its own plan. Epoll reports what each socket is ready for when it is
+//! added.
 
 use std::collections::BTreeMap;
 use std::os::fd::OwnedFd;
@@ -33,7 +34,8 @@ use crate::tcp::start_tls::{ClientStart, SslRequest};
 use crate::tcp::tls_state::{Stage, Tls};
 use crate::telemetry::EndpointCounters;
 
-/// A [`Profile`] under this process's plan. A session outlives its listener, route and endpoint, so each may be missing there.
+/// A [`Profile`] under this process's plan. A session outlives its listener, route and endpoint, so each may be missing
+/// there.
 struct Route {
     lane: Option<Rc<ListenerState>>,
     reach: Option<EndpointState>,
@@ -121,7 +123,8 @@ impl Sessions {
             tls.hello = Some(Arc::new(client_hello(hello)));
             tls
         });
-        // A connect to an endpoint that has left the pool starts again, since nothing says any more what to send it first.
+        // A connect to an endpoint that has left the pool starts again, since nothing says any more what to send it
+        // first.
         if let Some(endpoint) = saved.endpoint.filter(|_| is_relaying || route.reach.is_some())
             && let Some(socket) = incoming.take(endpoint.descriptor)
         {
@@ -138,7 +141,7 @@ impl Sessions {
         }
         let key = self.insert_imported(saved, record);
         self.timers.time_relay(&mut self.records, key);
-        // The first look at it finds its real deadline.
+        // The timer fires at once and computes the real deadline.
         self.timers.rearm(&mut self.records, key, now);
         match saved.halves[Side::Endpoint.index()] {
             Half::Empty | Half::Ended => self.watch(key, Interest::Arrivals),
@@ -263,8 +266,8 @@ impl Route {
 }
 
 impl Record {
-    /// Replays the events that lead to the saved state. The old process has done the operations that they ask for, or they are
-    /// still outstanding. A session that is connecting ignores them.
+    /// Replays the events that lead to the saved state. The old process has done the operations that they ask for, or
+    /// they are still outstanding. A session that is connecting ignores them.
     fn import_half(&mut self, from: Side, half: Half, incoming: &mut Incoming, shared: &Shared) {
         let received = |bulk| Event::Received { from, bulk };
         match half {

@@ -1,7 +1,7 @@
 //! Connects through io_uring, with the client's first bytes linked to the connect.
 //!
-//! The connect has the word of the endpoint's side, and the send that of the client's, whose bytes they are. When either has
-//! completed the session is out of the ring, goes on as any other does, and is a newcomer again.
+//! The connect has the endpoint side's user data, and the linked send has the client side's. On completion the session
+//! leaves the ring and becomes a candidate again.
 
 use rustix::io::Errno;
 
@@ -41,7 +41,7 @@ impl RingRelay<'_> {
         self.sessions.dial_failed(key, dialed.err()?)
     }
 
-    /// Keeps what the client has said, unless there is something already. It counts when the endpoint has accepted.
+    /// Buffers the client's first bytes, unless some are pending. They are counted after the connect.
     fn hear_first(&mut self, key: Key) -> Option<Pulled> {
         let record = self.sessions.records.get_mut(key)?;
         let is_plain = record.may_send_with_connect();
@@ -66,7 +66,7 @@ impl RingRelay<'_> {
             .leave(&mut self.sessions.records, key)
             .unwrap_or_default();
         match completion.result {
-            // The kernel dials on.
+            // The connect continues in the kernel.
             Err(Errno::CANCELED | Errno::INPROGRESS | Errno::ALREADY | Errno::AGAIN) => {
                 self.sessions.watch(key, Interest::Arrivals)
             }
@@ -79,7 +79,7 @@ impl RingRelay<'_> {
         self.sessions.tell_if(key, departure.then);
     }
 
-    /// What has come of an attempt, after which so many bytes were sent.
+    /// Handles the result of a connect, which on success is the number of linked bytes sent.
     fn conclude(&mut self, key: Key, result: Result<u32, Errno>) -> Option<Event> {
         let record = self.sessions.records.get_mut(key)?;
         let port = record.endpoint.as_mut()?;
@@ -94,12 +94,13 @@ impl RingRelay<'_> {
 }
 
 impl Record {
-    /// Whether the client's first bytes may be linked to the connect: no PROXY header and no TLS handshake goes before them.
+    /// Whether the client's first bytes may be linked to the connect: no PROXY header and no TLS handshake goes before
+    /// them.
     fn may_send_with_connect(&self) -> bool {
         self.terms.proxy.is_none() && self.endpoint_tls().is_none()
     }
 
-    /// Whether a newcomer has a socket toward an endpoint that is yet to be connected.
+    /// Whether a candidate's endpoint socket still has to be connected.
     pub(super) fn is_to_be_dialed(&self) -> bool {
         let is_new = self.endpoint.as_ref().is_some_and(|port| port.watched == Interest::Not);
         // A TLS handshake with the endpoint also runs in that state, on a socket that is connected.

@@ -9,27 +9,27 @@ use crate::tcp::record::{Pending, Ready, Record};
 use crate::tcp::sessions::Sessions;
 use crate::tcp::uring::{RingRelay, Streams};
 
-/// A session that was sent back so many times has to exchange 2^this times as many messages before it is carried again.
+/// The maximum backoff exponent. Each demotion doubles the messages needed for promotion.
 const MOST_RELUCTANT: u8 = 5;
-/// Sessions that do not begin in the ring after one that did was sent back. The way there and back costs more than the ring has
-/// saved, and the next are likely to be of the same kind: bulk, far from their endpoints, ended by a reset.
+/// New sessions that bypass the ring after one that started there is demoted. A demotion costs more than the ring
+/// saves, and the next sessions are probably alike: bulk transfers, distant endpoints or resets.
 const PASSED_OVER: u16 = 16;
-/// So many at most.
+/// The cap on accumulated bypasses.
 const MOST_PASSED_OVER: u16 = 1024;
 
-/// A session on its way back.
+/// The state of a demotion in progress.
 #[derive(Debug, Default)]
 pub(super) struct Demotion {
-    /// Its receives have been told to end.
+    /// The receives have been cancelled.
     pub(super) cancelled: bool,
-    /// What it is to be told then.
+    /// The event to deliver afterwards.
     pub(super) then: Option<Event>,
-    /// What came meanwhile, of each half.
+    /// Bytes received meanwhile, per direction.
     pub(super) held: [Vec<u8>; 2],
 }
 
 impl Streams {
-    /// Ends the ring's part in a session, which then is told of `then`.
+    /// Starts demoting a session; `then` is delivered when that is done.
     pub(in crate::tcp) fn depart(&mut self, records: &mut Slab<Record>, key: Key, then: Option<Event>) {
         let Some(record) = records.get_mut(key) else {
             return;
@@ -50,7 +50,7 @@ impl Streams {
         }
     }
 
-    /// The ring has nothing of a session any more; gives its departure, if it was on its way back.
+    /// Removes a session's ring state, and returns its demotion if one was in progress.
     pub(super) fn leave(&mut self, records: &mut Slab<Record>, key: Key) -> Option<Demotion> {
         let carried = records.get_mut(key)?.carried.take()?;
         self.count -= 1;
@@ -60,7 +60,7 @@ impl Streams {
 }
 
 impl RingRelay<'_> {
-    /// A message has not left, or only in part.
+    /// Handles a failed or short send.
     pub(super) fn not_sent(&mut self, number: u32, result: Result<u32, Errno>) {
         let Some(sending) = self.sessions.streams.sends.get(number as usize).copied() else {
             return;
@@ -76,14 +76,14 @@ impl RingRelay<'_> {
                 self.sessions.shared.buffers.take(rest.len());
                 record.flights[half] = Pending::keep(Box::from(rest));
             }
-            // The receiver is lost. It may have said something before, and a receive tells of it.
+            // The peer has failed. A receive still gets any data that it sent first.
             Err(_) => {
                 if let Some(port) = record.port(sending.from.other()) {
                     port.ready.set(Ready::BROKEN);
                 }
             }
         }
-        // What is still outstanding is the send; nothing else can be asked for by this.
+        // The resulting operation can only be the send, which stays outstanding.
         let _ = record.machine.on(Event::Received {
             from: sending.from,
             bulk: false,
@@ -93,7 +93,7 @@ impl RingRelay<'_> {
             .depart(&mut self.sessions.records, sending.key, None);
     }
 
-    /// Gives sessions back to readiness events whose receives have ended and whose messages have left.
+    /// Completes the demotions whose receives and sends have finished.
     pub(super) fn let_go(&mut self) {
         let round = self.sessions.streams.round;
         let mut departing = std::mem::take(&mut self.sessions.streams.departing);
@@ -110,7 +110,7 @@ impl RingRelay<'_> {
             }
             !is_back
         });
-        // Those that came meanwhile are behind.
+        // Keep demotions that started during this loop.
         departing.append(&mut self.sessions.streams.departing);
         self.sessions.streams.departing = departing;
     }
@@ -149,7 +149,7 @@ impl RingRelay<'_> {
 }
 
 impl Record {
-    /// Keeps bytes that came while the session was on its way back, behind those of its half that wait already.
+    /// Appends the bytes received during demotion to the direction's pending bytes.
     fn hold(&mut self, from: Side, held: Vec<u8>, shared: &Shared) {
         if held.is_empty() {
             return;
@@ -171,7 +171,7 @@ impl Record {
 }
 
 impl Streams {
-    /// Returns the previous threshold. With `None` no session becomes a newcomer for its messages.
+    /// Returns the previous threshold. With `None` no session is promoted for its messages.
     pub(crate) fn replace_threshold(&mut self, threshold: Option<u8>) -> Option<u8> {
         std::mem::replace(&mut self.threshold, threshold)
     }

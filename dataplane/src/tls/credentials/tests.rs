@@ -1,4 +1,4 @@
-//! What is taken over from plan to plan, and what is not fit to be served.
+//! Reuse of credentials across plans, and unusable certificates.
 
 use std::sync::Arc;
 
@@ -52,7 +52,7 @@ fn plan(listener: &TlsListener) -> Plan {
 }
 
 #[test]
-fn the_same_certificates_give_the_same_configuration() {
+fn same_certificates_give_the_same_configuration() {
     let one = listener(&[certificate("1", &["shop.test"])]);
     let first = Credentials::default().renewed(&plan(&one));
     let second = first.renewed(&plan(&one));
@@ -62,7 +62,7 @@ fn the_same_certificates_give_the_same_configuration() {
     let rotated = listener(&[certificate("2", &["shop.test"])]);
     let third = second.renewed(&plan(&rotated));
     assert!(!Arc::ptr_eq(&config, &third.server(&rotated).expect("configuration")));
-    assert!(third.server(&one).is_none(), "what no plan has any more is forgotten");
+    assert!(third.server(&one).is_none(), "unused configurations are dropped");
     let ticket = config.config.ticketer.encrypt(b"session").expect("a ticket");
     let resumed = |credentials: &Credentials, listener: &TlsListener| {
         let server = credentials.server(listener).expect("configuration");
@@ -74,7 +74,7 @@ fn the_same_certificates_give_the_same_configuration() {
 }
 
 #[test]
-fn certificates_that_are_not_fit_are_left_out() {
+fn unusable_certificates_are_skipped() {
     let good = certificate("1", &["shop.test"]);
     let other = certificate("2", &["shop.test"]);
     let broken = |change: fn(&mut Certificate)| {

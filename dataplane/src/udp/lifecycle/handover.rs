@@ -128,8 +128,8 @@ impl Flows {
         }
     }
 
-    /// Cancels every receive and relays what it had brought; later datagrams wait in their sockets. The receives are submitted
-    /// again at the worker's next wait, unless [`Flows::release_exported`] comes first.
+    /// Cancels every receive and relays what it had brought; later datagrams wait in their sockets. The receives are
+    /// submitted again at the worker's next wait, unless [`Flows::release_exported`] comes first.
     fn cancel_receives(&mut self, ring: &mut Option<Reactor>) {
         let Some(reactor) = ring.as_mut() else { return };
         // Listeners first, because their datagrams open flows.

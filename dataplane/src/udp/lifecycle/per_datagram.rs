@@ -1,8 +1,8 @@
 //! Per-datagram balancing: a sender has one flow for each endpoint, and its datagrams take them in turn.
 //!
-//! These are ordinary flows whose ids also name an entry of the pool. So they have their own sockets, PROXY headers, limits and
-//! drains, and the lookup of other flows does not change. A flow that is refused is not redispatched, since it would never return:
-//! its endpoint is suspended for a while instead.
+//! These are ordinary flows whose ids also name an entry of the pool. So they have their own sockets, PROXY headers,
+//! limits and drains, and the lookup of other flows does not change. A flow that is refused is not redispatched, since
+//! it would never return: its endpoint is suspended for a while instead.
 
 use std::rc::Rc;
 
@@ -76,8 +76,9 @@ impl Flows {
         }
     }
 
-    /// Whether a flow can carry a datagram to the endpoint of `attempt`. One that leads elsewhere, because the pool has changed, is
-    /// closed. If its endpoint has refused a datagram, that is suspended, and the flow is ready for the next try.
+    /// Whether a flow can carry a datagram to the endpoint of `attempt`. One that leads elsewhere, because the pool has
+    /// changed, is closed. If its endpoint has refused a datagram, that is suspended, and the flow is ready for the
+    /// next try.
     fn check_split(&mut self, ring: &mut Option<Reactor>, key: Key, attempt: Attempt, lane: &UdpListenerState) -> bool {
         let now = self.state.clock.now();
         let Some(record) = self.state.records.get_mut(key) else {
@@ -92,7 +93,7 @@ impl Flows {
             return true;
         }
         record.flow.on(Event::Kept, now);
-        // Nobody has received the PROXY header of the first datagram.
+        // The PROXY header was lost with the first datagram.
         record.prepare_proxy_header(&self.state.shared, self.state.seat, key);
         lane.lane.suspend(attempt.entry, now);
         if let Some(suspect) = lane.lane.suspect(attempt, ConnectFailure::Refused) {
