@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 
 use guideway_model::session::SessionRow;
 
-use bed::datagrams::{Gate, Server, ask, bed, client, client_on};
+use bed::datagrams::{Server, UdpPort, ask, bed, client, client_on};
 use bed::{DRIVERS, config};
 
 const FLOWS: u16 = 4000;
@@ -21,20 +21,20 @@ const PAGE: usize = 100;
 
 fn main() {
     let server = Server::echo();
-    let gate = Gate::reserve();
+    let udp_port = UdpPort::reserve();
     let mut config = config(DRIVERS[0]);
     config.max_sessions = Some(usize::from(FLOWS));
-    let bed = bed(config, &gate, &[server.share()], &Default::default());
+    let bed = bed(config, &udp_port, &[server.share()], &Default::default());
     let clients: Vec<UdpSocket> = (0..FLOWS)
         .map(|number| client_on([127, 0, 1 + number.to_be_bytes()[0], 1].into()))
         .collect();
     for client in &clients {
-        ask(client, gate.address(), b"1");
+        ask(client, udp_port.address(), b"1");
     }
-    let quiet = latencies(&gate, || std::thread::park_timeout(Duration::from_millis(200)));
+    let quiet = latencies(&udp_port, || std::thread::park_timeout(Duration::from_millis(200)));
     let mut rows: Vec<SessionRow> = Vec::with_capacity(SESSIONS);
     let mut took = Duration::ZERO;
-    let busy = latencies(&gate, || {
+    let busy = latencies(&udp_port, || {
         let began = Instant::now();
         while rows.len() < SESSIONS {
             let silent = bed.plane.visit_sessions(|row| rows.push(row));
@@ -71,9 +71,9 @@ fn page(rows: &[SessionRow]) -> Vec<&SessionRow> {
 }
 
 /// Round trips of one client while something is done: the median, the 99.9th percentile and the longest.
-fn latencies(gate: &Gate, work: impl FnOnce()) -> [Duration; 3] {
+fn latencies(udp_port: &UdpPort, work: impl FnOnce()) -> [Duration; 3] {
     let over = std::sync::atomic::AtomicBool::new(false);
-    let to = gate.address();
+    let to = udp_port.address();
     let mut trips = std::thread::scope(|scope| {
         let prober = scope.spawn(|| {
             let client = client();

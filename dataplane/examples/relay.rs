@@ -35,13 +35,13 @@ enum RelayError {
     Start(#[from] guideway_dataplane::StartError),
 }
 
-struct Complain;
+struct LogBindFailures;
 
-impl Observer for Complain {
+impl Observer for LogBindFailures {
     fn binds_changed(&self, binds: &BTreeMap<SocketKey, BindResult>) {
         for result in binds.values() {
             if let BindResult::Failed(failure) = result {
-                complain(&format!("{}: {}", failure.address, failure.message));
+                print_error(&format!("{}: {}", failure.address, failure.message));
             }
         }
     }
@@ -70,7 +70,7 @@ fn main() -> Result<(), RelayError> {
         }
     }
     let (listen, endpoints) = addresses.split_first().ok_or(RelayError::Usage)?;
-    let plane = DataPlane::start(config, Arc::new(Complain))?;
+    let plane = DataPlane::start(config, Arc::new(LogBindFailures))?;
     let service = if names.is_empty() {
         opaque(route("relay", endpoints)?)
     } else {
@@ -155,7 +155,7 @@ fn route(name: &str, endpoints: &[SocketAddr]) -> Result<Route, guideway_maglev:
     })
 }
 
-fn complain(text: &str) {
+fn print_error(text: &str) {
     use std::io::Write;
     // A failed write to stderr cannot be reported.
     writeln!(std::io::stderr(), "{text}").ok();

@@ -69,7 +69,7 @@ pub(crate) struct PortGuard {
 #[derive(Debug)]
 pub(crate) struct Permit {
     shared: Arc<Shared>,
-    client: Option<Booked>,
+    client: Option<ClientEntry>,
     port: Option<Arc<Scope>>,
     listener: Option<Arc<Scope>>,
     route: Option<Arc<Scope>>,
@@ -77,11 +77,11 @@ pub(crate) struct Permit {
 
 /// A session's reference to its client's entry in the limit table.
 #[derive(Debug)]
-struct Booked {
+struct ClientEntry {
     /// The listener's limits; `None` while the listener is unknown.
     bounds: Option<ClientBounds>,
     hash: u64,
-    place: Key,
+    slot: Key,
     meter: Option<Arc<Meter>>,
 }
 
@@ -170,31 +170,31 @@ impl ListenerGuard {
         if !self.serves(client) {
             return Err(CloseReason::AclDenied);
         }
-        if let Some(mut pass) = earlier {
-            pass.leave_port();
-            self.count(&mut pass, client, shared, now)?;
-            return Ok(pass.counts().then_some(pass));
+        if let Some(mut permit) = earlier {
+            permit.leave_port();
+            self.count(&mut permit, client, shared, now)?;
+            return Ok(permit.counts().then_some(permit));
         }
-        let mut pass = Permit::new(shared);
-        self.count(&mut pass, client, shared, now)?;
-        Ok(pass.counts().then(|| Box::new(pass)))
+        let mut permit = Permit::new(shared);
+        self.count(&mut permit, client, shared, now)?;
+        Ok(permit.counts().then(|| Box::new(permit)))
     }
 
     /// Counts a new session against each limit, and records that in its permit.
-    fn count(&self, pass: &mut Permit, client: IpAddr, shared: &Arc<Shared>, now: Micros) -> Result<(), CloseReason> {
+    fn count(&self, permit: &mut Permit, client: IpAddr, shared: &Arc<Shared>, now: Micros) -> Result<(), CloseReason> {
         let bounds = Some(self.clients);
-        if pass.client.as_ref().is_none_or(|booked| booked.bounds != bounds) {
-            pass.leave_client();
-            if self.books() {
+        if permit.client.as_ref().is_none_or(|entry| entry.bounds != bounds) {
+            permit.leave_client();
+            if self.tracks_clients() {
                 // Check the client first, so that its excess does not consume the listener's budget.
-                pass.client = Some(self.book(client, &self.clients.allowance, shared, now)?);
+                permit.client = Some(self.track_client(client, &self.clients.allowance, shared, now)?);
             }
         }
-        if let Some(most) = self.sessions {
-            pass.listener = Some(Scope::enter(&self.listener, most).ok_or(CloseReason::ConnectionLimit)?);
+        if let Some(max) = self.sessions {
+            permit.listener = Some(Scope::enter(&self.listener, max).ok_or(CloseReason::ConnectionLimit)?);
         }
-        if let (Some(most), Some(route)) = (self.sessions_of_route, &self.route) {
-            pass.route = Some(Scope::enter(route, most).ok_or(CloseReason::ConnectionLimit)?);
+        if let (Some(max), Some(route)) = (self.sessions_of_route, &self.route) {
+            permit.route = Some(Scope::enter(route, max).ok_or(CloseReason::ConnectionLimit)?);
         }
         if self.rate.is_some_and(|rate| !self.listener.take(&rate, now)) {
             return Err(CloseReason::RateLimited);
@@ -210,29 +210,29 @@ impl ListenerGuard {
         shared: &Arc<Shared>,
         now: Micros,
     ) -> Option<Box<Permit>> {
-        if !self.books() {
+        if !self.tracks_clients() {
             return None;
         }
-        let mut pass = Permit::new(shared);
+        let mut permit = Permit::new(shared);
         // Acquire before releasing, so that the client's entry is not evicted in between.
-        pass.client = self.book(client, &Allowance::default(), shared, now).ok();
+        permit.client = self.track_client(client, &Allowance::default(), shared, now).ok();
         drop(earlier);
-        pass.counts().then(|| Box::new(pass))
+        permit.counts().then(|| Box::new(permit))
     }
 
     /// Counts a TCP session that another process has admitted, beyond the limits if need be.
     pub(crate) fn readmit(&self, client: IpAddr, shared: &Arc<Shared>, now: Micros) -> Option<Box<Permit>> {
-        let mut pass = Permit::new(shared);
-        if self.books() {
-            pass.client = self.book(client, &Allowance::default(), shared, now).ok();
+        let mut permit = Permit::new(shared);
+        if self.tracks_clients() {
+            permit.client = self.track_client(client, &Allowance::default(), shared, now).ok();
         }
-        pass.listener = self.sessions.and_then(|_| Scope::enter(&self.listener, u32::MAX));
-        pass.route = self.route.as_ref().and_then(|route| Scope::enter(route, u32::MAX));
-        pass.counts().then(|| Box::new(pass))
+        permit.listener = self.sessions.and_then(|_| Scope::enter(&self.listener, u32::MAX));
+        permit.route = self.route.as_ref().and_then(|route| Scope::enter(route, u32::MAX));
+        permit.counts().then(|| Box::new(permit))
     }
 
     /// Whether clients are tracked individually.
-    fn books(&self) -> bool {
+    fn tracks_clients(&self) -> bool {
         self.clients.is_bounded() || self.flows.are_metered()
     }
 
@@ -251,22 +251,22 @@ impl ListenerGuard {
         &self.flows
     }
 
-    fn book(
+    fn track_client(
         &self,
         client: IpAddr,
         allowance: &Allowance,
         shared: &Arc<Shared>,
         now: Micros,
-    ) -> Result<Booked, CloseReason> {
-        let booker = Booker {
+    ) -> Result<ClientEntry, CloseReason> {
+        let client_key = Booker {
             scope: self.listener.number,
             client: self.clients.client(client),
         };
-        let mut booked = book(booker, Some(self.clients), allowance, shared, now)?;
+        let mut entry = track_client(client_key, Some(self.clients), allowance, shared, now)?;
         if self.flows.are_metered() {
-            booked.meter = shared.guards.table.meter(booked.hash, booked.place);
+            entry.meter = shared.guards.table.meter(entry.hash, entry.slot);
         }
-        Ok(booked)
+        Ok(entry)
     }
 }
 
@@ -317,22 +317,22 @@ impl PortGuard {
         if !self.sources.is_empty() && !self.sources.iter().any(|sources| sources.admits(client)) {
             return Err(CloseReason::AclDenied);
         }
-        let mut pass = Permit::new(shared);
+        let mut permit = Permit::new(shared);
         if let Some(bounds) = self.clients {
-            let booker = Booker {
+            let client_key = Booker {
                 scope: self.port.number,
                 client: bounds.client(client),
             };
             let of_listener = self.is_common.then_some(bounds);
-            pass.client = Some(book(booker, of_listener, &bounds.allowance, shared, now)?);
+            permit.client = Some(track_client(client_key, of_listener, &bounds.allowance, shared, now)?);
         }
-        if let Some(most) = self.sessions {
-            pass.port = Some(Scope::enter(&self.port, most).ok_or(CloseReason::ConnectionLimit)?);
+        if let Some(max) = self.sessions {
+            permit.port = Some(Scope::enter(&self.port, max).ok_or(CloseReason::ConnectionLimit)?);
         }
         if self.rate.is_some_and(|rate| !self.port.take(&rate, now)) {
             return Err(CloseReason::RateLimited);
         }
-        Ok(pass.counts().then(|| Box::new(pass)))
+        Ok(permit.counts().then(|| Box::new(permit)))
     }
 
     /// How rejected connections are closed.
@@ -370,10 +370,10 @@ impl Permit {
 
     /// Releases the per-client count.
     fn leave_client(&mut self) {
-        if let Some(booked) = self.client.take() {
+        if let Some(entry) = self.client.take() {
             let now = self.shared.clock.now();
-            let matters = booked.meter.as_ref().map_or(Full::MIN, |meter| meter.full());
-            self.shared.guards.table.leave(booked.hash, booked.place, matters, now);
+            let keep_until = entry.meter.as_ref().map_or(Full::MIN, |meter| meter.full());
+            self.shared.guards.table.leave(entry.hash, entry.slot, keep_until, now);
         }
     }
 }
@@ -394,22 +394,22 @@ fn sum<T>(limits: impl Iterator<Item = Option<T>>, add: impl Fn(T, T) -> T) -> O
 }
 
 /// Counts a client's session against `allowance`. `bounds` are its listener's limits, if known.
-fn book(
-    booker: Booker,
+fn track_client(
+    client_key: Booker,
     bounds: Option<ClientBounds>,
     allowance: &Allowance,
     shared: &Arc<Shared>,
     now: Micros,
-) -> Result<Booked, CloseReason> {
-    let entered = shared.guards.table.enter(booker, allowance, now);
-    let (hash, place) = entered.map_err(|denied| match denied {
+) -> Result<ClientEntry, CloseReason> {
+    let entered = shared.guards.table.enter(client_key, allowance, now);
+    let (hash, slot) = entered.map_err(|denied| match denied {
         Denied::Sessions => CloseReason::ConnectionLimit,
         Denied::Rate => CloseReason::RateLimited,
     })?;
-    Ok(Booked {
+    Ok(ClientEntry {
         bounds,
         hash,
-        place,
+        slot,
         meter: None,
     })
 }

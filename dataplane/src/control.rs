@@ -22,7 +22,7 @@ use std::time::Duration;
 use guideway_model::Plan;
 use guideway_model::node::{BindResult, Protocol, SocketKey};
 
-use crate::control::pin_scan::Walk;
+use crate::control::pin_scan::Scan;
 use crate::control::plane::{Observer, ShutdownReport};
 use crate::control::standby::Standby;
 use crate::control::watchdog::Watchdog;
@@ -57,9 +57,9 @@ pub(crate) struct Control {
     current: Option<Arc<Plan>>,
     /// The pools of the current plan.
     pools: Pools,
-    walk: Option<Walk>,
+    scan: Option<Scan>,
     /// Whether the affinity entries have been scanned against these pools.
-    entries_walked: bool,
+    entries_scanned: bool,
     ticked: Micros,
     /// Counts the ticks.
     heartbeat: Arc<AtomicU64>,
@@ -77,7 +77,7 @@ enum Group {
 impl Control {
     pub(crate) fn new(shared: Arc<Shared>, observer: Arc<dyn Observer>, workers: Vec<JoinHandle<()>>) -> Control {
         Control {
-            watchdog: Watchdog::new(&shared.seats),
+            watchdog: Watchdog::new(&shared.workers),
             shared,
             observer,
             workers,
@@ -88,8 +88,8 @@ impl Control {
             plans_sent: 0,
             current: None,
             pools: Pools::new(),
-            walk: None,
-            entries_walked: false,
+            scan: None,
+            entries_scanned: false,
             ticked: Micros(0),
             heartbeat: Arc::default(),
             standby: None,
@@ -98,7 +98,7 @@ impl Control {
 
     pub(crate) fn run(mut self) -> ShutdownReport {
         loop {
-            let requests = self.shared.inbox.wait(self.patience());
+            let requests = self.shared.inbox.wait(self.wait_timeout());
             if let Some(plan) = requests.plan {
                 self.next = Some(port_ranges::expand(plan));
             }
@@ -106,14 +106,14 @@ impl Control {
                 return self.shut_down(deadline);
             }
             if self.awaited.is_none() {
-                self.give_plan();
+                self.send_plan();
             }
             if self.all_taken() {
-                self.settle();
-                self.give_plan();
+                self.activate_plan();
+                self.send_plan();
             }
             self.follow_standby();
-            self.go_on_walking();
+            self.advance_scan();
             if requests.pins_needed {
                 self.observer.pins_needed();
             }
@@ -125,8 +125,8 @@ impl Control {
         }
     }
 
-    fn patience(&self) -> Duration {
-        if self.walks() {
+    fn wait_timeout(&self) -> Duration {
+        if self.has_scan_work() {
             return Duration::ZERO;
         }
         let retries = self.groups.values().filter_map(|group| match group {
@@ -137,14 +137,14 @@ impl Control {
         next.since(self.shared.clock.now())
     }
 
-    fn give_plan(&mut self) {
+    fn send_plan(&mut self) {
         let Some(plan) = self.next.take() else { return };
-        self.walk = None;
+        self.scan = None;
         self.shared.renew_credentials(&plan);
         self.bar_ports(&plan);
         self.shared.guards.fair_share.adopt(&plan);
         let change = Arc::new(PlanChange::between(self.current.as_deref(), Arc::clone(&plan)));
-        self.shared.order_all(|| WorkerCommand::Plan(Arc::clone(&change)));
+        self.shared.broadcast(|| WorkerCommand::Plan(Arc::clone(&change)));
         self.plans_sent += 1;
         self.awaited = Some(Arc::clone(&plan));
         // No socket has to be closed first, and a thread gets new ones after the plan that they belong to.
@@ -166,13 +166,13 @@ impl Control {
         self.awaited.is_some()
             && self
                 .shared
-                .seats
+                .workers
                 .iter()
-                .all(|seat| seat.plans_taken() == self.plans_sent)
+                .all(|worker| worker.plans_taken() == self.plans_sent)
     }
 
     /// Opens the plan's new sockets, once all workers have applied it and closed the removed ones.
-    fn settle(&mut self) {
+    fn activate_plan(&mut self) {
         let Some(plan) = self.awaited.take() else { return };
         let before = self.current.replace(Arc::clone(&plan));
         if self
@@ -188,7 +188,7 @@ impl Control {
         #[expect(clippy::cast_precision_loss, reason = "a generation beyond 2^53 is not reached")]
         self.shared.metrics.generation.set(plan.generation as f64);
         self.observer.plan_active(plan.generation);
-        self.begin_walk(before.as_deref(), &plan);
+        self.start_scan(before.as_deref(), &plan);
     }
 
     /// Drops the socket groups that the plan lacks, and opens its new ones.
@@ -237,8 +237,8 @@ impl Control {
         let tuning = newest.map_or(Tuning::default(), |plan| Tuning::of_listener(plan, key));
         match group::open(key, &self.shared.config, tuning, &self.held_on_port(key), ports) {
             Ok(opened) => {
-                for (seat, sockets) in self.shared.seats.iter().zip(opened.sockets) {
-                    seat.order(WorkerCommand::Listen(key, sockets));
+                for (worker, sockets) in self.shared.workers.iter().zip(opened.sockets) {
+                    worker.send(WorkerCommand::Listen(key, sockets));
                 }
                 self.groups.insert(key, Group::Open(opened.addresses));
                 BindResult::Bound
@@ -313,7 +313,7 @@ impl Control {
             return;
         }
         self.ticked = now;
-        self.watchdog.look(&self.shared.seats);
+        self.watchdog.check(&self.shared.workers);
         self.heartbeat.fetch_add(1, Ordering::Relaxed);
         self.shared.size();
         let metrics = &self.shared.metrics;
@@ -323,7 +323,7 @@ impl Control {
         metrics
             .buffer_bytes_used
             .set(u32::try_from(self.shared.buffers.used()).unwrap_or(u32::MAX));
-        let records: u64 = self.shared.seats.iter().map(WorkerHandle::record_bytes).sum();
+        let records: u64 = self.shared.workers.iter().map(WorkerHandle::record_bytes).sum();
         metrics.record_bytes.set(u32::try_from(records).unwrap_or(u32::MAX));
         let flows = self.shared.udp.flows.load(Ordering::Relaxed);
         metrics.flows_used.set(u32::try_from(flows).unwrap_or(u32::MAX));
@@ -331,20 +331,20 @@ impl Control {
         clients::tick(&self.shared, now);
         self.shared.ejections.tick(now);
         let gauge = |value: usize| u32::try_from(value).unwrap_or(u32::MAX);
-        let [entries, _] = self.shared.affinity.figures();
+        let [entries, _] = self.shared.affinity.usage();
         metrics.affinity_used.set(gauge(entries));
-        let [sources, _] = self.shared.guards.table.figures();
+        let [sources, _] = self.shared.guards.table.usage();
         metrics.sources_used.set(gauge(sources));
-        let [needed, untold] = self.shared.needs.figures();
+        let [needed, untold] = self.shared.desired_pins.usage();
         metrics.pins_needed.set(gauge(needed));
-        metrics.pins_untold.set(gauge(untold));
+        metrics.pin_changes_waiting.set(gauge(untold));
     }
 
     fn shut_down(mut self, deadline: Duration) -> ShutdownReport {
         let alive = |control: &Control| control.shared.sessions.load(Ordering::Acquire);
         let before = alive(&self);
         let end = self.shared.clock.now().after(deadline);
-        self.shared.order_all(|| WorkerCommand::Quiesce);
+        self.shared.broadcast(|| WorkerCommand::Quiesce);
         while alive(&self) > 0 && self.shared.clock.now() < end {
             let left = end.since(self.shared.clock.now());
             let requests = self.shared.inbox.wait(left.min(TICK));
@@ -354,7 +354,7 @@ impl Control {
             self.tick();
         }
         let closed = alive(&self);
-        self.shared.order_all(|| WorkerCommand::Finish);
+        self.shared.broadcast(|| WorkerCommand::Finish);
         for worker in self.workers.drain(..) {
             // A worker that panics aborts the process before it can be joined.
             drop(worker.join());

@@ -34,7 +34,7 @@ use crate::listener::balancing::Balancer;
 use crate::listener::proxy_policy::ProxyPolicy;
 use crate::listener::settings::SessionSettings;
 use crate::state::Shared;
-use crate::state::affinity::{self, Held};
+use crate::state::affinity::{self, AffinityRef};
 use crate::state::limits::endpoint_slots::EndpointLimit;
 use crate::state::limits::scope::{Scope, ScopeKey};
 use crate::telemetry::EndpointCounters;
@@ -44,7 +44,7 @@ use crate::tls::credentials::{Credentials, Trust};
 /// alive.
 #[derive(Debug)]
 pub(crate) struct ListenerState {
-    pub(crate) tally: Rc<ListenerCounters>,
+    pub(crate) counters: Rc<ListenerCounters>,
     /// The socket as used in flow keys; see [`Pool::key_socket`].
     socket: SocketKey,
     seed: Seed,
@@ -55,9 +55,9 @@ pub(crate) struct ListenerState {
     /// The session counters for limits, shared across plans.
     scope: OnceCell<Arc<Scope>>,
     /// The settings before endpoint selection, and for endpoints without overrides.
-    pub(crate) terms: Rc<SessionSettings>,
+    pub(crate) session_settings: Rc<SessionSettings>,
     /// The inbound PROXY protocol policy, if enabled.
-    pub(crate) gate: Option<ProxyPolicy>,
+    pub(crate) proxy_policy: Option<ProxyPolicy>,
     /// Indexed by pool entry, and built on first use.
     endpoints: RefCell<Box<[Option<EndpointState>]>>,
     /// The plan's credentials, if any endpoint uses TLS.
@@ -70,28 +70,28 @@ pub(crate) struct ListenerState {
 /// Per-worker state of one endpoint.
 #[derive(Clone, Debug)]
 pub(crate) struct EndpointState {
-    pub(crate) tally: Rc<EndpointCounters>,
-    pub(crate) terms: Rc<SessionSettings>,
+    pub(crate) counters: Rc<EndpointCounters>,
+    pub(crate) session_settings: Rc<SessionSettings>,
     /// The endpoint's connection limit.
     pub(crate) limit: Option<EndpointLimit>,
 }
 
 /// The result of admission and endpoint selection.
 #[derive(Debug)]
-pub(crate) struct First {
+pub(crate) struct Selection {
     pub(crate) attempt: Attempt,
     /// The reference to the client's affinity entry.
-    pub(crate) held: Option<Box<Held>>,
+    pub(crate) affinity_ref: Option<Box<AffinityRef>>,
     /// The admission permit.
-    pub(crate) pass: Option<Box<Permit>>,
+    pub(crate) permit: Option<Box<Permit>>,
 }
 
-impl First {
-    pub(crate) fn free(attempt: Attempt) -> First {
-        First {
+impl Selection {
+    pub(crate) fn new(attempt: Attempt) -> Selection {
+        Selection {
             attempt,
-            held: None,
-            pass: None,
+            affinity_ref: None,
+            permit: None,
         }
     }
 }
@@ -118,46 +118,51 @@ impl ListenerState {
                 .unwrap_or_default()
                 .into(),
         };
-        let same_names = previous.filter(|lane| *lane.tally.names == names);
-        if let Some(lane) = same_names
-            && lane.seed == seed
-            && same_pool(lane.pool.as_ref(), pool)
-            && lane.settings == listener.settings
+        let same_names = previous.filter(|listener_state| *listener_state.counters.names == names);
+        if let Some(listener_state) = same_names
+            && listener_state.seed == seed
+            && same_pool(listener_state.pool.as_ref(), pool)
+            && listener_state.settings == listener.settings
         {
-            return Rc::clone(lane);
+            return Rc::clone(listener_state);
         }
-        let lane = Rc::new(ListenerState {
-            tally: same_names.map_or_else(|| Rc::new(ListenerCounters::new(names)), |lane| Rc::clone(&lane.tally)),
+        let listener_state = Rc::new(ListenerState {
+            counters: same_names.map_or_else(
+                || Rc::new(ListenerCounters::new(names)),
+                |listener_state| Rc::clone(&listener_state.counters),
+            ),
             socket: pool.map_or(socket, |pool| pool.key_socket(socket, range)),
             seed,
             pool: pool.cloned(),
             settings: Arc::clone(&listener.settings),
             guard: OnceCell::new(),
-            scope: same_names.map(|lane| lane.scope.clone()).unwrap_or_default(),
-            terms: Rc::new(SessionSettings::new(
+            scope: same_names
+                .map(|listener_state| listener_state.scope.clone())
+                .unwrap_or_default(),
+            session_settings: Rc::new(SessionSettings::new(
                 &listener.settings,
                 &BackendSettings::default(),
                 defaults,
             )),
-            gate: ProxyPolicy::of(listener.settings.proxy.as_ref(), defaults),
+            proxy_policy: ProxyPolicy::of(listener.settings.proxy.as_ref(), defaults),
             endpoints: RefCell::new(vec![None; pool.map_or(0, |pool| pool.entries.len())].into_boxed_slice()),
             credentials: OnceCell::new(),
             successor: OnceCell::new(),
             balancer: Balancer::default(),
         });
         if let Some(before) = same_names
-            && before.settings.guard == lane.settings.guard
-            && before.route_id() == lane.route_id()
+            && before.settings.guard == listener_state.settings.guard
+            && before.route_id() == listener_state.route_id()
             && let Some(guard) = before.guard.get()
         {
-            lane.guard.get_or_init(|| guard.clone());
+            listener_state.guard.get_or_init(|| guard.clone());
         }
         if let Some(before) = same_names
-            && before.route_id() == lane.route_id()
+            && before.route_id() == listener_state.route_id()
         {
-            before.successor.get_or_init(|| Rc::clone(&lane));
+            before.successor.get_or_init(|| Rc::clone(&listener_state));
         }
-        lane
+        listener_state
     }
 
     /// The listener's latest state, so that redispatch follows plan changes. A removed listener or route keeps its last
@@ -171,13 +176,13 @@ impl ListenerState {
     }
 
     /// Whether the endpoint of an attempt takes new sessions.
-    pub(crate) fn takes(&self, attempt: Attempt) -> bool {
+    pub(crate) fn accepts_new_sessions(&self, attempt: Attempt) -> bool {
         self.pool()
             .is_some_and(|pool| pool.is_ready(attempt.entry) || pool.is_standby(attempt.entry))
     }
 
     /// Maps an attempt to the pool of a later state.
-    pub(crate) fn carried(&self, attempt: Attempt, to: &ListenerState) -> Attempt {
+    pub(crate) fn remap_attempt(&self, attempt: Attempt, to: &ListenerState) -> Attempt {
         match (&self.pool, &to.pool) {
             (Some(from), Some(to)) => selection::carried(attempt, from, to),
             (None, _) | (_, None) => attempt,
@@ -192,7 +197,7 @@ impl ListenerState {
         shared: &Arc<Shared>,
         now: Micros,
     ) -> Result<Option<Box<Permit>>, CloseReason> {
-        if !fair_share::admits(&self.tally, shared) {
+        if !fair_share::admits(&self.counters, shared) {
             return Err(match self.socket.protocol {
                 Protocol::Tcp => CloseReason::ConnectionLimit,
                 Protocol::Udp => CloseReason::FlowLimit,
@@ -208,9 +213,9 @@ impl ListenerState {
     pub(crate) fn guard(&self, shared: &Shared) -> Option<&Rc<ListenerGuard>> {
         let make = || {
             let scope = || {
-                let listener = ListenerName::clone(&self.tally.names.listener);
+                let listener = ListenerName::clone(&self.counters.names.listener);
                 let scopes = &shared.guards.scopes;
-                let scope = || scopes.scope(ScopeKey::Listener(self.tally.names.listener_socket(), listener));
+                let scope = || scopes.scope(ScopeKey::Listener(self.counters.names.listener_socket(), listener));
                 Arc::clone(self.scope.get_or_init(scope))
             };
             let settings = &self.settings.guard;
@@ -237,22 +242,22 @@ impl ListenerState {
         earlier: Option<Box<Permit>>,
         shared: &Arc<Shared>,
         now: Micros,
-    ) -> (u64, Result<First, CloseReason>) {
-        let pass = match self.admit(client, earlier, shared, now) {
-            Ok(pass) => pass,
+    ) -> (u64, Result<Selection, CloseReason>) {
+        let permit = match self.admit(client, earlier, shared, now) {
+            Ok(permit) => permit,
             Err(reason) => return (0, Err(reason)),
         };
-        let (hash, first) = self.choose_again(client, shared, now);
-        (hash, first.map(|first| First { pass, ..first }))
+        let (hash, first) = self.select_endpoint(client, shared, now);
+        (hash, first.map(|first| Selection { permit, ..first }))
     }
 
     /// Selects an endpoint for an admitted session.
-    pub(crate) fn choose_again(
+    pub(crate) fn select_endpoint(
         &self,
         client: SocketAddr,
         shared: &Arc<Shared>,
         now: Micros,
-    ) -> (u64, Result<First, CloseReason>) {
+    ) -> (u64, Result<Selection, CloseReason>) {
         self.choose_with_pin(client, shared, now, |key| shared.pinned(key))
     }
 
@@ -262,7 +267,7 @@ impl ListenerState {
         client: SocketAddr,
         shared: &Arc<Shared>,
         now: Micros,
-    ) -> (u64, Result<First, CloseReason>) {
+    ) -> (u64, Result<Selection, CloseReason>) {
         let pinned = |key: &PinKey| stale::pinned_by_others(&shared.pins.load(), key, shared.holder());
         self.choose_with_pin(client, shared, now, pinned)
     }
@@ -273,7 +278,7 @@ impl ListenerState {
         shared: &Arc<Shared>,
         now: Micros,
         pinned: impl FnOnce(&PinKey) -> Option<SocketAddr>,
-    ) -> (u64, Result<First, CloseReason>) {
+    ) -> (u64, Result<Selection, CloseReason>) {
         let Some(pool) = self.pool.as_deref() else {
             return (0, Err(CloseReason::NoRoute));
         };
@@ -283,23 +288,23 @@ impl ListenerState {
             return (hash, self.choose_balanced(pool, (key, hash), shared, now, pinned));
         }
         let kind = pool.key_kind(self.socket.protocol);
-        let first: Result<First, CloseReason> = match kind {
-            KeyKind::Relayed => selection::first(pool, kind, hash, None).map(First::free),
-            KeyKind::Flow => selection::first(pool, kind, hash, pinned(&pool.pin_key(key))).map(First::free),
+        let first: Result<Selection, CloseReason> = match kind {
+            KeyKind::Relayed => selection::first(pool, kind, hash, None).map(Selection::new),
+            KeyKind::Flow => selection::first(pool, kind, hash, pinned(&pool.pin_key(key))).map(Selection::new),
             KeyKind::Client => {
                 let taken = affinity::take(shared, pool, key, hash, now);
-                let first = taken.map(|(attempt, held)| First {
-                    held,
-                    ..First::free(attempt)
+                let first = taken.map(|(attempt, affinity_ref)| Selection {
+                    affinity_ref,
+                    ..Selection::new(attempt)
                 });
                 first.map_err(selection::refusal)
             }
         };
-        (hash, first.map(|first| steer(pool, hash, first, shared, now)))
+        (hash, first.map(|first| skip_unhealthy(pool, hash, first, shared, now)))
     }
 
     /// The table row of a hash.
-    pub(crate) fn place(&self, hash: u64, generation: u32) -> TablePlace {
+    pub(crate) fn table_position(&self, hash: u64, generation: u32) -> TablePlace {
         let row = self.pool.as_deref().map_or(0, |pool| pool.table.row(hash));
         TablePlace {
             row: u32::try_from(row).unwrap_or(u32::MAX),
@@ -356,8 +361,8 @@ impl ListenerState {
         };
         let next = selection::avoiding(pool, hash, next, &is_avoided);
         // An unhealthy endpoint is tried only as a last resort.
-        let in_vain = next.number > limits.slow_tries && is_avoided(next.entry);
-        (!in_vain).then_some(next)
+        let is_futile = next.number > limits.slow_tries && is_avoided(next.entry);
+        (!is_futile).then_some(next)
     }
 
     /// The BackendTLSPolicy of an attempt's endpoint.
@@ -406,40 +411,47 @@ impl ListenerState {
 
     pub(crate) fn endpoint(&self, attempt: Attempt, shared: &Shared) -> Option<EndpointState> {
         let mut endpoints = self.endpoints.borrow_mut();
-        let place = usize::from(attempt.entry);
-        if let Some(reach) = endpoints.get(place)? {
-            return Some(reach.clone());
+        let index = usize::from(attempt.entry);
+        if let Some(endpoint_state) = endpoints.get(index)? {
+            return Some(endpoint_state.clone());
         }
-        let Entry::Endpoint { address, upstream, .. } = self.pool.as_deref()?.entries.get(place)? else {
+        let Entry::Endpoint { address, upstream, .. } = self.pool.as_deref()?.entries.get(index)? else {
             return None;
         };
-        let terms = SessionSettings::new(&self.settings, &upstream.settings, &shared.timeouts);
+        let session_settings = SessionSettings::new(&self.settings, &upstream.settings, &shared.timeouts);
         let endpoints_of_node = &shared.guards.endpoints;
         let limit = self
             .route_id()
             .and_then(|pool| endpoints_of_node.limit(pool, *address, &upstream.settings));
-        let conduct = upstream
+        let passive_check = upstream
             .passive
             .as_ref()
             .zip(self.pool.as_ref())
             .map(|(passive, pool)| {
-                let route = &self.tally.names.route;
-                shared.ejections.conduct(route, pool, *address, passive)
+                let route = &self.counters.names.route;
+                shared.ejections.passive_check(route, pool, *address, passive)
             });
         // Endpoints of one route rarely differ, so share equal settings.
-        let known = endpoints.iter().flatten().map(|reach| &reach.terms);
-        let same = [&self.terms]
+        let known = endpoints
+            .iter()
+            .flatten()
+            .map(|endpoint_state| &endpoint_state.session_settings);
+        let same = [&self.session_settings]
             .into_iter()
             .chain(known)
-            .find(|known| ***known == terms)
+            .find(|known| ***known == session_settings)
             .cloned();
-        let reach = EndpointState {
-            tally: Rc::new(EndpointCounters::new(Arc::clone(&self.tally.names), *address, conduct)),
-            terms: same.unwrap_or_else(|| Rc::new(terms)),
+        let endpoint_state = EndpointState {
+            counters: Rc::new(EndpointCounters::new(
+                Arc::clone(&self.counters.names),
+                *address,
+                passive_check,
+            )),
+            session_settings: same.unwrap_or_else(|| Rc::new(session_settings)),
             limit,
         };
-        endpoints[place] = Some(reach.clone());
-        Some(reach)
+        endpoints[index] = Some(endpoint_state.clone());
+        Some(endpoint_state)
     }
 
     /// The socket options for client connections.
@@ -449,15 +461,15 @@ impl ListenerState {
 }
 
 /// Skips a locally unhealthy endpoint, which counts as a try.
-fn steer(pool: &Pool, hash: u64, first: First, shared: &Shared, now: Micros) -> First {
+fn skip_unhealthy(pool: &Pool, hash: u64, first: Selection, shared: &Shared, now: Micros) -> Selection {
     let Some(is_avoided) = avoided(pool, shared, now) else {
         return first;
     };
     let attempt = selection::avoiding(pool, hash, first.attempt, is_avoided);
-    let passed_by = u8::from(attempt.entry != first.attempt.entry);
-    First {
+    let skipped = u8::from(attempt.entry != first.attempt.entry);
+    Selection {
         attempt: Attempt {
-            number: attempt.number + passed_by,
+            number: attempt.number + skipped,
             ..attempt
         },
         ..first

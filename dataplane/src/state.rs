@@ -34,10 +34,10 @@ use crate::core::selection::Sources;
 use crate::io::clock::Clock;
 use crate::io::driver::Running;
 use crate::state::affinity::Affinity;
-use crate::state::descriptors::{Descriptors, OF_FLOW, OF_SESSION};
+use crate::state::descriptors::{Descriptors, PER_FLOW, PER_SESSION};
 use crate::state::desired_pins::Needs;
 use crate::state::flows::Udp;
-use crate::state::inspect::Inquiry;
+use crate::state::inspect::QueryRequest;
 use crate::state::limits::SharedLimits;
 use crate::state::schedulers::Schedulers;
 use crate::state::unhealthy::UnhealthySet;
@@ -66,7 +66,7 @@ pub(crate) struct Shared {
     /// Bytes that wait for slow receivers.
     pub(crate) buffers: Budget,
     /// One for each worker.
-    pub(crate) seats: Vec<WorkerHandle>,
+    pub(crate) workers: Vec<WorkerHandle>,
     /// The credentials of the plan last sent to the workers.
     pub(crate) credentials: Mutex<Arc<Credentials>>,
     /// Generation that every worker runs.
@@ -79,7 +79,7 @@ pub(crate) struct Shared {
     pub(crate) pin_serial: AtomicU64,
     /// The number of updates that brought a new conflict with this node's pins.
     pub(crate) pin_conflicts: AtomicU64,
-    pub(crate) needs: Needs,
+    pub(crate) desired_pins: Needs,
     /// Locally unhealthy endpoints, which get no new sessions while others are available.
     pub(crate) avoided: ArcSwap<UnhealthySet>,
     /// Endpoints that sessions could not connect to since they were last taken.
@@ -114,10 +114,10 @@ impl Shared {
 
     /// Recomputes the session capacity.
     pub(crate) fn size(&self) {
-        self.descriptors.measure(&self.seats);
+        self.descriptors.measure(&self.workers);
         let capacity = match self.config.max_sessions {
             Some(sessions) => sessions as u64,
-            None => self.descriptors.room() / OF_SESSION,
+            None => self.descriptors.room() / PER_SESSION,
         };
         self.capacity.store(capacity, Ordering::Relaxed);
         self.metrics.capacity.set(u32::try_from(capacity).unwrap_or(u32::MAX));
@@ -126,28 +126,28 @@ impl Shared {
     }
 
     /// Reserves capacity and file descriptors for a TCP session.
-    pub(crate) fn session_begins(&self) -> Admission {
-        self.begins(OF_SESSION, self.udp.flows.load(Ordering::Acquire))
+    pub(crate) fn reserve_session(&self) -> Admission {
+        self.reserve(PER_SESSION, self.udp.flows.load(Ordering::Acquire))
     }
 
     /// Reserves capacity and a file descriptor for a UDP flow, which counts as half a session.
-    pub(crate) fn flow_begins(&self) -> Admission {
+    pub(crate) fn reserve_flow(&self) -> Admission {
         let flows = self.udp.flows.fetch_add(1, Ordering::AcqRel);
-        let admission = self.begins(OF_FLOW, flows);
+        let admission = self.reserve(PER_FLOW, flows);
         if admission != Admission::Granted {
             self.udp.flows.fetch_sub(1, Ordering::AcqRel);
         }
         admission
     }
 
-    fn begins(&self, descriptors: u64, flows: u64) -> Admission {
+    fn reserve(&self, descriptors: u64, flows: u64) -> Admission {
         let limited = self.config.max_sessions.is_some();
         let sessions = self.sessions.fetch_add(1, Ordering::AcqRel);
         // Counted in file descriptors: two per TCP session, one per flow.
         let wanted = (2 * sessions).saturating_sub(flows) + descriptors;
         let admission = if limited && wanted > self.capacity.load(Ordering::Relaxed).saturating_mul(2) {
             Admission::Full
-        } else if self.descriptors.promise(descriptors) {
+        } else if self.descriptors.reserve(descriptors) {
             Admission::Granted
         } else {
             Admission::Shortage
@@ -161,22 +161,22 @@ impl Shared {
     /// How many more descriptors sessions may have, under the descriptor limit and under `max_sessions`.
     pub(crate) fn free_descriptors(&self) -> u64 {
         let spare = self.descriptors.spare();
-        self.config.max_sessions.map_or(spare, |most| {
+        self.config.max_sessions.map_or(spare, |max| {
             let sessions = self.sessions.load(Ordering::Relaxed);
             let used = (2 * sessions).saturating_sub(self.udp.flows.load(Ordering::Relaxed));
-            spare.min((most as u64).saturating_mul(2).saturating_sub(used))
+            spare.min((max as u64).saturating_mul(2).saturating_sub(used))
         })
     }
 
     /// Releases a TCP session's reservation.
-    pub(crate) fn session_over(&self) {
-        self.descriptors.release(OF_SESSION);
+    pub(crate) fn release_session(&self) {
+        self.descriptors.release(PER_SESSION);
         self.sessions.fetch_sub(1, Ordering::AcqRel);
     }
 
     /// Releases a UDP flow's reservation.
-    pub(crate) fn flow_over(&self) {
-        self.descriptors.release(OF_FLOW);
+    pub(crate) fn release_flow(&self) {
+        self.descriptors.release(PER_FLOW);
         self.udp.flows.fetch_sub(1, Ordering::AcqRel);
         self.sessions.fetch_sub(1, Ordering::AcqRel);
     }
@@ -203,9 +203,9 @@ impl Shared {
     }
 
     /// Records a change to the desired pins.
-    pub(crate) fn need(&self, change: Move) {
-        if self.needs.change(change) {
-            self.inbox.ask(|requests| requests.pins_needed = true);
+    pub(crate) fn update_pin(&self, change: Move) {
+        if self.desired_pins.change(change) {
+            self.inbox.request(|requests| requests.pins_needed = true);
         }
     }
 
@@ -214,13 +214,13 @@ impl Shared {
         let mut suspects = self.suspects.lock().unwrap_or_else(PoisonError::into_inner);
         if suspects.len() < SUSPECTS && suspects.insert(suspect) && suspects.len() == 1 {
             drop(suspects);
-            self.inbox.ask(|requests| requests.suspected = true);
+            self.inbox.request(|requests| requests.suspected = true);
         }
     }
 
-    pub(crate) fn order_all(&self, order: impl Fn() -> WorkerCommand) {
-        for seat in &self.seats {
-            seat.order(order());
+    pub(crate) fn broadcast(&self, command: impl Fn() -> WorkerCommand) {
+        for worker in &self.workers {
+            worker.send(command());
         }
     }
 }
@@ -275,9 +275,9 @@ pub(crate) enum WorkerCommand {
     /// Accept on these sockets of a group.
     Listen(SocketKey, Vec<OwnedFd>),
     /// Run a session query.
-    Inspect(Inquiry),
+    Inspect(QueryRequest),
     /// Take a step of an in-place upgrade.
-    Handover(handover::Order),
+    Handover(handover::HandoverCommand),
     /// Close every listener and take no new session.
     Quiesce,
     /// Close every session with `node_shutdown` and end.
@@ -289,12 +289,12 @@ pub(crate) enum WorkerCommand {
 #[derive(Debug)]
 #[repr(align(128))]
 pub(crate) struct WorkerHandle {
-    orders: Mutex<Vec<WorkerCommand>>,
-    ordered: AtomicBool,
+    commands: Mutex<Vec<WorkerCommand>>,
+    has_commands: AtomicBool,
     pub(crate) wake: OwnedFd,
     heartbeat: AtomicU64,
     plans_taken: AtomicU64,
-    plans_walked: AtomicU64,
+    plans_scanned: AtomicU64,
     /// Descriptors of the worker's sessions.
     held: AtomicU64,
     held_by_flows: AtomicU64,
@@ -304,12 +304,12 @@ pub(crate) struct WorkerHandle {
 impl WorkerHandle {
     pub(crate) fn new() -> Result<WorkerHandle, rustix::io::Errno> {
         Ok(WorkerHandle {
-            orders: Mutex::default(),
-            ordered: AtomicBool::new(false),
+            commands: Mutex::default(),
+            has_commands: AtomicBool::new(false),
             wake: rustix::event::eventfd(0, EventfdFlags::NONBLOCK | EventfdFlags::CLOEXEC)?,
             heartbeat: AtomicU64::new(0),
             plans_taken: AtomicU64::new(0),
-            plans_walked: AtomicU64::new(0),
+            plans_scanned: AtomicU64::new(0),
             held: AtomicU64::new(0),
             held_by_flows: AtomicU64::new(0),
             record_bytes: AtomicU64::new(0),
@@ -318,31 +318,34 @@ impl WorkerHandle {
 
     /// Queues a command and wakes the worker. The queue stays short, because the control thread waits for each plan to
     /// be applied and queries wait for their reply.
-    pub(crate) fn order(&self, order: WorkerCommand) {
-        self.orders.lock().unwrap_or_else(PoisonError::into_inner).push(order);
-        self.ordered.store(true, Ordering::Relaxed);
+    pub(crate) fn send(&self, command: WorkerCommand) {
+        self.commands
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .push(command);
+        self.has_commands.store(true, Ordering::Relaxed);
         // The write fails only if the eventfd is saturated, and then the worker wakes anyway.
         rustix::io::write(&self.wake, &1u64.to_ne_bytes()).ok();
     }
 
     /// Wakes the worker to check for commands and handed-over datagrams.
-    pub(crate) fn rouse(&self) {
+    pub(crate) fn wake(&self) {
         // The write fails only if the eventfd is saturated, and then the worker wakes anyway.
         rustix::io::write(&self.wake, &1u64.to_ne_bytes()).ok();
     }
 
     /// A hint that commands are queued. A busy worker sees it one round before the wake-up event.
-    pub(crate) fn has_orders(&self) -> bool {
-        self.ordered.load(Ordering::Relaxed)
+    pub(crate) fn has_commands(&self) -> bool {
+        self.has_commands.load(Ordering::Relaxed)
     }
 
     /// Takes the queued commands, oldest first.
-    pub(crate) fn take_orders(&self) -> Vec<WorkerCommand> {
-        self.ordered.store(false, Ordering::Relaxed);
+    pub(crate) fn take_commands(&self) -> Vec<WorkerCommand> {
+        self.has_commands.store(false, Ordering::Relaxed);
         let mut count = [0; 8];
         // Fails if an earlier read consumed this wake-up.
         rustix::io::read(&self.wake, &mut count).ok();
-        std::mem::take(&mut *self.orders.lock().unwrap_or_else(PoisonError::into_inner))
+        std::mem::take(&mut *self.commands.lock().unwrap_or_else(PoisonError::into_inner))
     }
 
     pub(crate) fn beat(&self) {
@@ -356,16 +359,16 @@ impl WorkerHandle {
         self.heartbeat.load(Ordering::Relaxed)
     }
 
-    pub(crate) fn holds(&self, descriptors: u64) {
+    pub(crate) fn set_tcp_descriptors(&self, descriptors: u64) {
         self.held.store(descriptors, Ordering::Relaxed);
     }
 
-    pub(crate) fn holds_for_flows(&self, descriptors: u64) {
+    pub(crate) fn set_udp_descriptors(&self, descriptors: u64) {
         self.held_by_flows.store(descriptors, Ordering::Relaxed);
     }
 
     /// Publishes the memory used by session and flow records.
-    pub(crate) fn keeps(&self, bytes: usize) {
+    pub(crate) fn set_record_bytes(&self, bytes: usize) {
         self.record_bytes.store(bytes as u64, Ordering::Relaxed);
     }
 
@@ -388,19 +391,19 @@ impl WorkerHandle {
     }
 
     /// Marks the last applied plan as scanned; returns `false` if it already was.
-    pub(crate) fn plan_walked(&self) -> bool {
+    pub(crate) fn mark_plan_scanned(&self) -> bool {
         let taken = self.plans_taken.load(Ordering::Relaxed);
         // Written by this thread alone, and read by it in each round.
-        let new = self.plans_walked.load(Ordering::Relaxed) != taken;
+        let new = self.plans_scanned.load(Ordering::Relaxed) != taken;
         if new {
-            self.plans_walked.store(taken, Ordering::Release);
+            self.plans_scanned.store(taken, Ordering::Release);
         }
         new
     }
 
     /// The value of `plans_taken` at the last completed scan.
-    pub(crate) fn plans_walked(&self) -> u64 {
-        self.plans_walked.load(Ordering::Acquire)
+    pub(crate) fn plans_scanned(&self) -> u64 {
+        self.plans_scanned.load(Ordering::Acquire)
     }
 }
 
@@ -416,20 +419,20 @@ pub(crate) struct Requests {
     /// Suspect endpoints are pending.
     pub(crate) suspected: bool,
     /// A worker has signalled progress.
-    pub(crate) rung: bool,
+    pub(crate) notified: bool,
 }
 
 /// The control thread's mailbox.
 #[derive(Debug, Default)]
 pub(crate) struct Inbox {
     requests: Mutex<Requests>,
-    bell: Condvar,
+    changed: Condvar,
 }
 
 impl Inbox {
-    pub(crate) fn ask(&self, change: impl FnOnce(&mut Requests)) {
+    pub(crate) fn request(&self, change: impl FnOnce(&mut Requests)) {
         change(&mut self.requests.lock().unwrap_or_else(PoisonError::into_inner));
-        self.bell.notify_one();
+        self.changed.notify_one();
     }
 
     /// Runs `act` under the lock unless a plan is pending; returns whether it ran.
@@ -443,20 +446,20 @@ impl Inbox {
     }
 
     /// Wakes the control thread.
-    pub(crate) fn ring(&self) {
-        self.ask(|requests| requests.rung = true);
+    pub(crate) fn notify(&self) {
+        self.request(|requests| requests.notified = true);
     }
 
-    /// Waits up to `patience` for a request or a wake-up.
-    pub(crate) fn wait(&self, patience: Duration) -> Requests {
+    /// Waits up to `timeout` for a request or a wake-up.
+    pub(crate) fn wait(&self, timeout: Duration) -> Requests {
         let requests = self.requests.lock().unwrap_or_else(PoisonError::into_inner);
         let idle = |requests: &mut Requests| {
-            let quiet = !requests.rung && !requests.pins_needed && !requests.suspected;
+            let quiet = !requests.notified && !requests.pins_needed && !requests.suspected;
             quiet && requests.plan.is_none() && requests.shutdown.is_none()
         };
         let (mut requests, _) = self
-            .bell
-            .wait_timeout_while(requests, patience, idle)
+            .changed
+            .wait_timeout_while(requests, timeout, idle)
             .unwrap_or_else(PoisonError::into_inner);
         std::mem::take(&mut *requests)
     }
@@ -481,7 +484,7 @@ impl Budget {
     pub(crate) fn try_take_one(&self) -> bool {
         let taken = self.used.fetch_add(1, Ordering::Relaxed) < self.limit;
         if !taken {
-            self.give(1);
+            self.release(1);
         }
         taken
     }
@@ -491,7 +494,7 @@ impl Budget {
         self.used.fetch_add(amount, Ordering::Relaxed);
     }
 
-    pub(crate) fn give(&self, amount: usize) {
+    pub(crate) fn release(&self, amount: usize) {
         self.used.fetch_sub(amount, Ordering::Relaxed);
     }
 
@@ -529,7 +532,7 @@ mod tests {
         let budget = Budget::new(2);
         assert!(budget.try_take_one() && budget.try_take_one());
         assert!(!budget.try_take_one() && budget.is_spent());
-        budget.give(1);
+        budget.release(1);
         assert!(!budget.is_spent() && budget.try_take_one());
     }
 }

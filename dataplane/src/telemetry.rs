@@ -5,9 +5,9 @@ pub mod metrics;
 
 use std::sync::Arc;
 
-use self::ejections::Conduct;
+use self::ejections::PassiveCheck;
 
 /// One worker's counters.
-pub(crate) type Counters = guideway_accounting::Counters<Arc<Conduct>>;
+pub(crate) type Counters = guideway_accounting::Counters<Arc<PassiveCheck>>;
 /// One endpoint's counters, with its passive health check.
-pub(crate) type EndpointCounters = guideway_accounting::EndpointCounters<Arc<Conduct>>;
+pub(crate) type EndpointCounters = guideway_accounting::EndpointCounters<Arc<PassiveCheck>>;

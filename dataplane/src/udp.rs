@@ -1,6 +1,6 @@
 //! The UDP flows of one worker.
 //!
-//! Client datagrams are received from a [`ListenerSocket`] in batches. [`Flows`] finds or opens each one's flow, and
+//! Client datagrams are received from a listener socket in batches. [`Flows`] finds or opens each one's flow, and
 //! the [`Sender`] sends them on the flow's connected socket. Replies collect in the sender's outbox, and are sent from
 //! the listener socket at the end of the round (one event loop iteration) or when the outbox is full. A datagram that
 //! cannot be sent at once is dropped and counted, because queueing would only add delay.
@@ -45,12 +45,12 @@ use crate::core::time::Micros;
 use crate::io::clock::CachedClock;
 use crate::io::recv_batch::{BATCH, RecvBatch};
 use crate::io::token::Token;
-use crate::io::udp_socket::{is_icmp, receive_together};
+use crate::io::udp_socket::{enable_gro, is_icmp};
 use crate::io::uring::reactor::Reactor;
-use crate::io::uring::{Completion, Telling};
+use crate::io::uring::{Completion, Metadata};
 use crate::io::{send_batch, sockets};
 use crate::state::Shared;
-use crate::state::descriptors::OF_FLOW;
+use crate::state::descriptors::PER_FLOW;
 use crate::udp::driver::Driver;
 use crate::udp::listing::Listing;
 use crate::udp::outbox::Reply;
@@ -61,14 +61,14 @@ use crate::udp::state::UdpState;
 /// Maximum batches read from one listener socket per round, for fairness.
 const BATCHES: usize = 4;
 /// Maximum receives from a busy flow's socket per round.
-const TURN: usize = 16;
+const MAX_RECEIVES: usize = 16;
 
 /// Handles a worker's UDP events, and opens and closes its flows.
 pub(crate) struct Flows {
     state: UdpState,
     driver: Driver,
     sender: Sender,
-    intake: RecvBatch,
+    recv_batch: RecvBatch,
     /// Reused between calls of [`Flows::collect`].
     completions: Vec<Completion>,
     plan: Option<Arc<guideway_model::Plan>>,
@@ -83,32 +83,32 @@ pub(crate) struct Flows {
 /// One datagram or GRO batch from a client.
 #[derive(Debug)]
 struct Arrival {
-    door: Key,
+    listener: Key,
     id: FlowId,
     /// The byte range in the receive buffer, or in the copy if `handed` is set.
-    place: Range<usize>,
+    range: Range<usize>,
     segment: Option<u16>,
     handed: bool,
     /// A retry of a datagram that an endpoint refused.
-    returned: bool,
+    is_retry: bool,
     /// The limits inherited from the client's previous flow, if that lost its endpoint.
     guard: Option<Box<FlowGuard>>,
 }
 
 impl Arrival {
     fn datagrams(&self) -> u32 {
-        u32::try_from(send_batch::count(self.place.len(), self.segment)).unwrap_or(u32::MAX)
+        u32::try_from(send_batch::count(self.range.len(), self.segment)).unwrap_or(u32::MAX)
     }
 }
 
 impl Flows {
     /// Methods that move datagrams borrow the worker's `ring`, and use system calls where there is none.
-    pub(crate) fn new(shared: &Arc<Shared>, epoll: Arc<OwnedFd>, seat: usize, clock: CachedClock) -> Flows {
+    pub(crate) fn new(shared: &Arc<Shared>, epoll: Arc<OwnedFd>, worker_index: usize, clock: CachedClock) -> Flows {
         Flows {
-            state: UdpState::new(shared, seat, clock),
+            state: UdpState::new(shared, worker_index, clock),
             driver: Driver::new(epoll),
             sender: Sender::new(),
-            intake: RecvBatch::new(),
+            recv_batch: RecvBatch::new(),
             completions: Vec::new(),
             plan: None,
             quiescing: false,
@@ -119,8 +119,8 @@ impl Flows {
     }
 
     pub(crate) fn descriptors(&self) -> u64 {
-        let parting = self.driver.sockets();
-        (self.state.records.len() + parting) as u64 * OF_FLOW
+        let closing = self.driver.sockets();
+        (self.state.records.len() + closing) as u64 * PER_FLOW
     }
 
     /// Frees the slots that a burst has left; returns the memory used by records.
@@ -131,9 +131,9 @@ impl Flows {
 
     /// Releases buffer memory and recycles the ring's buffers. Call only between rounds.
     pub(crate) fn release(&mut self, ring: &mut Option<Reactor>) {
-        self.intake.release();
+        self.recv_batch.release();
         self.sender.outbox.release();
-        self.driver.settle(&mut self.state, ring, true);
+        self.driver.submit(&mut self.state, ring, true);
     }
 
     pub(crate) fn begin_round(&mut self) {
@@ -142,31 +142,35 @@ impl Flows {
 
     /// Handles a readable listener socket.
     #[inline(never)]
-    pub(crate) fn receive(&mut self, ring: &mut Option<Reactor>, place: u32) {
-        let Some(key) = self.state.doors.key(place) else { return };
+    pub(crate) fn receive(&mut self, ring: &mut Option<Reactor>, index: u32) {
+        let Some(key) = self.state.listeners.key(index) else {
+            return;
+        };
         for _ in 0..BATCHES {
-            let Some(door) = self.state.doors.get(key) else { return };
-            let (address, port) = (door.address.ip(), door.address.port());
-            let count = match self.intake.receive(&door.socket) {
+            let Some(listener) = self.state.listeners.get(key) else {
+                return;
+            };
+            let (address, port) = (listener.address.ip(), listener.address.port());
+            let count = match self.recv_batch.receive(&listener.socket) {
                 Ok(count) => count,
                 Err(Errno::INTR) => continue,
                 // The socket is empty. Any other error concerns one datagram and is reported once.
                 Err(_) => return,
             };
             for index in 0..count {
-                let Some(received) = self.intake.received(index) else {
+                let Some(received) = self.recv_batch.received(index) else {
                     continue;
                 };
                 let dialled = SocketAddr::new(received.dialled.unwrap_or(address), port);
-                self.take_in(
+                self.handle_arrival(
                     ring,
                     Arrival {
-                        door: key,
+                        listener: key,
                         id: FlowId::new(received.client, dialled),
-                        place: received.place,
+                        range: received.range,
                         segment: received.segment,
                         handed: false,
-                        returned: false,
+                        is_retry: false,
                         guard: None,
                     },
                 );
@@ -180,25 +184,27 @@ impl Flows {
 
     /// Forwards datagrams that other workers received for this worker's flows.
     pub(crate) fn take_handed(&mut self, ring: &mut Option<Reactor>) {
-        while let Some(handed) = self.state.shared.udp.rings[self.state.seat].pop() {
+        while let Some(handed) = self.state.shared.udp.handover_queues[self.state.worker_index].pop() {
             let dialled = handed.id.dialled();
-            let found = (0..self.state.doors.slots()).find(|index| {
-                let door = self.state.doors.tenant(*index);
-                door.is_some_and(|door| door.listener == handed.listener && door.address.is_ipv4() == dialled.is_ipv4())
+            let found = (0..self.state.listeners.slots()).find(|index| {
+                let listener = self.state.listeners.tenant(*index);
+                listener.is_some_and(|listener| {
+                    listener.key == handed.listener && listener.address.is_ipv4() == dialled.is_ipv4()
+                })
             });
             // The listener has been removed, and its flows with it.
-            let Some(door) = found.and_then(|index| self.state.doors.key(index)) else {
+            let Some(listener) = found.and_then(|index| self.state.listeners.key(index)) else {
                 continue;
             };
-            self.take_in(
+            self.handle_arrival(
                 ring,
                 Arrival {
-                    door,
+                    listener,
                     id: handed.id,
-                    place: 0..handed.bytes.len(),
+                    range: 0..handed.bytes.len(),
                     segment: handed.segment,
                     handed: true,
-                    returned: false,
+                    is_retry: false,
                     guard: None,
                 },
             );
@@ -223,49 +229,49 @@ impl Flows {
         if event.contains(EventFlags::ERR) {
             // The socket has an error even if its queue had no room for the entry, and would stay ready.
             sockets::take_error(&record.socket);
-            record.read_errors(&mut self.state.ledger);
+            record.read_errors(&mut self.state.stats);
         }
         if !event.contains(EventFlags::IN) {
             return;
         }
         // A socket that was also ready in the previous round probably holds several datagrams.
-        let turn = if record.round.wrapping_add(1) == self.round {
-            TURN
+        let budget = if record.round.wrapping_add(1) == self.round {
+            MAX_RECEIVES
         } else {
             1
         };
         record.round = self.round;
-        for count in 0..turn {
+        for count in 0..budget {
             if self.sender.outbox.is_full() {
                 self.sender.send_replies(&mut self.state, &mut self.driver, ring);
             }
             let Some(record) = self.state.records.get_mut(key) else {
                 return;
             };
-            let (place, segment) = match self.sender.outbox.receive(&record.socket, record.together) {
+            let (range, segment) = match self.sender.outbox.receive(&record.socket, record.has_gro) {
                 Ok(received) => received,
                 Err(errno) if is_icmp(errno) => {
-                    record.read_errors(&mut self.state.ledger);
+                    record.read_errors(&mut self.state.stats);
                     continue;
                 }
                 Err(Errno::INTR) => continue,
                 Err(_) => return,
             };
-            if count > 0 && !record.together {
-                record.together = true;
-                receive_together(&record.socket);
+            if count > 0 && !record.has_gro {
+                record.has_gro = true;
+                enable_gro(&record.socket);
             }
-            let datagrams = u32::try_from(send_batch::count(place.len(), segment)).unwrap_or(u32::MAX);
+            let datagrams = u32::try_from(send_batch::count(range.len(), segment)).unwrap_or(u32::MAX);
             let step = record.flow.on(Event::Replies(datagrams), now);
-            record.answered(datagrams, place.len(), &mut self.state.ledger);
-            if let Some(place) = record.answers(place, segment, &mut self.state.ledger) {
+            record.count_replies(datagrams, range.len(), &mut self.state.stats);
+            if let Some(range) = record.limit_reply(range, segment, &mut self.state.stats) {
                 self.sender.outbox.push(Reply {
                     flow: key,
-                    door: record.door,
+                    listener: record.listener,
                     id: record.id,
-                    place,
+                    range,
                     segment,
-                    singly: record.singly[Side::Client.index()],
+                    no_gso: record.no_gso[Side::Client.index()],
                 });
             }
             if step == Step::DeliverLast {
@@ -277,19 +283,19 @@ impl Flows {
 
     /// Sends retries and replies, and runs timers and sweeps.
     pub(crate) fn end_round(&mut self, ring: &mut Option<Reactor>) {
-        self.send_elsewhere(ring);
+        self.send_retries(ring);
         self.sender.send_replies(&mut self.state, &mut self.driver, ring);
         self.expire(ring);
         self.sweep(ring);
         self.stale_sweep.advance(&mut self.state);
-        self.driver.settle_rest(&mut self.state, ring);
+        self.driver.submit_if_needed(&mut self.state, ring);
         if self
             .state
-            .ledger
+            .stats
             .flush_deadline()
             .is_some_and(|deadline| deadline <= self.state.clock.now())
         {
-            self.state.ledger.flush();
+            self.state.stats.flush();
         }
     }
 
@@ -297,7 +303,7 @@ impl Flows {
     pub(crate) fn next_deadline(&self) -> Option<Micros> {
         let deadlines = [
             self.state.records.next_deadline(),
-            self.state.ledger.flush_deadline(),
+            self.state.stats.flush_deadline(),
             self.stale_sweep.deadline(),
         ];
         deadlines.into_iter().flatten().min()
@@ -310,7 +316,7 @@ impl Flows {
 
     /// Whether nothing can happen until the next command.
     pub(crate) fn is_idle(&self, ring: Option<&Reactor>) -> bool {
-        self.state.doors.is_empty()
+        self.state.listeners.is_empty()
             && self.descriptors() == 0
             && !self.has_waiting(ring)
             && self.next_deadline().is_none()
@@ -322,13 +328,13 @@ impl Flows {
     }
 
     /// Whether the scan after a plan change is still running.
-    pub(crate) fn is_walking(&self) -> bool {
+    pub(crate) fn is_scanning(&self) -> bool {
         self.sweep.is_some()
     }
 
     /// Whether the worker must wait in the ring, because UDP sockets are registered there.
     pub(crate) fn waits_in_ring(&self, reactor: &Reactor) -> bool {
-        !(self.state.doors.is_empty()
+        !(self.state.listeners.is_empty()
             && self.state.records.is_empty()
             && self.driver.sockets() == 0
             && reactor.pending.is_empty())
@@ -340,8 +346,8 @@ impl Flows {
     }
 
     /// Cleans up after the worker has submitted the ring's queue.
-    pub(crate) fn settled(&mut self, ring: &mut Option<Reactor>) {
-        self.driver.settled(&mut self.state, ring, true);
+    pub(crate) fn after_submit(&mut self, ring: &mut Option<Reactor>) {
+        self.driver.after_submit(&mut self.state, ring, true);
     }
 
     pub(crate) fn listing(&self) -> Listing<'_> {
@@ -358,9 +364,9 @@ impl Flows {
         let mut batch = std::mem::take(&mut self.completions);
         std::mem::swap(&mut batch, &mut reactor.pending);
         for completion in batch.drain(..) {
-            match Token::decode(completion.word) {
-                Token::UdpListener(place) => self.come(ring, place, completion),
-                Token::Flow(key) => self.answered(ring, key, completion),
+            match Token::decode(completion.user_data) {
+                Token::UdpListener(index) => self.on_listener_completion(ring, index, completion),
+                Token::Flow(key) => self.on_flow_completion(ring, key, completion),
                 _ => {}
             }
         }
@@ -370,50 +376,50 @@ impl Flows {
     }
 
     /// Handles a receive completion of a listener socket.
-    fn come(&mut self, ring: &mut Option<Reactor>, place: u32, completion: Completion) {
+    fn on_listener_completion(&mut self, ring: &mut Option<Reactor>, index: u32, completion: Completion) {
         let Some(reactor) = ring.as_mut() else { return };
         self.driver.spent.extend(completion.buffer);
-        let Some(door) = self.state.doors.key(place) else {
+        let Some(listener) = self.state.listeners.key(index) else {
             return;
         };
         if !completion.more {
-            self.driver.ended.push(Token::UdpListener(place));
+            self.driver.ended.push(Token::UdpListener(index));
         }
         // An error concerns one datagram and is reported once. On `ENOBUFS`, datagrams wait in the socket.
         let (Ok(length), Some(buffer)) = (completion.result, completion.buffer) else {
             return;
         };
-        let received = reactor.ring.received(buffer, length, Telling::Sender);
-        let (Some(found), Some(received)) = (self.state.doors.get(door), received) else {
+        let received = reactor.ring.received(buffer, length, Metadata::Sender);
+        let (Some(found), Some(received)) = (self.state.listeners.get(listener), received) else {
             return;
         };
         let Some(client) = received.sender else { return };
         let dialled = received.control.dialled().unwrap_or(found.address.ip());
-        self.take_in(
+        self.handle_arrival(
             ring,
             Arrival {
-                door,
+                listener,
                 id: FlowId::new(client, SocketAddr::new(dialled, found.address.port())),
                 segment: received
                     .control
                     .segment()
                     .filter(|segment| usize::from(*segment) < received.bytes.len()),
-                place: received.bytes,
+                range: received.bytes,
                 handed: false,
-                returned: false,
+                is_retry: false,
                 guard: None,
             },
         );
     }
 
     /// Handles a receive completion of a flow's socket.
-    fn answered(&mut self, ring: &mut Option<Reactor>, key: Key, completion: Completion) {
+    fn on_flow_completion(&mut self, ring: &mut Option<Reactor>, key: Key, completion: Completion) {
         let now = self.state.clock.now();
         let Some(reactor) = ring.as_mut() else { return };
         self.driver.spent.extend(completion.buffer);
         let Some(record) = self.state.records.get_mut(key) else {
             if !completion.more {
-                self.driver.finish_close(completion.word, &self.state.shared);
+                self.driver.finish_close(completion.user_data, &self.state.shared);
             }
             return;
         };
@@ -424,13 +430,13 @@ impl Flows {
         let (length, buffer) = match (completion.result, completion.buffer) {
             (Ok(length), Some(buffer)) => (length, buffer),
             (Err(errno), _) if is_icmp(errno) => {
-                record.read_errors(&mut self.state.ledger);
+                record.read_errors(&mut self.state.stats);
                 self.state.retries.schedule(record);
                 return;
             }
             _ => return,
         };
-        let Some(received) = reactor.ring.received(buffer, length, Telling::Control) else {
+        let Some(received) = reactor.ring.received(buffer, length, Metadata::Control) else {
             return;
         };
         let segment = received
@@ -438,22 +444,22 @@ impl Flows {
             .segment()
             .filter(|segment| usize::from(*segment) < received.bytes.len());
         // A second reply in one batch suggests that GRO will pay off.
-        if record.round == self.round && !record.together {
-            record.together = true;
-            receive_together(&record.socket);
+        if record.round == self.round && !record.has_gro {
+            record.has_gro = true;
+            enable_gro(&record.socket);
         }
         record.round = self.round;
         let datagrams = u32::try_from(send_batch::count(received.bytes.len(), segment)).unwrap_or(u32::MAX);
         let step = record.flow.on(Event::Replies(datagrams), now);
-        record.answered(datagrams, received.bytes.len(), &mut self.state.ledger);
-        if let Some(place) = record.answers(received.bytes, segment, &mut self.state.ledger) {
-            self.sender.outbox.keep(Reply {
+        record.count_replies(datagrams, received.bytes.len(), &mut self.state.stats);
+        if let Some(range) = record.limit_reply(received.bytes, segment, &mut self.state.stats) {
+            self.sender.outbox.push_external(Reply {
                 flow: key,
-                door: record.door,
+                listener: record.listener,
                 id: record.id,
-                place,
+                range,
                 segment,
-                singly: record.singly[Side::Client.index()],
+                no_gso: record.no_gso[Side::Client.index()],
             });
         }
         if step == Step::DeliverLast {
@@ -462,23 +468,25 @@ impl Flows {
     }
 
     /// Resends this round's refused datagrams to the next endpoints.
-    fn send_elsewhere(&mut self, ring: &mut Option<Reactor>) {
-        for returned in self.state.retries.take_pending() {
-            let kept = self.state.retries.datagrams(&returned, self.state.clock.now());
-            if let Some(door) = self.state.doors.get(returned.door).filter(|_| kept.is_empty()) {
+    fn send_retries(&mut self, ring: &mut Option<Reactor>) {
+        for retry in self.state.retries.take_pending() {
+            let saved = self.state.retries.datagrams(&retry, self.state.clock.now());
+            if let Some(listener) = self.state.listeners.get(retry.listener).filter(|_| saved.is_empty()) {
                 // The saved datagram was overwritten. One ICMP error means one loss.
-                self.state.ledger.dropped(&door.lane, DropReason::Refused, 1);
+                self.state
+                    .stats
+                    .dropped(&listener.listener_state, DropReason::Refused, 1);
             }
-            for datagram in kept {
-                self.take_in(
+            for datagram in saved {
+                self.handle_arrival(
                     ring,
                     Arrival {
-                        door: returned.door,
-                        id: returned.id,
-                        place: 0..datagram.len(),
+                        listener: retry.listener,
+                        id: retry.id,
+                        range: 0..datagram.len(),
                         segment: None,
                         handed: true,
-                        returned: true,
+                        is_retry: true,
                         guard: None,
                     },
                 );
@@ -489,13 +497,13 @@ impl Flows {
 
     /// Sends the queued datagrams. Their bytes are in `copy`, or else in the receive buffers.
     fn forward(&mut self, ring: &mut Option<Reactor>, copy: Option<&[u8]>) {
-        let buffer = copy.or_else(|| ring.is_none().then(|| self.intake.bytes()));
+        let buffer = copy.or_else(|| ring.is_none().then(|| self.recv_batch.bytes()));
         self.sender.forward(&mut self.state, &mut self.driver, ring, buffer);
     }
 
-    fn take_in(&mut self, ring: &mut Option<Reactor>, mut arrival: Arrival) {
-        if let Some(flow) = self.meet(ring, &mut arrival) {
-            self.sender.queue(flow, arrival.place, arrival.segment);
+    fn handle_arrival(&mut self, ring: &mut Option<Reactor>, mut arrival: Arrival) {
+        if let Some(flow) = self.find_or_open(ring, &mut arrival) {
+            self.sender.queue(flow, arrival.range, arrival.segment);
         }
     }
 
@@ -510,8 +518,8 @@ impl Flows {
             };
             match record.flow.expiry(self.state.clock.now()) {
                 Expiry::Later(_) => {
-                    record.pin_proven(&self.state.shared, self.state.clock.now());
-                    let deadline = record.next_look(self.state.clock.now());
+                    record.pin_if_proven(&self.state.shared, self.state.clock.now());
+                    let deadline = record.next_deadline(self.state.clock.now());
                     self.state.records.rearm(key, deadline);
                 }
                 Expiry::Idle => self.close(ring, key, CloseReason::IdleTimeout),

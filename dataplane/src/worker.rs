@@ -35,7 +35,7 @@ use crate::io::clock::WorkerClock;
 use crate::io::token::Token;
 use crate::io::uring::Ring;
 use crate::io::uring::reactor::Reactor;
-use crate::state::handover::Order;
+use crate::state::handover::HandoverCommand;
 use crate::state::{Shared, WorkerCommand, WorkerHandle};
 use crate::tcp::acceptor::Acceptors;
 use crate::tcp::sessions::Sessions;
@@ -47,34 +47,34 @@ use crate::worker::inspection::Inspections;
 /// Maximum events per wait.
 const EVENTS: usize = 256;
 /// The polling interval while draining the ring.
-const SOON: Duration = Duration::from_millis(10);
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// The heartbeat interval of an idle worker.
-const IDLE_BEAT: Duration = Duration::from_secs(1);
+const IDLE_HEARTBEAT: Duration = Duration::from_secs(1);
 
 /// Starts the worker thread with the given index.
-pub(crate) fn spawn(shared: &Arc<Shared>, seat: usize) -> std::io::Result<JoinHandle<()>> {
+pub(crate) fn spawn(shared: &Arc<Shared>, worker_index: usize) -> std::io::Result<JoinHandle<()>> {
     let epoll = epoll::create(CreateFlags::CLOEXEC)?;
-    let wake = &shared.seats[seat].wake;
+    let wake = &shared.workers[worker_index].wake;
     epoll::add(&epoll, wake, EventData::new_u64(Token::Wake.encode()), EventFlags::IN)?;
     let alarm = Alarm::new(&epoll)?;
     let shared = Arc::clone(shared);
     std::thread::Builder::new()
-        .name(format!("relay-{seat}"))
+        .name(format!("relay-{worker_index}"))
         .spawn(move || {
             let _guard = AbortOnPanic;
-            Worker::new(shared, seat, Arc::new(epoll), alarm).run();
+            Worker::new(shared, worker_index, Arc::new(epoll), alarm).run();
         })
 }
 
 struct Worker {
     shared: Arc<Shared>,
-    seat: usize,
+    worker_index: usize,
     epoll: Arc<OwnedFd>,
     alarm: Alarm,
     ring: Option<Reactor>,
     clock: WorkerClock,
     /// Pending commands. The first may have to wait for the ring to release a listening socket.
-    orders: VecDeque<WorkerCommand>,
+    commands: VecDeque<WorkerCommand>,
     acceptors: Acceptors,
     sessions: Sessions,
     flows: Flows,
@@ -82,29 +82,29 @@ struct Worker {
     /// possible, and rare paths are not inlined.
     has_flows: bool,
     inspections: Inspections,
-    rest: IdleTrim,
+    idle_trim: IdleTrim,
     quiescing: bool,
     finished: bool,
 }
 
 impl Worker {
-    fn new(shared: Arc<Shared>, seat: usize, epoll: Arc<OwnedFd>, alarm: Alarm) -> Worker {
+    fn new(shared: Arc<Shared>, worker_index: usize, epoll: Arc<OwnedFd>, alarm: Alarm) -> Worker {
         let ring = ring(&shared).map(|ring| Reactor::new(ring, shared.metrics.ring_buffers_exhausted.clone()));
         let clock = WorkerClock::new(shared.clock);
         Worker {
             acceptors: Acceptors::new(&shared, Arc::clone(&epoll)),
-            sessions: Sessions::new(&shared, seat, Arc::clone(&epoll), clock.lend(), ring.is_some()),
-            flows: Flows::new(&shared, Arc::clone(&epoll), seat, clock.lend()),
+            sessions: Sessions::new(&shared, worker_index, Arc::clone(&epoll), clock.lend(), ring.is_some()),
+            flows: Flows::new(&shared, Arc::clone(&epoll), worker_index, clock.lend()),
             ring,
             clock,
             has_flows: false,
             inspections: Inspections::default(),
-            rest: IdleTrim::default(),
+            idle_trim: IdleTrim::default(),
             shared,
-            seat,
+            worker_index,
             epoll,
             alarm,
-            orders: VecDeque::new(),
+            commands: VecDeque::new(),
             quiescing: false,
             finished: false,
         }
@@ -116,22 +116,22 @@ impl Worker {
             let ready = self.wait(&mut events);
             self.clock.tick();
             self.flows.begin_round();
-            self.seat().beat();
+            self.handle().beat();
             let is_traffic =
                 |event: &epoll::Event| !matches!(Token::decode(event.data.u64()), Token::Wake | Token::Alarm);
             if ready.iter().any(is_traffic) || self.has_completions() {
-                self.rest.put_off(self.clock.now());
+                self.idle_trim.postpone(self.clock.now());
             }
-            self.carry(ready.len());
+            self.handle_completions(ready.len());
             let mut woken = false;
             for event in ready {
                 match Token::decode(event.data.u64()) {
                     Token::Session(key, side) => self.sessions.ready(key, side, event.flags),
-                    Token::Listener(place) => self.acceptors.accept(place, &mut self.sessions),
+                    Token::Listener(index) => self.acceptors.accept(index, &mut self.sessions),
                     Token::Wake => woken = true,
-                    Token::Alarm => self.alarm.note_ringing(),
+                    Token::Alarm => self.alarm.on_expiry(),
                     Token::Flow(key) => self.flows.reply(&mut self.ring, key, event.flags),
-                    Token::UdpListener(place) => self.flows.receive(&mut self.ring, place),
+                    Token::UdpListener(index) => self.flows.receive(&mut self.ring, index),
                     Token::Sent(_) | Token::Relayed(_) => {}
                 }
             }
@@ -141,19 +141,19 @@ impl Worker {
             self.sessions.resume();
             self.sessions.expire();
             self.acceptors.end_round(self.clock.now());
-            if woken || self.seat().has_orders() || !self.orders.is_empty() {
-                self.follow_orders();
+            if woken || self.handle().has_commands() || !self.commands.is_empty() {
+                self.run_commands();
             }
             // Must follow the eventfd read, so that a slot freed later causes another wake-up.
-            self.sessions.seat_waiting();
+            self.sessions.assign_free_slots();
             if self.inspections.has_waiting() {
                 self.inspect();
             }
             if self.has_flows {
-                self.settle_flows();
+                self.end_udp_round();
             }
-            self.hand_over();
-            self.settle();
+            self.queue_submissions();
+            self.end_round();
         }
     }
 
@@ -181,7 +181,7 @@ impl Worker {
     }
 
     /// Handles TCP completions. `events` is the number of epoll events in this round.
-    fn carry(&mut self, events: usize) {
+    fn handle_completions(&mut self, events: usize) {
         if let Some(Reactor {
             ring,
             streams: completions,
@@ -194,38 +194,38 @@ impl Worker {
                     sessions: &mut self.sessions,
                     ring,
                 }
-                .carry(completions);
+                .handle_completions(completions);
             }
             debug_assert!(
                 completions.is_empty(),
                 "io_uring returned a completion for an unknown connection"
             );
-            if self.acceptors.has_rush() {
-                self.acceptors.carry(ring, &mut self.sessions);
+            if self.acceptors.has_multishot() {
+                self.acceptors.handle_completions(ring, &mut self.sessions);
             }
         }
     }
 
     /// Queues this round's TCP operations in the ring.
-    fn hand_over(&mut self) {
-        if (self.acceptors.has_rush() || self.sessions.streams.concerns_ring())
+    fn queue_submissions(&mut self) {
+        if (self.acceptors.has_multishot() || self.sessions.streams.has_ring_work())
             && let Some(Reactor { ring, .. }) = &mut self.ring
         {
-            self.acceptors.hand_over(ring, &self.sessions);
+            self.acceptors.queue_submissions(ring, &self.sessions);
             RingRelay {
                 sessions: &mut self.sessions,
                 ring,
             }
-            .hand_over();
+            .queue_submissions();
         }
     }
 
     /// Waits until no TCP session is left in the ring.
-    fn bring_back(&mut self) {
+    fn drain_ring(&mut self) {
         while self.sessions.streams.waits_in_ring() {
-            self.hand_over();
-            self.wait_in_ring(SOON);
-            self.carry(0);
+            self.queue_submissions();
+            self.wait_in_ring(POLL_INTERVAL);
+            self.handle_completions(0);
         }
     }
 
@@ -245,23 +245,23 @@ impl Worker {
                 longest
             },
         );
-        self.flows.settled(&mut self.ring);
+        self.flows.after_submit(&mut self.ring);
         self.ring.as_mut().is_none_or(Reactor::take_epoll_ready)
     }
 
-    fn seat(&self) -> &WorkerHandle {
-        &self.shared.seats[self.seat]
+    fn handle(&self) -> &WorkerHandle {
+        &self.shared.workers[self.worker_index]
     }
 
     /// How long to wait for events.
     fn longest_wait(&self) -> Duration {
         let now = self.clock.now();
         let deadlines: [Option<Micros>; 6] = [
-            Some(now.after(IDLE_BEAT)),
+            Some(now.after(IDLE_HEARTBEAT)),
             self.sessions.next_deadline(),
-            self.sessions.ledger.flush_deadline(),
+            self.sessions.stats.flush_deadline(),
             self.acceptors.next_resume(),
-            self.rest.deadline(),
+            self.idle_trim.deadline(),
             self.has_flows.then(|| self.flows.next_deadline()).flatten(),
         ];
         let waiting = self.sessions.has_waiting()
@@ -275,29 +275,31 @@ impl Worker {
     }
 
     /// The next command, if it can run now.
-    fn next_order(&mut self) -> Option<WorkerCommand> {
-        let is_due = match self.orders.front()? {
-            WorkerCommand::Plan(change) => self.acceptors.recall(|socket| change.closes(socket)),
-            WorkerCommand::Quiesce | WorkerCommand::Finish => self.acceptors.recall(|_| true),
-            WorkerCommand::Handover(order) => !matches!(order, Order::Freeze { .. }) || self.acceptors.recall(|_| true),
+    fn next_command(&mut self) -> Option<WorkerCommand> {
+        let is_due = match self.commands.front()? {
+            WorkerCommand::Plan(change) => self.acceptors.cancel_multishot(|socket| change.closes(socket)),
+            WorkerCommand::Quiesce | WorkerCommand::Finish => self.acceptors.cancel_multishot(|_| true),
+            WorkerCommand::Handover(command) => {
+                !matches!(command, HandoverCommand::Freeze { .. }) || self.acceptors.cancel_multishot(|_| true)
+            }
             WorkerCommand::Listen(..) | WorkerCommand::Inspect(_) => true,
         };
-        if is_due { self.orders.pop_front() } else { None }
+        if is_due { self.commands.pop_front() } else { None }
     }
 
     #[inline(never)]
-    fn follow_orders(&mut self) {
+    fn run_commands(&mut self) {
         self.has_flows = true;
-        self.orders.extend(self.seat().take_orders());
-        while let Some(order) = self.next_order() {
-            match order {
+        self.commands.extend(self.handle().take_commands());
+        while let Some(command) = self.next_command() {
+            match command {
                 WorkerCommand::Plan(change) => {
                     if !self.quiescing {
                         self.acceptors.adopt(&change, &mut self.sessions);
                         self.flows.adopt(&mut self.ring, &change);
                     }
-                    self.seat().plan_taken();
-                    self.shared.inbox.ring();
+                    self.handle().plan_taken();
+                    self.shared.inbox.notify();
                 }
                 WorkerCommand::Listen(socket, sockets) => {
                     if !self.quiescing {
@@ -307,8 +309,8 @@ impl Worker {
                         }
                     }
                 }
-                WorkerCommand::Inspect(inquiry) => self.inspections.take_in(inquiry),
-                WorkerCommand::Handover(order) => self.follow_handover(order),
+                WorkerCommand::Inspect(request) => self.inspections.push(request),
+                WorkerCommand::Handover(command) => self.run_handover(command),
                 WorkerCommand::Quiesce => {
                     self.quiescing = true;
                     self.acceptors.close_all(&mut self.sessions);
@@ -317,8 +319,8 @@ impl Worker {
                 WorkerCommand::Finish => {
                     self.acceptors.close_all(&mut self.sessions);
                     self.sessions.kill_all(CloseReason::NodeShutdown);
-                    self.bring_back();
-                    self.sessions.ledger.flush();
+                    self.drain_ring();
+                    self.sessions.stats.flush();
                     self.flows.finish(&mut self.ring);
                     self.finished = true;
                 }
@@ -329,35 +331,35 @@ impl Worker {
 
     /// Ends the round for UDP, and notifies the control thread when the scan of a new plan is done.
     #[inline(never)]
-    fn settle_flows(&mut self) {
+    fn end_udp_round(&mut self) {
         self.flows.end_round(&mut self.ring);
-        self.seat().holds_for_flows(self.flows.descriptors());
-        if !self.flows.is_walking() && self.seat().plan_walked() {
-            self.shared.inbox.ring();
+        self.handle().set_udp_descriptors(self.flows.descriptors());
+        if !self.flows.is_scanning() && self.handle().mark_plan_scanned() {
+            self.shared.inbox.notify();
         }
         self.has_flows = !self.flows.is_idle(self.ring.as_ref());
     }
 
     /// Ends the round: flushes counters and log lines, trims memory, and reports when the last session has closed.
-    fn settle(&mut self) {
-        self.seat().holds(self.sessions.descriptors());
+    fn end_round(&mut self) {
+        self.handle().set_tcp_descriptors(self.sessions.descriptors());
         let now = self.clock.now();
         let sessions = self.sessions.tidy(now);
         let flows = self.flows.tidy(now);
-        self.seat().keeps(sessions + flows);
-        if self.rest.begins(now) {
+        self.handle().set_record_bytes(sessions + flows);
+        if self.idle_trim.is_due(now) {
             self.release_buffers();
         }
         if self
             .sessions
-            .ledger
+            .stats
             .flush_deadline()
             .is_some_and(|deadline| deadline <= self.clock.now())
         {
-            self.sessions.ledger.flush();
+            self.sessions.stats.flush();
         }
         if self.quiescing && self.shared.sessions.load(Ordering::Acquire) == 0 {
-            self.shared.inbox.ring();
+            self.shared.inbox.notify();
         }
     }
 }

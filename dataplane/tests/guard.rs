@@ -1,10 +1,10 @@
 //! Admission control, tested on real sockets.
 
+mod clients;
 mod datagrams;
 mod fair_share;
 mod flood;
 mod limits;
-mod places;
+mod slots;
 mod sources;
 mod tls;
-mod visitor;

@@ -11,8 +11,8 @@ use std::sync::atomic::{AtomicU16, Ordering};
 
 use bed::datagrams::{answers, client, exactly, listener};
 use bed::network::{Family, Namespace, Network};
-use bed::recorder::kept;
-use bed::{Bed, DRIVERS, dial, eventually, plans, read_to_end};
+use bed::recorder::recorded;
+use bed::{DRIVERS, TestBed, dial, eventually, plans, read_to_end};
 use guideway_dataplane::{Config, Driver};
 use guideway_maglev::Target;
 use guideway_model::diagnosis::Cause;
@@ -148,7 +148,7 @@ fn disabled_ipv6_is_diagnosed_as_unreachable_and_not_as_port_exhaustion() {
             let shares = [plans::endpoint((Ipv6Addr::LOCALHOST, next_port()).into())];
             let [tcp, udp] = [(); 2].map(|()| SocketAddr::from((Ipv4Addr::LOCALHOST, next_port())));
             let listeners = [plans::exactly(tcp), exactly(udp)].map(|key| plans::listener(key, Some(&shares)));
-            let bed = Bed::start(bed::config(driver));
+            let bed = TestBed::start(bed::config(driver));
             bed.activate(plans::plan(1, &listeners));
             bed.wait_bound();
             assert_eq!(read_to_end(&dial(tcp)).0, b"");
@@ -173,13 +173,13 @@ struct Setup {
 
 /// A data plane with one UDP listener.
 struct Relay {
-    bed: Bed,
+    bed: TestBed,
     address: SocketAddr,
 }
 
 /// Runs a test with each driver and family at once, in networks of their own. A failure names its thread, and so both.
 fn in_every_setup(test: impl Fn(&Setup) + Sync) {
-    kept();
+    recorded();
     std::thread::scope(|scope| {
         for driver in DRIVERS {
             for family in [Family::V4, Family::V6] {
@@ -214,7 +214,7 @@ impl Setup {
             threads: NonZeroUsize::MIN,
             ..bed::config(self.driver)
         };
-        let bed = self.network.node.enter(|| Bed::start(config));
+        let bed = self.network.node.enter(|| TestBed::start(config));
         let listener = listener(exactly(address), Some(&shares), &ClientSettings::default(), &udp);
         bed.activate(plans::plan(1, &[listener]));
         bed.wait_bound();
@@ -275,7 +275,7 @@ impl Setup {
 impl Relay {
     /// The sum of a metric over this relay's series whose labels contain `label`.
     fn metric(&self, name: &str, label: &str) -> f64 {
-        let mut values = kept().values(&format!("route=test/route-{}", self.address.port()));
+        let mut values = recorded().values(&format!("route=test/route-{}", self.address.port()));
         values.retain(|series, _| series.starts_with(name) && series.contains(label));
         values.values().sum()
     }

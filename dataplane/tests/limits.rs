@@ -12,8 +12,8 @@ use std::process::{Child, ChildStdin, ChildStdout, Command, Stdio};
 use std::sync::Arc;
 
 use bed::endpoint::Endpoint;
-use bed::recorder::kept;
-use bed::{Bed, DRIVERS, Port, dial, eventually, plans, read_exactly};
+use bed::recorder::recorded;
+use bed::{DRIVERS, Port, TestBed, dial, eventually, plans, read_exactly};
 use guideway_dataplane::{AccessLogTarget, Config, DataPlane, Driver, Observer};
 use guideway_model::node::{BindResult, SocketKey};
 use rustix::process::{Resource, Rlimit, setrlimit};
@@ -207,7 +207,7 @@ fn a_panic_in_a_thread_ends_the_process(driver: usize) {
 /// A data plane in a process of its own.
 struct Node {
     child: Child,
-    orders: Option<ChildStdin>,
+    commands: Option<ChildStdin>,
     answers: BufReader<ChildStdout>,
     address: SocketAddr,
 }
@@ -215,13 +215,13 @@ struct Node {
 impl Node {
     fn start(driver: usize, part: &str, endpoint: SocketAddr) -> Node {
         let mut child = spawn(driver, part, endpoint);
-        let orders = child.stdin.take();
+        let commands = child.stdin.take();
         let mut answers = BufReader::new(child.stdout.take().expect("stdout"));
         let mut address = String::new();
         answers.read_line(&mut address).expect("the child's address");
         Node {
             child,
-            orders,
+            commands,
             answers,
             address: address.trim().parse().expect("address"),
         }
@@ -236,7 +236,7 @@ impl Node {
     }
 
     fn ask(&mut self, order: &str) -> String {
-        writeln!(self.orders.as_mut().expect("stdin"), "{order}").expect("order");
+        writeln!(self.commands.as_mut().expect("stdin"), "{order}").expect("order");
         let mut line = String::new();
         self.answers.read_line(&mut line).expect("answer");
         line
@@ -257,7 +257,7 @@ impl Node {
 impl Drop for Node {
     fn drop(&mut self) {
         // The child exits when its stdin closes.
-        self.orders.take();
+        self.commands.take();
         self.child.wait().expect("child");
     }
 }
@@ -283,7 +283,7 @@ fn child(part: &str) {
     let port = Port::reserve();
     let key = port.loopback_key();
     let plan = plans::plan(1, &[plans::listener(key, Some(&[plans::endpoint(endpoint)]))]);
-    kept();
+    recorded();
     let driver: usize = std::env::var(DRIVER).expect("driver").parse().expect("a place");
     let mut config = bed::config(DRIVERS[driver]);
     let mut occupant = None;
@@ -297,7 +297,7 @@ fn child(part: &str) {
         "panics" => panic_in_the_observer(config, plan),
         other => panic!("no part {other}"),
     }
-    let bed = Bed::start(config);
+    let bed = TestBed::start(config);
     bed.activate(plan);
     match &occupant {
         Some(_) => drop(bed.wait_failed(key)),
@@ -308,7 +308,7 @@ fn child(part: &str) {
     for order in std::io::stdin().lines() {
         let order = order.expect("order");
         match order.split_once(' ') {
-            None if order == "metrics" => say(&serde_json::to_string(&kept().values("")).expect("JSON")),
+            None if order == "metrics" => say(&serde_json::to_string(&recorded().values("")).expect("JSON")),
             Some(("hold", count)) => {
                 let count: usize = count.parse().expect("count");
                 held.extend((0..count).map(|_| std::fs::File::open("/dev/null").expect("descriptor")));

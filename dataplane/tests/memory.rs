@@ -6,9 +6,9 @@ mod bed;
 use std::io::Write;
 use std::num::NonZeroUsize;
 
-use bed::datagrams::{self, Gate, Server, ask, client};
+use bed::datagrams::{self, Server, UdpPort, ask, client};
 use bed::endpoint::Endpoint;
-use bed::{Bed, config, dial, eventually, pattern, read_exactly};
+use bed::{TestBed, config, dial, eventually, pattern, read_exactly};
 use guideway_dataplane::{Config, Driver};
 use guideway_model::plan::UdpSettings;
 
@@ -24,21 +24,23 @@ fn buffers_are_released_and_reused() {
     };
 
     let endpoint = Endpoint::echo();
-    let (_bed, address) = Bed::with_pool(settings(), &[endpoint.share()]);
+    let (_bed, address) = TestBed::with_pool(settings(), &[endpoint.share()]);
     let (connection, message) = (dial(address), pattern(1, 4000));
-    comes_and_goes(3 * MIB / 2, || {
+    assert_grows_and_shrinks(3 * MIB / 2, || {
         (&connection).write_all(&message).expect("write");
         assert!(read_exactly(&connection, message.len()) == message);
     });
 
-    let (server, gate) = (Server::echo(), Gate::reserve());
-    let _bed = datagrams::bed(settings(), &gate, &[server.share()], &UdpSettings::default());
+    let (server, udp_port) = (Server::echo(), UdpPort::reserve());
+    let _bed = datagrams::bed(settings(), &udp_port, &[server.share()], &UdpSettings::default());
     let (socket, datagram) = (client(), pattern(2, 60_000));
-    comes_and_goes(5 * MIB, || assert!(ask(&socket, gate.address(), &datagram) == datagram));
+    assert_grows_and_shrinks(5 * MIB, || {
+        assert!(ask(&socket, udp_port.address(), &datagram) == datagram)
+    });
 }
 
 /// Asserts twice that traffic grows the process by `bytes`, and that idling shrinks it again.
-fn comes_and_goes(bytes: usize, exchange: impl Fn()) {
+fn assert_grows_and_shrinks(bytes: usize, exchange: impl Fn()) {
     for _ in 0..2 {
         let before = resident();
         let peak = eventually("a peak", || {

@@ -12,7 +12,7 @@ use std::time::Duration;
 use bed::endpoint::{Blackhole, Connections, Endpoint};
 use bed::plans::{self, Share};
 use bed::watched::Watched;
-use bed::{Bed, DRIVERS, config, eventually, read_exactly, read_to_end, reset};
+use bed::{DRIVERS, TestBed, config, eventually, read_exactly, read_to_end, reset};
 use guideway_dataplane::{AccessLogTarget, Config, Driver};
 use guideway_maglev::Target;
 use guideway_model::node::{BindAddress, SocketKey};
@@ -143,7 +143,7 @@ fn shutdown_is_recorded() {
         let Watched { bed, port, log } = watched;
         bed.plane.shutdown(Duration::ZERO);
         let watched = Watched {
-            bed: Bed::start(config(driver)),
+            bed: TestBed::start(config(driver)),
             port,
             log,
         };
@@ -161,7 +161,7 @@ fn connect_failures_are_recorded() {
     for driver in DRIVERS {
         let blackhole = Blackhole::open();
         let refused = (
-            plans::endpoint(plans::nobody()),
+            plans::endpoint(plans::closed_address()),
             "connect_failures_total{E,cause=refused}",
             111,
         );
@@ -199,7 +199,7 @@ fn connect_failures_are_recorded() {
 #[test]
 fn redispatch_is_recorded() {
     for driver in DRIVERS {
-        let dead = plans::nobody();
+        let dead = plans::closed_address();
         let (endpoint, connections) = Endpoint::handing_over();
         // Weight makes the dead endpoint the first choice of nearly every client.
         let shares = [

@@ -11,8 +11,8 @@ use std::io::{Read, Write};
 use std::net::{Ipv4Addr, SocketAddr, TcpStream};
 
 use bed::endpoint::Endpoint;
-use bed::recorder::kept;
-use bed::{Bed, DRIVERS, eventually, plans, with_deadline};
+use bed::recorder::recorded;
+use bed::{DRIVERS, TestBed, eventually, plans, with_deadline};
 use guideway_dataplane::Config;
 use guideway_maglev::Target;
 use rustix::net::{AddressFamily, SocketType, sockopt};
@@ -59,7 +59,7 @@ fn inside() {
         drop(sessions);
         bed.wait_sessions(0);
         eventually("the ports to be free", || {
-            let used = kept().values("local_ports_used{route=test/route-8001");
+            let used = recorded().values("local_ports_used{route=test/route-8001");
             if used.is_empty() {
                 Ok(())
             } else {
@@ -89,9 +89,9 @@ fn inside() {
     }
 }
 
-fn start(config: Config, port: u16, shares: &[plans::Share]) -> Bed {
-    kept();
-    let bed = Bed::start(config);
+fn start(config: Config, port: u16, shares: &[plans::Share]) -> TestBed {
+    recorded();
+    let bed = TestBed::start(config);
     let key = plans::exactly(SocketAddr::from((Ipv4Addr::LOCALHOST, port)));
     bed.activate(plans::plan(1, &[plans::listener(key, Some(shares))]));
     bed.wait_bound();
@@ -131,7 +131,7 @@ fn dial_from(last: u8, port: u16) -> TcpStream {
 fn expect_metric(prefix: &str, endpoint: SocketAddr, suffix: &str, expected: f64) {
     let name = format!("{prefix},endpoint={endpoint}{suffix}}}");
     eventually(&name, || {
-        let values = kept().values(prefix);
+        let values = recorded().values(prefix);
         if values.get(&name) == Some(&expected) {
             Ok(())
         } else {

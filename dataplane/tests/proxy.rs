@@ -1,7 +1,7 @@
 //! Inbound and outbound PROXY headers, tested with every driver on real sockets.
 
-mod arriving;
 mod datagrams;
-mod leading;
-mod scene;
-mod secured;
+mod fixture;
+mod inbound;
+mod outbound;
+mod with_tls;

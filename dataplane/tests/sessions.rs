@@ -2,9 +2,9 @@
 
 mod affinity;
 mod ejection;
+mod fixture;
 mod inspection;
+mod pin_scan;
 mod pins;
 mod redispatch;
-mod scene;
 mod stale;
-mod walk;

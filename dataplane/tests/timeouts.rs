@@ -6,9 +6,9 @@ use std::time::{Duration, Instant};
 
 use crate::bed::endpoint::{Blackhole, Connections, Endpoint};
 use crate::bed::plans::{self, Share};
-use crate::bed::recorder::kept;
+use crate::bed::recorder::recorded;
 use crate::bed::watched::Watched;
-use crate::bed::{DRIVERS, End, PATIENCE, dial, read_exactly, read_to_end};
+use crate::bed::{DRIVERS, End, TIMEOUT, dial, read_exactly, read_to_end};
 use guideway_dataplane::{Config, Driver};
 use guideway_model::plan::{BackendSettings, ClientSettings};
 use rustix::net::sockopt;
@@ -41,7 +41,7 @@ fn expect_reason(watched: &Watched, reason: &str) {
 fn expect_counted(watched: &Watched, reason: &str, count: f64) {
     let part = format!("listener=port-{},", watched.port.number());
     crate::bed::eventually("the reason in the metrics", || {
-        let closed: Vec<(String, f64)> = kept()
+        let closed: Vec<(String, f64)> = recorded()
             .values(&part)
             .into_iter()
             .filter(|(name, _)| name.starts_with("sessions_closed_total"))
@@ -338,13 +338,13 @@ fn idle_close_despite_keepalive_is_counted() {
             read_exactly(client, 1);
         }
         for client in &clients {
-            client.set_read_timeout(Some(2 * PATIENCE)).expect("timeout");
+            client.set_read_timeout(Some(2 * TIMEOUT)).expect("timeout");
             expect_reset(client);
         }
         for (watched, expected) in [(&alive, 1), (&silent, 0)] {
             expect_reason(watched, "idle_timeout");
             let part = format!("listener=port-{},", watched.port.number());
-            let names = kept().values(&part);
+            let names = recorded().values(&part);
             let counted = names
                 .iter()
                 .filter(|(name, value)| name.starts_with("idle_closes_alive_total") && **value == 1.0);

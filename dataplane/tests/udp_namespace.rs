@@ -13,8 +13,8 @@ use std::process::Command;
 use std::time::Duration;
 
 use bed::datagrams::{Server, answers, exactly, mirror};
-use bed::recorder::kept;
-use bed::{Bed, DRIVERS, PATIENCE, eventually, plans};
+use bed::recorder::recorded;
+use bed::{DRIVERS, TIMEOUT, TestBed, eventually, plans};
 use guideway_dataplane::Config;
 use guideway_maglev::Target;
 
@@ -29,7 +29,7 @@ fn main() {
 
 fn inside() {
     let range = "/proc/sys/net/ipv4/ip_local_port_range";
-    kept();
+    recorded();
     for driver in DRIVERS {
         // Endpoints take their ports before the range is narrowed.
         std::fs::write(range, "32768 60999").expect("range");
@@ -75,12 +75,12 @@ fn two_endpoints_share_the_ports(config: Config, shares: &[plans::Share], first:
         ",cause=no_local_port",
         5.0,
     );
-    let capacity = kept().values("flow_ports_capacity{family=ipv4}");
+    let capacity = recorded().values("flow_ports_capacity{family=ipv4}");
     assert_eq!(capacity.values().copied().collect::<Vec<_>>(), [10.0]);
     bed.activate(plans::plan(2, &[]));
     bed.wait_sessions(0);
     eventually("the ports to be free", || {
-        let used = kept().values("local_ports_used{route=test/route-8001");
+        let used = recorded().values("local_ports_used{route=test/route-8001");
         if used.is_empty() {
             Ok(())
         } else {
@@ -105,7 +105,7 @@ fn each_source_address_adds_its_ports(config: Config, shares: &[plans::Share]) {
     assert!(!answers(last, at(8002)), "there is no port left");
     assert_eq!(bed.plane.figures().flows, 2 * PORTS as u64);
     eventually("the close reason", || {
-        let values = kept().values("listener=port-8002,");
+        let values = recorded().values("listener=port-8002,");
         let counted = |prefix: &str| {
             values.iter().any(|(name, value)| {
                 name.starts_with(prefix) && name.contains("reason=ports_exhausted") && *value == 1.0
@@ -124,7 +124,7 @@ fn occupied_ports_are_skipped(config: Config, shares: &[plans::Share]) {
     let unwilling = UdpSocket::bind((Ipv4Addr::LOCALHOST, FIRST)).expect("bind");
     let willing = UdpSocket::bind((Ipv4Addr::LOCALHOST, FIRST + 1)).expect("bind");
     rustix::net::sockopt::set_socket_reuseaddr(&willing, true).expect("SO_REUSEADDR");
-    let bed = Bed::start(config);
+    let bed = TestBed::start(config);
     let listener = |port| plans::listener(exactly(at(port)), Some(shares));
     bed.activate(plans::plan(1, &[listener(8003), listener(FIRST + 2)]));
     bed.wait_bound();
@@ -166,7 +166,7 @@ fn low_mtu_disables_gso(config: Config) {
 /// direction.
 fn gso_fallback_preserves_order(config: Config) {
     let endpoint = UdpSocket::bind(at(0)).expect("bind");
-    endpoint.set_read_timeout(Some(PATIENCE)).expect("timeout");
+    endpoint.set_read_timeout(Some(TIMEOUT)).expect("timeout");
     let target = Target::Endpoint(endpoint.local_addr().expect("address"));
     let driver = config.driver;
     let bed = start(config, 8005, &[(target, 1)]);
@@ -193,8 +193,8 @@ fn gso_fallback_preserves_order(config: Config) {
     }
 }
 
-fn start(config: Config, port: u16, shares: &[plans::Share]) -> Bed {
-    let bed = Bed::start(config);
+fn start(config: Config, port: u16, shares: &[plans::Share]) -> TestBed {
+    let bed = TestBed::start(config);
     bed.activate(plans::plan(1, &[plans::listener(exactly(at(port)), Some(shares))]));
     bed.wait_bound();
     bed
@@ -209,7 +209,7 @@ fn clients(count: usize) -> Vec<UdpSocket> {
     let client = |index| {
         let address = Ipv4Addr::new(127, 0, 9, u8::try_from(index + 1).expect("few clients"));
         let socket = UdpSocket::bind((address, 30_000)).expect("bind");
-        socket.set_read_timeout(Some(PATIENCE)).expect("timeout");
+        socket.set_read_timeout(Some(TIMEOUT)).expect("timeout");
         socket
     };
     (0..count).map(client).collect()
@@ -218,7 +218,7 @@ fn clients(count: usize) -> Vec<UdpSocket> {
 fn expect_metric(prefix: &str, endpoint: SocketAddr, suffix: &str, expected: f64) {
     let name = format!("{prefix},endpoint={endpoint}{suffix}}}");
     eventually(&name, || {
-        let values = kept().values(prefix);
+        let values = recorded().values(prefix);
         if values.get(&name) == Some(&expected) {
             Ok(())
         } else {

@@ -7,10 +7,10 @@ use std::collections::BTreeMap;
 use std::net::{SocketAddr, UdpSocket};
 use std::time::Duration;
 
-use bed::datagrams::{Gate, Nobody, Server, answers, ask, client, listener};
+use bed::datagrams::{ClosedPort, Server, UdpPort, answers, ask, client, listener};
 use bed::plans::{self, Share};
-use bed::recorder::kept;
-use bed::{Bed, DRIVERS, config, eventually};
+use bed::recorder::recorded;
+use bed::{DRIVERS, TestBed, config, eventually};
 use guideway_dataplane::{AccessLogConfig, AccessLogTarget, Config, Driver};
 use guideway_maglev::Target;
 use guideway_model::plan::{ClientSettings, UdpSettings};
@@ -18,26 +18,26 @@ use serde_json::{Value, json};
 
 /// A data plane whose metrics and log lines are identified by its port.
 struct Watched {
-    bed: Bed,
-    gate: Gate,
+    bed: TestBed,
+    udp_port: UdpPort,
     log: tempfile::NamedTempFile,
 }
 
 impl Watched {
     fn start(driver: Driver, shares: Option<&[Share]>, client: &ClientSettings, udp: &UdpSettings) -> Watched {
-        kept();
+        recorded();
         let log = tempfile::NamedTempFile::new().expect("log");
-        let bed = Bed::start(Config {
+        let bed = TestBed::start(Config {
             access_log: AccessLogConfig {
                 target: AccessLogTarget::File(log.path().into()),
                 open_lines: false,
             },
             ..config(driver)
         });
-        let gate = Gate::reserve();
-        bed.activate(plans::plan(1, &[listener(gate.key(), shares, client, udp)]));
+        let udp_port = UdpPort::reserve();
+        bed.activate(plans::plan(1, &[listener(udp_port.key(), shares, client, udp)]));
         bed.wait_bound();
-        Watched { bed, gate, log }
+        Watched { bed, udp_port, log }
     }
 
     fn with(driver: Driver, shares: &[Share], udp: &UdpSettings) -> Watched {
@@ -47,7 +47,7 @@ impl Watched {
     /// Waits until exactly these values of this listener and its route are not zero. `{L}` stands for the labels of the
     /// listener, `{E}` for those of the endpoint.
     fn expect_metrics(&self, route: bool, endpoint: Option<SocketAddr>, expected: &[(&str, f64)]) {
-        let port = self.gate.port();
+        let port = self.udp_port.port();
         let route = if route {
             format!("test/route-{port}")
         } else {
@@ -63,7 +63,7 @@ impl Watched {
             })
             .collect();
         eventually("the metrics", || {
-            let values = kept().values(&format!("-{port},"));
+            let values = recorded().values(&format!("-{port},"));
             if values == expected {
                 Ok(())
             } else {
@@ -90,7 +90,7 @@ impl Watched {
             ("event", json!("close")),
             ("protocol", json!("udp")),
             ("client", json!(client.local_addr().expect("address"))),
-            ("local", json!(self.gate.address())),
+            ("local", json!(self.udp_port.address())),
             ("endpoint", json!(endpoint)),
         ];
         for (field, value) in common.iter().chain(fields) {
@@ -129,7 +129,7 @@ fn open_and_idle_close_are_recorded() {
         let watched = Watched::with(driver, &[server.share()], &udp);
         let client = client();
         for length in [5, 0, 7] {
-            ask(&client, watched.gate.address(), &[1; 9][..length]);
+            ask(&client, watched.udp_port.address(), &[1; 9][..length]);
         }
         watched.expect_metrics(
             true,
@@ -159,7 +159,7 @@ fn open_and_idle_close_are_recorded() {
             ("bytes_to_endpoint", json!(12)),
             ("bytes_to_client", json!(12)),
             ("tries", json!(1)),
-            ("route", json!(format!("test/route-{}", watched.gate.port()))),
+            ("route", json!(format!("test/route-{}", watched.udp_port.port()))),
         ];
         watched.expect_close(&client, Some(server.address()), &fields);
         let source = watched.line(1)["source"].as_str().expect("source").to_owned();
@@ -177,7 +177,7 @@ fn replies_done_is_recorded() {
         };
         let watched = Watched::with(driver, &[server.share()], &udp);
         let client = client();
-        ask(&client, watched.gate.address(), b"four");
+        ask(&client, watched.udp_port.address(), b"four");
         let reason = "sessions_closed_total{L,reason=replies_done}";
         watched.expect_metrics(true, Some(server.address()), &ended(reason, [1.0; 2], [4.0; 2], &[]));
         watched.expect_close(&client, Some(server.address()), &[("reason", json!("replies_done"))]);
@@ -191,16 +191,16 @@ fn listener_removal_and_shutdown_are_recorded() {
             let server = Server::echo();
             let watched = Watched::with(driver, &[server.share()], &UdpSettings::default());
             let client = client();
-            ask(&client, watched.gate.address(), b"four");
-            let Watched { bed, gate, log } = watched;
+            ask(&client, watched.udp_port.address(), b"four");
+            let Watched { bed, udp_port, log } = watched;
             let bed = if shuts_down {
                 bed.plane.shutdown(Duration::ZERO);
-                Bed::start(config(driver))
+                TestBed::start(config(driver))
             } else {
                 bed.activate(plans::plan(2, &[]));
                 bed
             };
-            let watched = Watched { bed, gate, log };
+            let watched = Watched { bed, udp_port, log };
             let reason = format!("sessions_closed_total{{L,reason={word}}}");
             watched.expect_metrics(true, Some(server.address()), &ended(&reason, [1.0; 2], [4.0; 2], &[]));
             watched.expect_close(&client, Some(server.address()), &[("reason", json!(word))]);
@@ -211,7 +211,7 @@ fn listener_removal_and_shutdown_are_recorded() {
 #[test]
 fn refusal_and_redispatch_are_recorded() {
     for driver in DRIVERS {
-        let dead = Nobody::at();
+        let dead = ClosedPort::at();
         let live = Server::echo();
         let shares = [
             (Target::Endpoint(dead.address()), 100_000),
@@ -220,10 +220,10 @@ fn refusal_and_redispatch_are_recorded() {
         let watched = Watched::with(driver, &shares, &UdpSettings::default());
         let client = client();
         // The dead one refuses it, and then it goes to the other: two datagrams to endpoints.
-        ask(&client, watched.gate.address(), b"?");
+        ask(&client, watched.udp_port.address(), b"?");
         let route = format!(
             "{{route=test/route-{},endpoint={}}}",
-            watched.gate.port(),
+            watched.udp_port.port(),
             dead.address()
         );
         watched.expect_metrics(
@@ -257,9 +257,9 @@ fn refusal_and_redispatch_are_recorded() {
 #[test]
 fn refusal_by_all_endpoints_is_counted() {
     for driver in DRIVERS {
-        let dead = Nobody::at();
+        let dead = ClosedPort::at();
         let watched = Watched::with(driver, &[plans::endpoint(dead.address())], &UdpSettings::default());
-        assert!(!answers(&client(), watched.gate.address()));
+        assert!(!answers(&client(), watched.udp_port.address()));
         watched.expect_metrics(
             true,
             Some(dead.address()),
@@ -298,7 +298,7 @@ fn rejected_datagrams_are_counted() {
         ];
         for (shares, settings, word) in cases {
             let watched = Watched::start(driver, shares, settings, &UdpSettings::default());
-            assert!(!answers(&client(), watched.gate.address()));
+            assert!(!answers(&client(), watched.udp_port.address()));
             let dropped = format!("datagrams_dropped_total{{L,reason={word}}}");
             watched.expect_metrics(shares.is_some(), None, &[(&dropped, 1.0)]);
             assert_eq!(watched.bed.plane.figures().sessions, 0);
@@ -314,7 +314,7 @@ fn unreachable_endpoint_is_recorded() {
         let watched = Watched::with(driver, &[plans::endpoint(away)], &UdpSettings::default());
         let client = client();
         // A host with a route to that address opens a flow that gets no reply.
-        assert!(!answers(&client, watched.gate.address()));
+        assert!(!answers(&client, watched.udp_port.address()));
         if watched.bed.plane.figures().flows == 0 {
             watched.expect_metrics(
                 true,
@@ -337,8 +337,8 @@ fn unreachable_endpoint_is_recorded() {
 fn oversized_datagrams_are_counted() {
     for driver in DRIVERS {
         let server = Server::echo();
-        kept();
-        let bed = Bed::start(config(driver));
+        recorded();
+        let bed = TestBed::start(config(driver));
         let v6 = "::1".parse().expect("address");
         let port = bed::datagrams::free_port(v6);
         let key = bed::datagrams::exactly(SocketAddr::new(v6, port));
@@ -352,7 +352,7 @@ fn oversized_datagrams_are_counted() {
             "datagrams_dropped_total{{namespace=test,gateway=bed,listener=port-{port},route=test/route-{port},reason=too_long}}"
         );
         eventually("the drop to be counted", || {
-            let values = kept().values(&format!("port-{port},"));
+            let values = recorded().values(&format!("port-{port},"));
             if values.get(&name) == Some(&1.0) {
                 Ok(())
             } else {
@@ -367,9 +367,9 @@ fn flow_table_and_the_ports_have_gauges() {
     for driver in DRIVERS {
         let server = Server::echo();
         let watched = Watched::with(driver, &[server.share()], &UdpSettings::default());
-        ask(&client(), watched.gate.address(), b"1");
+        ask(&client(), watched.udp_port.address(), b"1");
         eventually("the gauges", || {
-            let values = kept().values("");
+            let values = recorded().values("");
             let used = values.get("flow_table_used{}").copied().unwrap_or_default();
             let ports = values
                 .get("flow_ports_capacity{family=ipv4}")

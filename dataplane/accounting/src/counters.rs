@@ -26,10 +26,10 @@ use crate::connect_failure::ConnectFailure;
 use crate::counters::active::FairShare;
 use crate::counters::handshakes::{Handshakes, Outcome};
 use crate::counters::proxy::{HeaderKind, Headers};
-use crate::failure_counters::{FailureBoard, Symptoms};
+use crate::failure_counters::{FailureCounts, FailureRegistry};
 use crate::metrics as list;
 use crate::side::Side;
-use crate::traffic::{TrafficBoard, TrafficCounters, now};
+use crate::traffic::{TrafficCounters, TrafficRegistry, now};
 
 /// Samples kept for a histogram between two flushes; a full one is flushed at once.
 const SAMPLES: usize = 128;
@@ -76,7 +76,7 @@ pub struct ListenerCounters {
     durations: Samples,
     connects: Samples,
     handshakes: Handshakes,
-    symptoms: Symptoms,
+    failure_counts: FailureCounts,
     headers: Headers,
     traffic: TrafficCounters,
     dirty: Cell<bool>,
@@ -89,7 +89,7 @@ pub struct EndpointCounters<H = ()> {
     /// The endpoint's address in its pool.
     pub address: SocketAddr,
     /// The endpoint's passive health check, if enabled.
-    pub conduct: Option<H>,
+    pub passive_check: Option<H>,
     names: Arc<Names>,
     attempts: Cell<u64>,
     ports: Cell<i64>,
@@ -106,49 +106,53 @@ pub struct EndpointCounters<H = ()> {
 pub struct Counters<H = ()> {
     listeners: Vec<Rc<ListenerCounters>>,
     endpoints: Vec<Rc<EndpointCounters<H>>>,
-    board: Arc<FailureBoard>,
+    registry: Arc<FailureRegistry>,
     fair_share: Arc<FairShare>,
-    traffic: Arc<TrafficBoard>,
+    traffic: Arc<TrafficRegistry>,
 }
 
 impl<H> Counters<H> {
-    pub(crate) fn new(board: &Arc<FailureBoard>, fair_share: &Arc<FairShare>, traffic: &Arc<TrafficBoard>) -> Self {
+    pub(crate) fn new(
+        registry: &Arc<FailureRegistry>,
+        fair_share: &Arc<FairShare>,
+        traffic: &Arc<TrafficRegistry>,
+    ) -> Self {
         Counters {
             listeners: Vec::new(),
             endpoints: Vec::new(),
-            board: Arc::clone(board),
+            registry: Arc::clone(registry),
             fair_share: Arc::clone(fair_share),
             traffic: Arc::clone(traffic),
         }
     }
 
     /// Counts a failure cause, with the endpoint if it concerns one.
-    pub fn saw(&mut self, listener: &Rc<ListenerCounters>, cause: Cause, endpoint: Option<SocketAddr>) {
-        listener.symptoms.saw(cause, endpoint);
+    pub fn count_cause(&mut self, listener: &Rc<ListenerCounters>, cause: Cause, endpoint: Option<SocketAddr>) {
+        listener.failure_counts.count_cause(cause, endpoint);
         self.mark(listener);
     }
 
     /// A datagram that was seen as [`Cause::DatagramsRefused`] belonged to a one-way flow.
     pub fn one_way_refused(&mut self, listener: &Rc<ListenerCounters>) {
-        listener.symptoms.one_way_refused();
+        listener.failure_counts.one_way_refused();
         self.mark(listener);
     }
 
     /// Retracts one failure count that turned out to be a false alarm.
-    pub fn take_back(&mut self, listener: &Rc<ListenerCounters>, cause: Cause) {
-        listener.symptoms.take_back(cause);
+    pub fn retract_cause(&mut self, listener: &Rc<ListenerCounters>, cause: Cause) {
+        listener.failure_counts.retract_cause(cause);
         self.mark(listener);
     }
 
     /// Increments a denominator of the failure rates.
-    pub fn of(&mut self, listener: &Rc<ListenerCounters>, basis: Basis) {
-        listener.symptoms.of(basis, 1);
+    pub fn count_basis(&mut self, listener: &Rc<ListenerCounters>, basis: Basis) {
+        listener.failure_counts.count_basis(basis, 1);
         self.mark(listener);
     }
 
     /// A session has reached an endpoint (1), or has left it (-1).
     pub fn served(&mut self, listener: &Rc<ListenerCounters>, change: i64) {
-        listener.symptoms.served(change);
+        listener.failure_counts.served(change);
         self.mark(listener);
     }
 
@@ -177,7 +181,7 @@ impl<H> Counters<H> {
         self.shift_active(from, -1);
         if !to.names.route.is_empty() {
             // Routed sessions are also in the denominator of the port's failure rates.
-            from.symptoms.of(Basis::Sessions, 1);
+            from.failure_counts.count_basis(Basis::Sessions, 1);
         }
         self.mark(from);
         self.accepted(to);
@@ -191,7 +195,13 @@ impl<H> Counters<H> {
     }
 
     /// Counts a finished TLS handshake.
-    pub fn handshaken(&mut self, listener: &Rc<ListenerCounters>, side: Side, outcome: Outcome, took: Duration) {
+    pub fn handshake_finished(
+        &mut self,
+        listener: &Rc<ListenerCounters>,
+        side: Side,
+        outcome: Outcome,
+        took: Duration,
+    ) {
         listener.handshakes.count(side, outcome, took);
         self.mark(listener);
     }
@@ -209,10 +219,10 @@ impl<H> Counters<H> {
     }
 
     /// Counts a closed session and records its duration.
-    pub fn closed(&mut self, listener: &Rc<ListenerCounters>, reason: CloseReason, lasted: Duration) {
+    pub fn closed(&mut self, listener: &Rc<ListenerCounters>, reason: CloseReason, duration: Duration) {
         add(&listener.closed[reason.index()], 1);
         self.shift_active(listener, -1);
-        listener.durations.push(lasted);
+        listener.durations.push(duration);
         self.mark(listener);
     }
 
@@ -295,15 +305,15 @@ impl<H> Counters<H> {
     /// Flushes all changes to the recorder and the traffic statistics.
     pub fn flush(&mut self) {
         let now = now();
-        for tally in self.listeners.drain(..) {
-            tally.traffic.flush(&tally.names, None, &self.traffic, now);
-            tally.flush(&self.board);
+        for counters in self.listeners.drain(..) {
+            counters.traffic.flush(&counters.names, None, &self.traffic, now);
+            counters.flush(&self.registry);
         }
-        for tally in self.endpoints.drain(..) {
-            tally
+        for counters in self.endpoints.drain(..) {
+            counters
                 .traffic
-                .flush(&tally.names, Some(tally.address), &self.traffic, now);
-            tally.flush();
+                .flush(&counters.names, Some(counters.address), &self.traffic, now);
+            counters.flush();
         }
     }
 
@@ -315,17 +325,17 @@ impl<H> Counters<H> {
             .fetch_add(change, Ordering::Relaxed);
     }
 
-    fn mark(&mut self, tally: &Rc<ListenerCounters>) {
-        if !tally.dirty.replace(true) {
-            self.listeners.push(Rc::clone(tally));
-        } else if tally.durations.is_full() || tally.connects.is_full() || tally.handshakes.is_full() {
-            tally.flush_samples();
+    fn mark(&mut self, counters: &Rc<ListenerCounters>) {
+        if !counters.dirty.replace(true) {
+            self.listeners.push(Rc::clone(counters));
+        } else if counters.durations.is_full() || counters.connects.is_full() || counters.handshakes.is_full() {
+            counters.flush_samples();
         }
     }
 
-    fn mark_endpoint(&mut self, tally: &Rc<EndpointCounters<H>>) {
-        if !tally.dirty.replace(true) {
-            self.endpoints.push(Rc::clone(tally));
+    fn mark_endpoint(&mut self, counters: &Rc<EndpointCounters<H>>) {
+        if !counters.dirty.replace(true) {
+            self.endpoints.push(Rc::clone(counters));
         }
     }
 }
@@ -345,7 +355,7 @@ impl ListenerCounters {
             durations: Samples::default(),
             connects: Samples::default(),
             handshakes: Handshakes::default(),
-            symptoms: Symptoms::default(),
+            failure_counts: FailureCounts::default(),
             headers: Headers::default(),
             traffic: TrafficCounters::default(),
             dirty: Cell::default(),
@@ -361,16 +371,16 @@ impl ListenerCounters {
 
     /// Records the error of a failed TLS handshake for diagnosis.
     pub fn tls_failed(&self, side: Side, error: &'static str) {
-        self.symptoms.tls_failed(side, error);
+        self.failure_counts.tls_failed(side, error);
     }
 
     fn handles(&self) -> &ListenerHandles {
         self.handles.get_or_init(|| ListenerHandles::register(&self.names))
     }
 
-    fn flush(&self, board: &FailureBoard) {
+    fn flush(&self, registry: &FailureRegistry) {
         self.dirty.set(false);
-        self.symptoms.flush(&self.names, board);
+        self.failure_counts.flush(&self.names, registry);
         let handles = self.handles();
         count(&handles.accepted, &self.accepted);
         count(&handles.redispatches, &self.redispatches);
@@ -414,10 +424,10 @@ impl<H> EndpointCounters<H> {
     }
 
     /// Creates counters that start at zero.
-    pub fn new(names: Arc<Names>, address: SocketAddr, conduct: Option<H>) -> Self {
+    pub fn new(names: Arc<Names>, address: SocketAddr, passive_check: Option<H>) -> Self {
         EndpointCounters {
             address,
-            conduct,
+            passive_check,
             names,
             attempts: Cell::default(),
             ports: Cell::default(),

@@ -145,7 +145,7 @@ impl ExternalBatch {
         }
         match closing_of(event) {
             Some(closing) => {
-                counters.closed(listener, closing.reason, closing.lasted);
+                counters.closed(listener, closing.reason, closing.duration);
                 let was_open = matches!(event, ExternalEvent::Closed { .. });
                 counters.record(listener, endpoint.filter(|_| was_open), record(session, &closing));
                 self.write(session, listener, Some(closing));
@@ -240,7 +240,7 @@ fn count_at_endpoint(
 }
 
 fn closing_of(event: ExternalEvent) -> Option<Closing> {
-    let (reason, lasted, to_endpoint, to_client) = match event {
+    let (reason, duration, to_endpoint, to_client) = match event {
         ExternalEvent::Closed {
             reason,
             duration,
@@ -259,7 +259,7 @@ fn closing_of(event: ExternalEvent) -> Option<Closing> {
         to_endpoint,
         to_client,
         datagrams: None,
-        lasted,
+        duration,
         reason,
     })
 }
@@ -275,7 +275,7 @@ fn record(session: &ExternalSession, closing: &Closing) -> ClosedRecord {
         tries: u8::from(session.endpoint.is_some()),
         bytes_from_client: closing.to_endpoint,
         bytes_from_endpoint: closing.to_client,
-        duration: closing.lasted,
+        duration: closing.duration,
         ..ClosedRecord::new(session.socket.protocol, session.client, closing.reason)
     }
 }

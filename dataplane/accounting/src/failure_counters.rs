@@ -17,7 +17,7 @@ use crate::side::Side;
 
 /// The sums of all workers.
 #[derive(Debug)]
-pub(crate) struct FailureBoard {
+pub(crate) struct FailureRegistry {
     subjects: Mutex<BTreeMap<Subject, (Port, Arc<Sum>)>>,
     unwatched: Counter,
 }
@@ -30,7 +30,7 @@ struct Sum(Mutex<Counts>);
 
 /// One worker's failure counts for a listener and route since the last flush.
 #[derive(Debug)]
-pub(crate) struct Symptoms {
+pub(crate) struct FailureCounts {
     /// The change per cause; negative after a retraction.
     seen: [Cell<i64>; Cause::COUNT],
     endpoints: [Cell<Option<SocketAddr>>; Cause::COUNT],
@@ -47,13 +47,13 @@ pub(crate) struct Symptoms {
     unwatched: Cell<bool>,
 }
 
-impl FailureBoard {
+impl FailureRegistry {
     /// Maximum listener and route pairs. Further pairs are counted but not diagnosed. Unused pairs are evicted at the
     /// next read.
     pub(crate) const SUBJECTS: usize = 4096;
 
-    pub(crate) fn new() -> FailureBoard {
-        FailureBoard {
+    pub(crate) fn new() -> FailureRegistry {
+        FailureRegistry {
             subjects: Mutex::default(),
             unwatched: metrics::counter!(list::SUBJECTS_UNWATCHED.name),
         }
@@ -85,7 +85,7 @@ impl FailureBoard {
             route: names.route.to_string(),
         };
         let mut subjects = self.subjects();
-        if subjects.len() >= FailureBoard::SUBJECTS && !subjects.contains_key(&subject) {
+        if subjects.len() >= FailureRegistry::SUBJECTS && !subjects.contains_key(&subject) {
             return None;
         }
         let port = (names.socket.protocol, names.socket.port);
@@ -106,9 +106,9 @@ impl Sum {
     }
 }
 
-impl Default for Symptoms {
-    fn default() -> Symptoms {
-        Symptoms {
+impl Default for FailureCounts {
+    fn default() -> FailureCounts {
+        FailureCounts {
             seen: std::array::from_fn(|_| Cell::default()),
             endpoints: std::array::from_fn(|_| Cell::default()),
             of: Default::default(),
@@ -122,22 +122,22 @@ impl Default for Symptoms {
     }
 }
 
-impl Symptoms {
+impl FailureCounts {
     /// Records the error of a failed handshake for the next flush.
     pub(crate) fn tls_failed(&self, side: Side, error: &'static str) {
         self.tls_errors[side.index()].set(Some(error));
     }
 
     /// Counts a failure cause, with the endpoint if it concerns one.
-    pub(crate) fn saw(&self, cause: Cause, endpoint: Option<SocketAddr>) {
-        self.saw_often(cause, 1);
+    pub(crate) fn count_cause(&self, cause: Cause, endpoint: Option<SocketAddr>) {
+        self.add_cause(cause, 1);
         if endpoint.is_some() {
             self.endpoints[cause.index()].set(endpoint);
         }
     }
 
     /// Counts a failure cause several times.
-    pub(crate) fn saw_often(&self, cause: Cause, times: u64) {
+    pub(crate) fn add_cause(&self, cause: Cause, times: u64) {
         let seen = &self.seen[cause.index()];
         seen.set(seen.get().saturating_add_unsigned(times));
         self.dirty.set(true);
@@ -150,7 +150,7 @@ impl Symptoms {
     }
 
     /// Retracts one count that turned out to be a false alarm.
-    pub(crate) fn take_back(&self, cause: Cause) {
+    pub(crate) fn retract_cause(&self, cause: Cause) {
         let seen = &self.seen[cause.index()];
         seen.set(seen.get() - 1);
         self.dirty.set(true);
@@ -165,24 +165,24 @@ impl Symptoms {
 
     /// Adds to a denominator of the failure rates.
     #[inline]
-    pub(crate) fn of(&self, basis: Basis, more: u64) {
+    pub(crate) fn count_basis(&self, basis: Basis, more: u64) {
         let of = &self.of[basis as usize];
         of.set(of.get() + more);
         self.dirty.set(true);
     }
 
     /// Adds the local counts to the node's totals.
-    pub(crate) fn flush(&self, names: &Names, board: &FailureBoard) {
+    pub(crate) fn flush(&self, names: &Names, registry: &FailureRegistry) {
         if !self.dirty.replace(false) {
             return;
         }
         let sum = match self.sum.get() {
             Some(sum) => sum,
-            None => match board.sum(names) {
+            None => match registry.sum(names) {
                 Some(sum) => self.sum.get_or_init(|| sum),
                 None => {
                     if !self.unwatched.replace(true) {
-                        board.unwatched.increment(1);
+                        registry.unwatched.increment(1);
                     }
                     return;
                 }
@@ -233,10 +233,10 @@ mod tests {
 
     #[test]
     fn retraction_reverses_failure_count() {
-        let board = FailureBoard::new();
-        let (symptoms, names) = (Symptoms::default(), names((Protocol::Tcp, 80), "a", "default/a"));
+        let registry = FailureRegistry::new();
+        let (failure_counts, names) = (FailureCounts::default(), names((Protocol::Tcp, 80), "a", "default/a"));
         let seen = || {
-            board
+            registry
                 .counts()
                 .into_values()
                 .next()
@@ -244,16 +244,16 @@ mod tests {
                 .seen
         };
         for (change, expected) in [(2, 2), (-1, 1), (-1, 0)] {
-            (0..change).for_each(|_| symptoms.saw(Cause::EndpointSilent, None));
-            (change..0).for_each(|_| symptoms.take_back(Cause::EndpointSilent));
-            symptoms.flush(&names, &board);
+            (0..change).for_each(|_| failure_counts.count_cause(Cause::EndpointSilent, None));
+            (change..0).for_each(|_| failure_counts.retract_cause(Cause::EndpointSilent));
+            failure_counts.flush(&names, &registry);
             assert_eq!(seen()[Cause::EndpointSilent.index()], expected);
         }
     }
 
     #[test]
     fn port_sums_sessions_of_its_listeners() {
-        let board = FailureBoard::new();
+        let registry = FailureRegistry::new();
         let tls = (Protocol::Tcp, 443);
         let each = [
             (names(tls, "*:443", ""), 0),
@@ -263,14 +263,14 @@ mod tests {
             (names((Protocol::Udp, 443), "d", "default/a"), 13),
         ]
         .map(|(names, served)| {
-            let symptoms = Symptoms::default();
-            symptoms.served(served);
-            symptoms.flush(&names, &board);
-            symptoms
+            let failure_counts = FailureCounts::default();
+            failure_counts.served(served);
+            failure_counts.flush(&names, &registry);
+            failure_counts
         });
-        let served: Vec<u64> = board.counts().values().map(|counts| counts.served).collect();
+        let served: Vec<u64> = registry.counts().values().map(|counts| counts.served).collect();
         assert_eq!(served, [7, 2, 5, 11, 13]);
         drop(each);
-        assert!(board.counts().is_empty());
+        assert!(registry.counts().is_empty());
     }
 }

@@ -16,9 +16,9 @@ use crate::counters::Counters;
 use crate::counters::active::FairShare;
 use crate::counters::datagrams::UdpCounters;
 use crate::external::{ExternalBatch, ExternalEvent, ExternalSession};
-use crate::failure_counters::FailureBoard;
+use crate::failure_counters::FailureRegistry;
 use crate::metrics::{ACCESS_LOG_LINES_DROPPED, SESSION_EVENTS_MISSED};
-use crate::traffic::{TrafficBoard, now};
+use crate::traffic::{TrafficRegistry, now};
 use crate::watch::{SessionEvent, SessionWatch, Watch};
 
 /// The session accounting of one node, shared by all threads.
@@ -26,8 +26,8 @@ use crate::watch::{SessionEvent, SessionWatch, Watch};
 pub struct Accounting {
     log: Option<AccessLog>,
     open_lines: bool,
-    failures: Arc<FailureBoard>,
-    traffic: Arc<TrafficBoard>,
+    failures: Arc<FailureRegistry>,
+    traffic: Arc<TrafficRegistry>,
     watch: Arc<Watch>,
     lines_dropped: Counter,
     events_missed: Counter,
@@ -43,8 +43,8 @@ impl Accounting {
         Ok(Accounting {
             log: AccessLog::open(config, lines_dropped.clone())?,
             open_lines: config.open_lines,
-            failures: Arc::new(FailureBoard::new()),
-            traffic: Arc::new(TrafficBoard::new()),
+            failures: Arc::new(FailureRegistry::new()),
+            traffic: Arc::new(TrafficRegistry::new()),
             watch: Arc::default(),
             lines_dropped,
             events_missed: metrics::counter!(SESSION_EVENTS_MISSED.name),
@@ -79,10 +79,10 @@ impl Accounting {
 
     /// Sends watchers a close event if there is a `reason`, and otherwise an open event. Calls `row` only if watched.
     pub fn publish(&self, reason: Option<CloseReason>, row: impl FnOnce() -> Option<SessionRow>) {
-        if self.watch.is_on()
+        if self.watch.has_watchers()
             && let Some(row) = row()
         {
-            self.watch.tell(match reason {
+            self.watch.publish(match reason {
                 Some(reason) => SessionEvent::Closed(row, reason),
                 None => SessionEvent::Opened(row),
             });

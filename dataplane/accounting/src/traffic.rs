@@ -1,7 +1,7 @@
 //! Traffic statistics with their history, and recently closed sessions.
 //!
 //! A worker counts in its own [`TrafficCounters`], without locks or allocation, and flushes them to the node's
-//! [`TrafficBoard`] together with its metrics, four times a second. There is no background thread: the history is
+//! [`TrafficRegistry`] together with its metrics, four times a second. There is no background thread: the history is
 //! written by those flushes, and a step without one had no traffic.
 
 pub(crate) mod closed;
@@ -44,7 +44,7 @@ type SharedSeries = Arc<Mutex<Series>>;
 
 /// The statistics and closed sessions of all workers.
 #[derive(Debug)]
-pub(crate) struct TrafficBoard {
+pub(crate) struct TrafficRegistry {
     table: Mutex<Table>,
     closed: ClosedLog,
     untracked: Counter,
@@ -75,9 +75,9 @@ pub(crate) fn now() -> UnixMillis {
     UnixMillis(u64::try_from(elapsed.as_millis()).unwrap_or(u64::MAX))
 }
 
-impl TrafficBoard {
-    pub(crate) fn new() -> TrafficBoard {
-        TrafficBoard {
+impl TrafficRegistry {
+    pub(crate) fn new() -> TrafficRegistry {
+        TrafficRegistry {
             table: Mutex::default(),
             closed: ClosedLog::default(),
             untracked: metrics::counter!(list::STATS_UNTRACKED.name),
@@ -156,19 +156,25 @@ impl TrafficCounters {
         self.pending().borrow_mut().closed.push(record);
     }
 
-    /// Adds what was counted to the board. `endpoint` is set if these are the counters of an endpoint.
-    pub(crate) fn flush(&self, names: &Names, endpoint: Option<SocketAddr>, board: &TrafficBoard, now: UnixMillis) {
+    /// Adds the local counts to the registry. `endpoint` is set if these are the counters of an endpoint.
+    pub(crate) fn flush(
+        &self,
+        names: &Names,
+        endpoint: Option<SocketAddr>,
+        registry: &TrafficRegistry,
+        now: UnixMillis,
+    ) {
         let Some(pending) = self.0.get() else { return };
         let mut pending = pending.borrow_mut();
         let delta = std::mem::take(&mut pending.delta);
         for series in pending
             .series
-            .get_or_insert_with(|| board.resolve(names, endpoint, now))
+            .get_or_insert_with(|| registry.resolve(names, endpoint, now))
             .iter()
         {
             lock(series).add(&delta, now);
         }
-        board.closed.append(names, &mut pending.closed);
+        registry.closed.append(names, &mut pending.closed);
     }
 
     #[inline]

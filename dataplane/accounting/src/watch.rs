@@ -14,7 +14,7 @@ use metrics::Counter;
 use crate::close_reason::CloseReason;
 
 /// Events kept for watchers that fall behind.
-const ROOM: usize = 16_384;
+const CAPACITY: usize = 16_384;
 
 /// What happened to a session.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -61,12 +61,12 @@ struct Ring {
 
 impl Watch {
     #[inline]
-    pub(crate) fn is_on(&self) -> bool {
+    pub(crate) fn has_watchers(&self) -> bool {
         self.watchers.load(Ordering::Relaxed) > 0
     }
 
     /// Appends an event and wakes the watchers.
-    pub(crate) fn tell(&self, event: SessionEvent) {
+    pub(crate) fn publish(&self, event: SessionEvent) {
         let mut ring = self.ring();
         ring.push(event);
         drop(ring);
@@ -80,7 +80,7 @@ impl Watch {
 
 impl Ring {
     fn push(&mut self, event: SessionEvent) {
-        if self.events.len() == ROOM {
+        if self.events.len() == CAPACITY {
             self.events.pop_front();
             self.first += 1;
         }
@@ -91,18 +91,18 @@ impl Ring {
         self.first + self.events.len() as u64
     }
 
-    /// At most `most` events from number `from` on.
-    fn since(&self, from: u64, most: usize) -> Watched {
+    /// At most `max` events from number `from` on.
+    fn since(&self, from: u64, max: usize) -> Watched {
         let missed = self.first.saturating_sub(from);
         let skipped = usize::try_from(from.saturating_sub(self.first)).unwrap_or(usize::MAX);
-        let events: Vec<SessionEvent> = self.events.iter().skip(skipped).take(most).cloned().collect();
+        let events: Vec<SessionEvent> = self.events.iter().skip(skipped).take(max).cloned().collect();
         let next = from.max(self.first) + events.len() as u64;
         Watched { events, missed, next }
     }
 
     /// Discards the buffer when the last watcher leaves. Skips a sequence number, so that a resuming watcher sees the
     /// gap.
-    fn lapse(&mut self) {
+    fn reset(&mut self) {
         self.first = self.end() + 1;
         self.events = VecDeque::new();
     }
@@ -119,15 +119,15 @@ impl SessionWatch {
         }
     }
 
-    /// Returns up to `most` new events, blocking up to `patience` for the first.
-    pub fn wait(&mut self, most: usize, patience: Duration) -> Watched {
+    /// Returns up to `max` new events, blocking up to `timeout` for the first.
+    pub fn wait(&mut self, max: usize, timeout: Duration) -> Watched {
         let watch = &self.watch;
         let next = self.next;
         let waited = watch
             .changed
-            .wait_timeout_while(watch.ring(), patience, |ring| ring.end() <= next);
+            .wait_timeout_while(watch.ring(), timeout, |ring| ring.end() <= next);
         let (ring, _) = waited.unwrap_or_else(PoisonError::into_inner);
-        let watched = ring.since(self.next, most);
+        let watched = ring.since(self.next, max);
         drop(ring);
         self.next = watched.next;
         self.missed.increment(watched.missed);
@@ -139,10 +139,10 @@ impl SessionWatch {
         self.watch.ring().end()
     }
 
-    /// Returns up to `most` events from a sequence number, for callers with their own cursor. A future number returns
+    /// Returns up to `max` events from a sequence number, for callers with their own cursor. A future number returns
     /// none.
-    pub fn since(&self, from: u64, most: usize) -> Watched {
-        let watched = self.watch.ring().since(from, most);
+    pub fn since(&self, from: u64, max: usize) -> Watched {
+        let watched = self.watch.ring().since(from, max);
         self.missed.increment(watched.missed);
         watched
     }
@@ -153,7 +153,7 @@ impl Drop for SessionWatch {
         let watch = &self.watch;
         let mut ring = watch.ring();
         if watch.watchers.fetch_sub(1, Ordering::Relaxed) == 1 {
-            ring.lapse();
+            ring.reset();
         }
     }
 }
@@ -207,12 +207,12 @@ mod tests {
         let seen = ring.since(seen.next, 100);
         assert_eq!((seen.events, seen.missed), ((3..5).map(event).collect(), 0));
         assert_eq!((seen.next, ring.since(seen.next, 100).events), (5, Vec::new()));
-        let more = u32::try_from(ROOM).expect("few") + 7;
+        let more = u32::try_from(CAPACITY).expect("few") + 7;
         for number in 5..5 + more {
             ring.push(event(number));
         }
         let seen = ring.since(seen.next, usize::MAX);
-        assert_eq!((seen.events.len(), seen.missed), (ROOM, 7));
+        assert_eq!((seen.events.len(), seen.missed), (CAPACITY, 7));
         assert_eq!(seen.events.first(), Some(&event(12)));
         assert_eq!(ring.since(seen.next, 1).events, Vec::new());
     }
@@ -222,7 +222,7 @@ mod tests {
         let mut ring = Ring::default();
         ring.push(event(0));
         let before = ring.end();
-        ring.lapse();
+        ring.reset();
         ring.push(event(1));
         let seen = ring.since(before, 10);
         assert_eq!((seen.events, seen.missed > 0), (vec![event(1)], true));

@@ -10,7 +10,7 @@ use guideway_accounting::ListenerCounters;
 use guideway_model::node::Protocol;
 
 use crate::state::Shared;
-use crate::state::descriptors::{OF_FLOW, OF_SESSION};
+use crate::state::descriptors::{PER_FLOW, PER_SESSION};
 
 const FACTOR: u64 = 16;
 
@@ -21,8 +21,8 @@ pub(crate) fn admits(listener: &ListenerCounters, shared: &Shared) -> bool {
         return true;
     }
     let each = match listener.names.socket.protocol {
-        Protocol::Tcp => OF_SESSION,
-        Protocol::Udp => OF_FLOW,
+        Protocol::Tcp => PER_SESSION,
+        Protocol::Udp => PER_FLOW,
     };
     let sessions = u64::try_from(listener.active_on_node(shares).load(Ordering::Relaxed)).unwrap_or(0);
     let admits = sessions * each / FACTOR <= shared.free_descriptors();

@@ -28,7 +28,7 @@ pub(crate) struct FlowGuard {
     meter: Option<Arc<Meter>>,
     amplification: Option<Amplification>,
     /// Counts the flow until it ends.
-    pass: Option<Box<Permit>>,
+    permit: Option<Box<Permit>>,
 }
 
 impl Bounds {
@@ -59,15 +59,15 @@ impl FlowGuard {
     }
 
     /// The limits of an admitted flow; `None` if there are none.
-    pub(crate) fn of(bounds: &Bounds, pass: Option<Box<Permit>>) -> Option<Box<FlowGuard>> {
-        if pass.is_none() && bounds.amplification.is_none() {
+    pub(crate) fn of(bounds: &Bounds, permit: Option<Box<Permit>>) -> Option<Box<FlowGuard>> {
+        if permit.is_none() && bounds.amplification.is_none() {
             return None;
         }
         Some(Box::new(FlowGuard {
             bounds: *bounds,
-            meter: pass.as_ref().and_then(|pass| pass.meter()).map(Arc::clone),
+            meter: permit.as_ref().and_then(|permit| permit.meter()).map(Arc::clone),
             amplification: bounds.amplification.map(Amplification::new),
-            pass,
+            permit,
         }))
     }
 
@@ -79,8 +79,8 @@ impl FlowGuard {
         shared: &Arc<Shared>,
         now: Micros,
     ) -> Option<Box<FlowGuard>> {
-        let (pass, known) = earlier.map_or((None, None), |earlier| (earlier.pass, earlier.amplification));
-        let mut renewed = FlowGuard::of(&listener.flows, listener.keep(client, pass, shared, now))?;
+        let (permit, known) = earlier.map_or((None, None), |earlier| (earlier.permit, earlier.amplification));
+        let mut renewed = FlowGuard::of(&listener.flows, listener.keep(client, permit, shared, now))?;
         if let (Some(amplification), Some(bound)) = (known, listener.flows.amplification) {
             renewed.amplification = Some(amplification.under(bound));
         }
@@ -88,14 +88,14 @@ impl FlowGuard {
     }
 
     /// Applies the rate limit to client datagrams; returns the range of the leading ones that pass.
-    pub(crate) fn take(&mut self, place: &Range<usize>, segment: Option<u16>, now: Micros) -> Option<Range<usize>> {
+    pub(crate) fn take(&mut self, range: &Range<usize>, segment: Option<u16>, now: Micros) -> Option<Range<usize>> {
         let passed = match &self.meter {
             Some(meter) => {
                 let buckets = (self.bounds.packets.as_ref(), self.bounds.bytes.as_ref());
-                let bytes = meter.take(buckets, (place.len(), segment), now)?;
-                place.start..place.start + bytes
+                let bytes = meter.take(buckets, (range.len(), segment), now)?;
+                range.start..range.start + bytes
             }
-            None => place.clone(),
+            None => range.clone(),
         };
         if let Some(amplification) = &mut self.amplification {
             amplification.asked(passed.len());
@@ -104,11 +104,11 @@ impl FlowGuard {
     }
 
     /// Applies the amplification limit to replies; returns the range of the leading ones that pass.
-    pub(crate) fn answer(&mut self, place: &Range<usize>, segment: Option<u16>) -> Option<Range<usize>> {
+    pub(crate) fn answer(&mut self, range: &Range<usize>, segment: Option<u16>) -> Option<Range<usize>> {
         let passed = match &mut self.amplification {
-            Some(amplification) => place.start..place.start + amplification.answer(place.len(), segment),
-            None => place.clone(),
+            Some(amplification) => range.start..range.start + amplification.answer(range.len(), segment),
+            None => range.clone(),
         };
-        (!passed.is_empty() || place.is_empty()).then_some(passed)
+        (!passed.is_empty() || range.is_empty()).then_some(passed)
     }
 }

@@ -8,9 +8,9 @@ pub(crate) fn announce(shared: &Shared) {
     let gauge = |value: usize| u32::try_from(value).unwrap_or(u32::MAX);
     shared.metrics.pipes_capacity.set(gauge(shared.pipes.limit()));
     shared.metrics.buffer_bytes_capacity.set(gauge(shared.buffers.limit()));
-    let [_, entries] = shared.affinity.figures();
+    let [_, entries] = shared.affinity.usage();
     shared.metrics.affinity_capacity.set(gauge(entries));
-    let [_, sources] = shared.guards.table.figures();
+    let [_, sources] = shared.guards.table.usage();
     shared.metrics.sources_capacity.set(gauge(sources));
     let running = &shared.driver;
     let driver = metrics::gauge!(

@@ -16,55 +16,55 @@ use crate::state::affinity;
 const SLICES: usize = 16;
 
 #[derive(Debug)]
-pub(crate) struct Walk {
+pub(crate) struct Scan {
     /// The prepared generation, or the active one while none is prepared.
     generation: u64,
     /// The cursor in the affinity entries; `None` when done.
-    entries: Option<affinity::Walk>,
+    entries: Option<affinity::Scan>,
 }
 
 impl Control {
     /// Starts the scan for a plan that all workers run, replacing any earlier scan.
-    pub(super) fn begin_walk(&mut self, before: Option<&Plan>, plan: &Plan) {
+    pub(super) fn start_scan(&mut self, before: Option<&Plan>, plan: &Plan) {
         let old = before.map(|before| pools(before, Some(plan))).unwrap_or_default();
         let new = pools(plan, before);
-        self.entries_walked &= same(&old, &new);
+        self.entries_scanned &= same(&old, &new);
         if old.keys().eq(new.keys()) {
             self.pools.extend(new);
         } else {
             self.pools = pools(plan, None);
         }
-        self.walk = Some(Walk {
+        self.scan = Some(Scan {
             generation: plan.prepared.unwrap_or(plan.generation),
-            entries: (!self.entries_walked).then(affinity::Walk::default),
+            entries: (!self.entries_scanned).then(affinity::Scan::default),
         });
     }
 
     /// Whether affinity entries remain to be scanned.
-    pub(super) fn walks(&self) -> bool {
-        self.walk.as_ref().is_some_and(|walk| walk.entries.is_some())
+    pub(super) fn has_scan_work(&self) -> bool {
+        self.scan.as_ref().is_some_and(|scan| scan.entries.is_some())
     }
 
-    pub(super) fn go_on_walking(&mut self) {
-        let Some(walk) = &mut self.walk else { return };
+    pub(super) fn advance_scan(&mut self) {
+        let Some(scan) = &mut self.scan else { return };
         for _ in 0..SLICES {
-            let Some(from) = walk.entries else { break };
-            walk.entries = affinity::walk(&self.shared, &self.pools, from);
+            let Some(from) = scan.entries else { break };
+            scan.entries = affinity::scan(&self.shared, &self.pools, from);
         }
-        self.entries_walked |= walk.entries.is_none();
-        let seats = &self.shared.seats;
-        let done = walk.entries.is_none() && seats.iter().all(|seat| seat.plans_walked() == self.plans_sent);
+        self.entries_scanned |= scan.entries.is_none();
+        let workers = &self.shared.workers;
+        let done = scan.entries.is_none() && workers.iter().all(|worker| worker.plans_scanned() == self.plans_sent);
         if !done {
             return;
         }
-        let generation = walk.generation;
-        self.walk = None;
+        let generation = scan.generation;
+        self.scan = None;
         let walked = &self.shared.walked;
-        let told = self
+        let published = self
             .shared
             .inbox
             .unless_planned(|| walked.store(generation, Ordering::Release));
-        if told {
+        if published {
             self.observer.walked(generation);
         }
     }

@@ -31,7 +31,7 @@ use crate::io::abort::AbortOnPanic;
 use crate::io::clock::Clock;
 use crate::io::driver::{self, Running};
 use crate::state::affinity::Affinity;
-use crate::state::descriptors::{Descriptors, OF_SESSION};
+use crate::state::descriptors::{Descriptors, PER_SESSION};
 use crate::state::desired_pins::Needs;
 use crate::state::flows::Udp;
 use crate::state::limits::SharedLimits;
@@ -103,11 +103,11 @@ impl DataPlane {
         crate::control::capacity::announce(&shared);
         shared.size();
         let mut workers = Vec::new();
-        for seat in 0..shared.seats.len() {
-            match worker::spawn(&shared, seat) {
+        for index in 0..shared.workers.len() {
+            match worker::spawn(&shared, index) {
                 Ok(worker) => workers.push(worker),
                 Err(source) => {
-                    shared.order_all(|| WorkerCommand::Finish);
+                    shared.broadcast(|| WorkerCommand::Finish);
                     return Err(StartError::Resource {
                         what: "a worker thread",
                         source,
@@ -129,7 +129,7 @@ impl DataPlane {
                 heartbeat,
             }),
             Err(source) => {
-                shared.order_all(|| WorkerCommand::Finish);
+                shared.broadcast(|| WorkerCommand::Finish);
                 Err(StartError::Resource {
                     what: "the control thread",
                     source,
@@ -153,7 +153,7 @@ impl DataPlane {
     /// never touched; a listener that is gone accepts what is queued, then closes its sockets. UDP flows stay with
     /// their endpoint while it is in the pool, and end with their listener or route.
     pub fn apply(&self, plan: Arc<Plan>) {
-        self.shared.inbox.ask(|requests| {
+        self.shared.inbox.request(|requests| {
             // A new plan invalidates the last scan.
             self.shared.walked.store(0, Ordering::Release);
             requests.plan = Some(plan);
@@ -168,7 +168,7 @@ impl DataPlane {
         shared.pin_serial.store(pins.last_serial(), Ordering::Release);
         if stale::has_new_conflict(&pins, &before, shared.holder()) {
             shared.pin_conflicts.fetch_add(1, Ordering::Release);
-            shared.seats.iter().for_each(WorkerHandle::rouse);
+            shared.workers.iter().for_each(WorkerHandle::wake);
         }
     }
 
@@ -189,15 +189,15 @@ impl DataPlane {
         self.shared.ejections.all(self.shared.clock.now())
     }
 
-    /// Takes up to `most` changes to [`DataPlane::pin_needs`]: each key's latest endpoint, or `None` if it no longer
+    /// Takes up to `max` changes to [`DataPlane::pin_needs`]: each key's latest endpoint, or `None` if it no longer
     /// needs a pin. A shorter result means that none are left. A pin that came and went between two calls is omitted.
-    pub fn pin_changes(&self, most: usize) -> Vec<(PinKey, Option<SocketAddr>)> {
-        self.shared.needs.take_changes(most)
+    pub fn pin_changes(&self, max: usize) -> Vec<(PinKey, Option<SocketAddr>)> {
+        self.shared.desired_pins.take_changes(max)
     }
 
     /// The pins that this node needs: for UDP flows and client-IP affinity entries that a table would send elsewhere.
     pub fn pin_needs(&self) -> Vec<(PinKey, SocketAddr)> {
-        self.shared.needs.all()
+        self.shared.desired_pins.all()
     }
 
     /// The generation for which the pin scan is done, so that [`DataPlane::pin_needs`] is complete: the latest plan's
@@ -240,7 +240,7 @@ impl DataPlane {
         let Some(control) = self.control.take() else {
             return ShutdownReport { ended: 0, closed: 0 };
         };
-        self.shared.inbox.ask(|requests| requests.shutdown = Some(deadline));
+        self.shared.inbox.request(|requests| requests.shutdown = Some(deadline));
         // A control thread that panics aborts the process before it can be joined.
         control.join().unwrap_or(ShutdownReport { ended: 0, closed: 0 })
     }
@@ -281,10 +281,10 @@ fn share_with(config: Config, clock: Clock) -> Result<Shared, StartError> {
     };
     let driver = driver::resolve(config.driver).map_err(|source| StartError::NoIoUring { source })?;
     let descriptors = descriptors(config.max_sessions);
-    let seats = (0..config.threads.get())
+    let workers = (0..config.threads.get())
         .map(|_| WorkerHandle::new())
         .collect::<Result<Vec<_>, _>>();
-    let seats = seats.map_err(resource("an eventfd"))?;
+    let workers = workers.map_err(resource("an eventfd"))?;
     crate::telemetry::metrics::describe();
     let metrics = NodeMetrics::register();
     Ok(Shared {
@@ -309,14 +309,14 @@ fn share_with(config: Config, clock: Clock) -> Result<Shared, StartError> {
         udp: Udp::new(config.threads.get()),
         pipes: Budget::new(config.max_pipes),
         buffers: Budget::new(config.max_buffer_bytes),
-        seats,
+        workers,
         credentials: Mutex::default(),
         generation: AtomicU64::new(0),
         walked: AtomicU64::new(0),
         pins: ArcSwap::from_pointee(Pins::default()),
         pin_serial: AtomicU64::new(0),
         pin_conflicts: AtomicU64::new(0),
-        needs: Needs::default(),
+        desired_pins: Needs::default(),
         avoided: ArcSwap::default(),
         suspects: Mutex::default(),
         ejections: Arc::default(),
@@ -333,7 +333,7 @@ fn share_with(config: Config, clock: Clock) -> Result<Shared, StartError> {
 /// Creates the file descriptor budget, and warns if it is too small for `max_sessions`.
 fn descriptors(max_sessions: Option<usize>) -> Descriptors {
     let descriptors = Descriptors::of_this_process();
-    let possible = descriptors.room() / OF_SESSION;
+    let possible = descriptors.room() / PER_SESSION;
     if let Some(sessions) = max_sessions
         && sessions as u64 > possible
     {

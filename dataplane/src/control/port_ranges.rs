@@ -8,7 +8,7 @@ use guideway_model::Plan;
 use guideway_model::node::{BindResult, SocketKey};
 use guideway_model::plan::Listener;
 
-use crate::listener::service::listener;
+use crate::listener::service::opaque_listener;
 
 /// Whether some listener has a range.
 pub(super) fn are_in(plan: &Plan) -> bool {
@@ -36,7 +36,7 @@ pub(super) fn expand(mut plan: Arc<Plan>) -> Arc<Plan> {
 pub(super) fn fold(plan: Option<&Plan>, results: &BTreeMap<SocketKey, BindResult>) -> BTreeMap<SocketKey, BindResult> {
     let mut folded = BTreeMap::new();
     for (key, result) in results {
-        let range = plan.and_then(|plan| listener(plan, *key)?.settings.port_range);
+        let range = plan.and_then(|plan| opaque_listener(plan, *key)?.settings.port_range);
         let port = range.map_or(key.port, |range| range.start);
         let known = folded.entry(SocketKey { port, ..*key }).or_insert(BindResult::Bound);
         if *known == BindResult::Bound {

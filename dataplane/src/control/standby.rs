@@ -15,7 +15,7 @@ use crate::core::affinity::Pools;
 use crate::core::plan_change::service;
 use crate::io::sockets::{self, tuning::Tuning};
 use crate::state::WorkerCommand;
-use crate::state::handover::{Inherited, Order};
+use crate::state::handover::{HandoverCommand, Inherited};
 
 /// One worker's listening sockets.
 type Listeners = BTreeMap<SocketKey, Vec<OwnedFd>>;
@@ -52,11 +52,11 @@ impl Control {
     /// Gives each export to one worker as a whole, so that a UDP flow stays with the socket that receives its
     /// datagrams.
     fn adopt(&mut self, plan: &Plan, inherited: Vec<Inherited>) {
-        let seats = self.shared.seats.len();
-        let mut shares: Vec<(Listeners, Vec<Inherited>)> = (0..seats).map(|_| Default::default()).collect();
+        let workers = self.shared.workers.len();
+        let mut shares: Vec<(Listeners, Vec<Inherited>)> = (0..workers).map(|_| Default::default()).collect();
         let mut groups: BTreeMap<SocketKey, Vec<SocketAddr>> = BTreeMap::new();
-        for (seat, mut export) in inherited.into_iter().enumerate() {
-            let (listeners, exports) = &mut shares[seat % seats];
+        for (worker, mut export) in inherited.into_iter().enumerate() {
+            let (listeners, exports) = &mut shares[worker % workers];
             for (key, descriptor) in &export.state.listeners {
                 let Some(socket) = export.incoming.take(*descriptor) else {
                     continue;
@@ -74,14 +74,14 @@ impl Control {
             }
             exports.push(export);
         }
-        let (done, all_done) = sync_channel(seats);
-        for (seat, (mut listeners, inherited)) in self.shared.seats.iter().zip(shares) {
+        let (done, all_done) = sync_channel(workers);
+        for (worker, (mut listeners, inherited)) in self.shared.workers.iter().zip(shares) {
             // A new UDP socket would steer existing flows away from their workers.
             for (key, addresses) in groups.iter().filter(|(key, _)| key.protocol == Protocol::Tcp) {
                 let extend = || group::extend(*key, addresses, &self.shared.config, Tuning::of_listener(plan, *key));
                 listeners.entry(*key).or_insert_with(extend);
             }
-            seat.order(WorkerCommand::Handover(Order::Adopt {
+            worker.send(WorkerCommand::Handover(HandoverCommand::Adopt {
                 listeners,
                 inherited,
                 done: done.clone(),

@@ -4,43 +4,47 @@ use crate::state::WorkerHandle;
 
 /// Consecutive checks, one second apart, without a heartbeat before the process aborts. Counting checks instead of time
 /// keeps a suspended process from looking stuck.
-const STILL_LIMIT: u32 = 5;
+const MAX_MISSED: u32 = 5;
 
 #[derive(Debug)]
 pub(crate) struct Watchdog {
-    seen: Vec<Pulse>,
+    seen: Vec<Progress>,
 }
 
 #[derive(Clone, Copy, Debug, Default)]
-struct Pulse {
+struct Progress {
     heartbeat: u64,
-    still: u32,
+    missed: u32,
 }
 
-impl Pulse {
+impl Progress {
     /// Returns whether the heartbeat has stalled for too long.
-    fn look(&mut self, heartbeat: u64) -> bool {
-        self.still = if self.heartbeat == heartbeat { self.still + 1 } else { 0 };
+    fn check(&mut self, heartbeat: u64) -> bool {
+        self.missed = if self.heartbeat == heartbeat {
+            self.missed + 1
+        } else {
+            0
+        };
         self.heartbeat = heartbeat;
-        self.still >= STILL_LIMIT
+        self.missed >= MAX_MISSED
     }
 }
 
 impl Watchdog {
-    pub(crate) fn new(seats: &[WorkerHandle]) -> Watchdog {
+    pub(crate) fn new(workers: &[WorkerHandle]) -> Watchdog {
         Watchdog {
-            seen: vec![Pulse::default(); seats.len()],
+            seen: vec![Progress::default(); workers.len()],
         }
     }
 
     /// Aborts if a worker is stuck: its sessions hang, and its sockets keep receiving connections that no other worker
     /// can accept.
-    pub(crate) fn look(&mut self, seats: &[WorkerHandle]) {
-        for (thread, (pulse, seat)) in self.seen.iter_mut().zip(seats).enumerate() {
-            if pulse.look(seat.heartbeat()) {
+    pub(crate) fn check(&mut self, workers: &[WorkerHandle]) {
+        for (thread, (progress, worker)) in self.seen.iter_mut().zip(workers).enumerate() {
+            if progress.check(worker.heartbeat()) {
                 tracing::error!(
                     thread,
-                    "a worker thread has sent no heartbeat for {STILL_LIMIT} s; aborting the process"
+                    "a worker thread has sent no heartbeat for {MAX_MISSED} s; aborting the process"
                 );
                 std::process::abort();
             }
@@ -54,12 +58,12 @@ mod tests {
 
     #[test]
     fn only_prolonged_stall_trips_watchdog() {
-        let mut pulse = Pulse::default();
-        assert!(!pulse.look(1));
-        for _ in 1..STILL_LIMIT {
-            assert!(!pulse.look(1));
+        let mut progress = Progress::default();
+        assert!(!progress.check(1));
+        for _ in 1..MAX_MISSED {
+            assert!(!progress.check(1));
         }
-        assert!(!pulse.clone().look(2));
-        assert!(pulse.look(1));
+        assert!(!progress.clone().check(2));
+        assert!(progress.check(1));
     }
 }

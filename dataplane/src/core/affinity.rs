@@ -153,7 +153,7 @@ impl Affinities {
             if endpoint != client.endpoint {
                 client.settled = false;
                 self.move_to(key, endpoint);
-                self.judge(key, Some(asker.pool), disputes);
+                self.update_pin(key, Some(asker.pool), disputes);
             }
             let unsettled = self.clients.get(key).is_some_and(|client| !client.settled);
             return Ok(Taken {
@@ -199,7 +199,7 @@ impl Affinities {
             return;
         }
         if !client.settled {
-            self.forget(place);
+            self.remove(place);
             return;
         }
         client.ends = now.after(client.timeout);
@@ -212,7 +212,7 @@ impl Affinities {
             match self.idle.first() {
                 Some((ends, index)) if *ends <= now => {
                     if let Some(key) = self.clients.key(*index) {
-                        self.forget(key);
+                        self.remove(key);
                     }
                 }
                 Some(_) | None => return false,
@@ -233,7 +233,7 @@ impl Affinities {
             };
             client.proven = None;
             let pool = pools.get(&client.key.pool);
-            self.judge(key, pool.map(Arc::as_ref), disputes);
+            self.update_pin(key, pool.map(Arc::as_ref), disputes);
         }
     }
 
@@ -254,9 +254,9 @@ impl Affinities {
             let pool = pool.filter(|pool| keeps(pool, client.endpoint));
             client.settled &= pool.is_some();
             if client.sessions == 0 && pool.is_none() {
-                self.forget(key);
+                self.remove(key);
             } else {
-                self.judge(key, pool, disputes);
+                self.update_pin(key, pool, disputes);
             }
         }
         (end < slots).then_some(end)
@@ -284,7 +284,7 @@ impl Affinities {
         let key = self.table.find(asker.hash, is).and_then(|index| clients.key(index))?;
         let client = clients.get(key)?;
         if client.sessions == 0 && client.ends <= now {
-            self.forget(key);
+            self.remove(key);
             return None;
         }
         Some(key)
@@ -316,7 +316,7 @@ impl Affinities {
             self.shed += 1;
             let (_, oldest) = self.idle.first().copied()?;
             let oldest = self.clients.key(oldest)?;
-            self.forget(oldest);
+            self.remove(oldest);
         }
         self.serial += 1;
         let key = self.clients.insert(Client {
@@ -333,11 +333,11 @@ impl Affinities {
             proven: None,
         });
         self.table.insert(asker.hash, key.index);
-        self.judge(key, Some(asker.pool), disputes);
+        self.update_pin(key, Some(asker.pool), disputes);
         Some(key)
     }
 
-    fn forget(&mut self, key: Key) {
+    fn remove(&mut self, key: Key) {
         let Some(client) = self.clients.remove(key) else { return };
         self.table.remove(client.hash, key.index);
         self.idle.remove(&(client.ends, key.index));
@@ -374,7 +374,7 @@ impl Affinities {
     }
 
     /// Updates an entry's pin. It needs one if a table or another node's pin selects a different endpoint.
-    fn judge(&mut self, key: Key, pool: Option<&Pool>, disputes: &Disputes<'_>) {
+    fn update_pin(&mut self, key: Key, pool: Option<&Pool>, disputes: &Disputes<'_>) {
         let Some(client) = self.clients.get_mut(key) else {
             return;
         };

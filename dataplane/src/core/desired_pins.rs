@@ -16,12 +16,12 @@ use crate::core::time::Micros;
 pub const PROVEN: Duration = Duration::from_secs(5);
 
 /// A single request and reply finish within this time.
-const ONE_QUESTION: Duration = Duration::from_secs(1);
+const SINGLE_EXCHANGE: Duration = Duration::from_secs(1);
 
 /// Whether a redispatched flow has been active long enough for a pin. A single exchange does not qualify, although its
 /// record lives on.
 pub fn is_proven(opened: Micros, touched: Micros, now: Micros) -> bool {
-    opened.after(PROVEN) <= now && touched > opened.after(ONE_QUESTION)
+    opened.after(PROVEN) <= now && touched > opened.after(SINGLE_EXCHANGE)
 }
 
 /// A pin reference is added, moved or released.
@@ -40,7 +40,7 @@ struct Need {
     /// Reference counts per endpoint; the oldest wins. Two flows share a key if a client sends to two addresses of a
     /// node.
     wanted: Wanted,
-    told: Option<SocketAddr>,
+    reported: Option<SocketAddr>,
 }
 
 /// Nearly always one endpoint, so the first has no allocation of its own.
@@ -54,7 +54,7 @@ struct Wanted {
 #[derive(Debug, Default)]
 pub struct Needs {
     keys: BTreeMap<PinKey, Need>,
-    untold: BTreeSet<PinKey>,
+    unreported: BTreeSet<PinKey>,
     needed: usize,
 }
 
@@ -73,12 +73,12 @@ impl Needs {
             need.wanted.remove(endpoint);
         }
         let after = need.wanted.endpoint();
-        if after == need.told {
-            self.untold.remove(&change.key);
+        if after == need.reported {
+            self.unreported.remove(&change.key);
         } else {
-            self.untold.insert(change.key);
+            self.unreported.insert(change.key);
         }
-        if after.is_none() && need.told.is_none() {
+        if after.is_none() && need.reported.is_none() {
             self.keys.remove(&change.key);
         }
         self.needed = self.needed + usize::from(after.is_some()) - usize::from(before.is_some());
@@ -87,10 +87,10 @@ impl Needs {
     /// Takes at most `most` changes out: the newest endpoint of each key, or `None` if it is not needed any more.
     pub fn take_changes(&mut self, most: usize, into: &mut Vec<(PinKey, Option<SocketAddr>)>) {
         for _ in 0..most {
-            let Some(key) = self.untold.pop_first() else { return };
+            let Some(key) = self.unreported.pop_first() else { return };
             let Some(need) = self.keys.get_mut(&key) else { continue };
             let endpoint = need.wanted.endpoint();
-            need.told = endpoint;
+            need.reported = endpoint;
             if endpoint.is_none() {
                 self.keys.remove(&key);
             }
@@ -116,7 +116,7 @@ impl Needs {
 
     /// The number of unreported changes.
     pub fn untold(&self) -> usize {
-        self.untold.len()
+        self.unreported.len()
     }
 }
 

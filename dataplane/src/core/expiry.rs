@@ -8,7 +8,7 @@ use std::time::Duration;
 use crate::core::time::Micros;
 
 /// The minimum of `TCP_KEEPIDLE` (tcp(7)). A shorter idle timeout cannot observe a probe.
-const SHORTEST_HEARD: Duration = Duration::from_secs(1);
+const MIN_KEEPALIVE_IDLE: Duration = Duration::from_secs(1);
 
 /// A session's timeouts, fixed when it starts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -102,17 +102,17 @@ impl Timeouts {
     /// When to start detecting keepalive probes; `None` if disabled. It is halfway to the idle timeout, so that any
     /// shorter probe interval is observed.
     pub fn listens_from(&self, moments: &Moments) -> Option<Micros> {
-        (self.hears_keepalive && self.idle >= SHORTEST_HEARD).then(|| moments.touched.after(self.idle / 2))
+        (self.hears_keepalive && self.idle >= MIN_KEEPALIVE_IDLE).then(|| moments.touched.after(self.idle / 2))
     }
 
     /// The first-byte deadline, if it applies. Before the first request, this is the earliest time at which it could
     /// expire.
     fn answer_due(&self, moments: &Moments, now: Micros) -> Option<(Micros, Expiry)> {
-        let patience = self.first_byte.filter(|_| !moments.answered)?;
+        let timeout = self.first_byte.filter(|_| !moments.answered)?;
         let due = match moments.asked {
-            Some(asked) => (asked.after(patience), Expiry::FirstByte),
+            Some(asked) => (asked.after(timeout), Expiry::FirstByte),
             None => {
-                let look = Micros(now.0.saturating_add(1)).max(now.after(patience));
+                let look = Micros(now.0.saturating_add(1)).max(now.after(timeout));
                 (look, Expiry::Later(look))
             }
         };

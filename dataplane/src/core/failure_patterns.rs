@@ -194,8 +194,8 @@ fn of_tls(course: &Course) -> Option<Cause> {
     }
     // An endpoint that sent nothing may still support TLS: it could be hung, full or killed.
     let in_plain_text = answered && !marks.any(Marks::ANSWERED_WITH_TLS);
-    let is_tls_in_vain = marks.any(Marks::HELLO) && in_plain_text;
-    is_tls_in_vain.then_some(Cause::TlsToPlaintextEndpoint)
+    let is_mismatch = marks.any(Marks::HELLO) && in_plain_text;
+    is_mismatch.then_some(Cause::TlsToPlaintextEndpoint)
 }
 
 /// Detects silent endpoints and premature closes.

@@ -36,16 +36,16 @@ impl FlowTable {
     /// Finds the index with this hash for which `is` returns `true`.
     pub fn find(&self, hash: u64, mut is: impl FnMut(u32) -> bool) -> Option<u32> {
         let hash = short(hash);
-        let mut place = self.home(hash);
+        let mut position = self.home(hash);
         loop {
-            let slot = self.slots[place];
+            let slot = self.slots[position];
             if slot.index == EMPTY {
                 return None;
             }
             if slot.hash == hash && is(slot.index) {
                 return Some(slot.index);
             }
-            place = self.after(place);
+            position = self.after(position);
         }
     }
 
@@ -68,14 +68,14 @@ impl FlowTable {
             hash: short(hash),
             index,
         };
-        let mut place = self.home(wanted.hash);
-        while self.slots[place] != wanted {
-            if self.slots[place].index == EMPTY {
+        let mut position = self.home(wanted.hash);
+        while self.slots[position] != wanted {
+            if self.slots[position].index == EMPTY {
                 return;
             }
-            place = self.after(place);
+            position = self.after(position);
         }
-        self.close_gap(place);
+        self.close_gap(position);
         self.used -= 1;
         if self.slots.len() > FIRST && self.used * 8 < self.slots.len() {
             self.resize(self.slots.len() / 2);
@@ -95,25 +95,25 @@ impl FlowTable {
     /// Backward-shift deletion: moves later entries toward their home slots.
     fn close_gap(&mut self, mut gap: usize) {
         let mask = self.slots.len() - 1;
-        let mut place = self.after(gap);
-        while self.slots[place].index != EMPTY {
-            let from_home = place.wrapping_sub(self.home(self.slots[place].hash)) & mask;
-            let from_gap = place.wrapping_sub(gap) & mask;
+        let mut position = self.after(gap);
+        while self.slots[position].index != EMPTY {
+            let from_home = position.wrapping_sub(self.home(self.slots[position].hash)) & mask;
+            let from_gap = position.wrapping_sub(gap) & mask;
             if from_home >= from_gap {
-                self.slots[gap] = self.slots[place];
-                gap = place;
+                self.slots[gap] = self.slots[position];
+                gap = position;
             }
-            place = self.after(place);
+            position = self.after(position);
         }
         self.slots[gap] = VACANT;
     }
 
     fn put(&mut self, slot: Slot) {
-        let mut place = self.home(slot.hash);
-        while self.slots[place].index != EMPTY {
-            place = self.after(place);
+        let mut position = self.home(slot.hash);
+        while self.slots[position].index != EMPTY {
+            position = self.after(position);
         }
-        self.slots[place] = slot;
+        self.slots[position] = slot;
     }
 
     fn resize(&mut self, count: usize) {
@@ -127,8 +127,8 @@ impl FlowTable {
         hash as usize & (self.slots.len() - 1)
     }
 
-    fn after(&self, place: usize) -> usize {
-        (place + 1) & (self.slots.len() - 1)
+    fn after(&self, position: usize) -> usize {
+        (position + 1) & (self.slots.len() - 1)
     }
 }
 

@@ -53,34 +53,34 @@ pub fn head(lengths: impl Iterator<Item = usize>, most: usize) -> Option<Train> 
 mod tests {
     use super::*;
 
-    fn trains(mut lengths: &[usize]) -> Vec<(usize, Option<u16>)> {
-        let mut trains = Vec::new();
-        while let Some(train) = head(lengths.iter().copied(), 1400) {
-            trains.push((train.count, train.segment));
-            lengths = &lengths[train.count..];
+    fn batches(mut lengths: &[usize]) -> Vec<(usize, Option<u16>)> {
+        let mut batches = Vec::new();
+        while let Some(batch) = head(lengths.iter().copied(), 1400) {
+            batches.push((batch.count, batch.segment));
+            lengths = &lengths[batch.count..];
         }
-        trains
+        batches
     }
 
     #[test]
     fn shorter_datagram_ends_batch() {
-        assert_eq!(trains(&[]), []);
-        assert_eq!(trains(&[9]), [(1, None)]);
-        assert_eq!(trains(&[9, 9, 9]), [(3, Some(9))]);
-        assert_eq!(trains(&[9, 9, 4, 4, 9]), [(3, Some(9)), (1, None), (1, None)]);
-        assert_eq!(trains(&[4, 9, 9]), [(1, None), (2, Some(9))]);
+        assert_eq!(batches(&[]), []);
+        assert_eq!(batches(&[9]), [(1, None)]);
+        assert_eq!(batches(&[9, 9, 9]), [(3, Some(9))]);
+        assert_eq!(batches(&[9, 9, 4, 4, 9]), [(3, Some(9)), (1, None), (1, None)]);
+        assert_eq!(batches(&[4, 9, 9]), [(1, None), (2, Some(9))]);
     }
 
     #[test]
     fn empty_and_large_datagrams_are_unbatched() {
-        assert_eq!(trains(&[0, 0, 5, 0]), [(1, None), (1, None), (1, None), (1, None)]);
-        assert_eq!(trains(&[1400, 1400]), [(2, Some(1400))]);
-        assert_eq!(trains(&[1401, 1401, 65_507]), [(1, None), (1, None), (1, None)]);
+        assert_eq!(batches(&[0, 0, 5, 0]), [(1, None), (1, None), (1, None), (1, None)]);
+        assert_eq!(batches(&[1400, 1400]), [(2, Some(1400))]);
+        assert_eq!(batches(&[1401, 1401, 65_507]), [(1, None), (1, None), (1, None)]);
     }
 
     #[test]
     fn batch_respects_kernel_limits() {
-        assert_eq!(trains(&[1; 130]), [(64, Some(1)), (64, Some(1)), (2, Some(1))]);
-        assert_eq!(trains(&[1400; 50]), [(46, Some(1400)), (4, Some(1400))]);
+        assert_eq!(batches(&[1; 130]), [(64, Some(1)), (64, Some(1)), (2, Some(1))]);
+        assert_eq!(batches(&[1400; 50]), [(46, Some(1400)), (4, Some(1400))]);
     }
 }

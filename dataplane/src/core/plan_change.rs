@@ -45,11 +45,11 @@ impl PlanChange {
 
 /// The service of a socket in a plan.
 pub(crate) fn service(plan: &Plan, key: SocketKey) -> Option<&ListenerService> {
-    let place = plan
+    let position = plan
         .listeners
         .binary_search_by_key(&key, |listener| listener.socket)
         .ok()?;
-    Some(&plan.listeners.get(place)?.service)
+    Some(&plan.listeners.get(position)?.service)
 }
 
 /// Compares pools by pointer, so that an equal copy is adopted and the old pool is freed.

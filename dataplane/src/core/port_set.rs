@@ -28,15 +28,15 @@ impl PortSet {
         let start = start.checked_rem(u64::from(self.count))?;
         let mut step = 0;
         while step < u64::from(self.count) {
-            let place = (start + step) % u64::from(self.count);
+            let position = (start + step) % u64::from(self.count);
             // Skip a full bitmap word.
-            if place % 64 == 0 && self.bits[word(place)] == u64::MAX {
+            if position % 64 == 0 && self.bits[word(position)] == u64::MAX {
                 step += 64;
                 continue;
             }
-            let port = self.port(place);
-            if self.bits[word(place)] & bit(place) == 0 && !barred(port) {
-                self.bits[word(place)] |= bit(place);
+            let port = self.port(position);
+            if self.bits[word(position)] & bit(position) == 0 && !barred(port) {
+                self.bits[word(position)] |= bit(position);
                 self.leased += 1;
                 return Some(port);
             }
@@ -48,18 +48,18 @@ impl PortSet {
     /// Gives a port back.
     pub fn release(&mut self, port: u16) {
         if self.holds(port) {
-            let place = u64::from(port - self.first);
-            self.bits[word(place)] &= !bit(place);
+            let position = u64::from(port - self.first);
+            self.bits[word(position)] &= !bit(position);
             self.leased -= 1;
         }
     }
 
     /// Whether the port is leased.
     pub fn holds(&self, port: u16) -> bool {
-        let Some(place) = port.checked_sub(self.first) else {
+        let Some(position) = port.checked_sub(self.first) else {
             return false;
         };
-        u32::from(place) < self.count && self.bits[word(u64::from(place))] & bit(u64::from(place)) != 0
+        u32::from(position) < self.count && self.bits[word(u64::from(position))] & bit(u64::from(position)) != 0
     }
 
     /// Whether no port is leased.
@@ -67,17 +67,17 @@ impl PortSet {
         self.leased == 0
     }
 
-    fn port(&self, place: u64) -> u16 {
-        self.first + u16::try_from(place).unwrap_or(0)
+    fn port(&self, position: u64) -> u16 {
+        self.first + u16::try_from(position).unwrap_or(0)
     }
 }
 
-fn word(place: u64) -> usize {
-    usize::try_from(place / 64).unwrap_or(usize::MAX)
+fn word(position: u64) -> usize {
+    usize::try_from(position / 64).unwrap_or(usize::MAX)
 }
 
-fn bit(place: u64) -> u64 {
-    1 << (place % 64)
+fn bit(position: u64) -> u64 {
+    1 << (position % 64)
 }
 
 #[cfg(test)]

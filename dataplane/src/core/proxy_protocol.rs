@@ -88,7 +88,7 @@ pub enum Parsed {
     Whole(Header, usize),
 }
 
-/// What is there instead of a header.
+/// The kind of data that arrived instead of a header.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Instead {
     /// A TLS handshake.

@@ -46,10 +46,10 @@ impl Unanswered {
         let start = self.written % ROOM;
         let (header, bytes) = self.ring[start..start + whole].split_at_mut(HEADER);
         let (length_bytes, rest) = header.split_at_mut(size_of::<u16>());
-        let (time, place) = rest.split_at_mut(size_of::<u64>());
+        let (time, position) = rest.split_at_mut(size_of::<u64>());
         length_bytes.copy_from_slice(&length.to_le_bytes());
         time.copy_from_slice(&now.0.to_le_bytes());
-        place.copy_from_slice(&before.0.map_or(0, NonZeroUsize::get).to_le_bytes());
+        position.copy_from_slice(&before.0.map_or(0, NonZeroUsize::get).to_le_bytes());
         bytes.copy_from_slice(datagram);
         // Offset by one, to be non-zero.
         let last = Last(NonZeroUsize::new(self.written + 1));

@@ -203,14 +203,14 @@ fn along_to(pool: &Pool, hash: u64, failed: Attempt, suits: impl Fn(u16) -> bool
 
 /// Maps an attempt to a newer pool. A removed endpoint gets the index [`GONE`].
 pub fn carried(attempt: Attempt, from: &Pool, to: &Pool) -> Attempt {
-    let place = |entry| {
+    let position = |entry| {
         address(from, entry)
             .and_then(|endpoint| to.entry(endpoint))
             .unwrap_or(GONE)
     };
     Attempt {
-        entry: place(attempt.entry),
-        first: place(attempt.first),
+        entry: position(attempt.entry),
+        first: position(attempt.first),
         ..attempt
     }
 }
@@ -425,25 +425,25 @@ mod tests {
     fn redispatch_uses_only_ready_endpoints() {
         let shares: Vec<(Target, u64)> = (1..=6).map(|last| (endpoint(last), 1)).collect();
         let mut pool = pool(&shares);
-        for (place, standing) in [(1, Standing::Draining), (3, Standing::Leaving)] {
-            if let Entry::Endpoint { standing: own, .. } = &mut pool.entries[place] {
+        for (position, standing) in [(1, Standing::Draining), (3, Standing::Leaving)] {
+            if let Entry::Endpoint { standing: own, .. } = &mut pool.entries[position] {
                 *own = standing;
             }
         }
         let pool = pool.indexed();
         // After a pinned first attempt, redispatch visits each other ready endpoint once.
         for hash in (0..500u64).map(|n| n.wrapping_mul(0x9e37_79b9_7f4a_7c15)) {
-            for (place, kind) in [(0u16, KeyKind::Flow), (1, KeyKind::Flow), (4, KeyKind::Client)] {
-                let pinned = address(&pool, place);
+            for (position, kind) in [(0u16, KeyKind::Flow), (1, KeyKind::Flow), (4, KeyKind::Client)] {
+                let pinned = address(&pool, position);
                 let mut attempt = first(&pool, kind, hash, pinned).expect("attempt");
-                assert_eq!((attempt.entry, attempt.why), (place, Why::Pin));
+                assert_eq!((attempt.entry, attempt.why), (position, Why::Pin));
                 let mut visited = BTreeSet::from([attempt.entry]);
                 while let Some(again) = refused(&pool, hash, attempt) {
                     assert!(pool.is_ready(again.entry) && visited.insert(again.entry));
                     assert_eq!((again.why, again.number), (Why::Redispatch, attempt.number + 1));
                     attempt = again;
                 }
-                let ready = BTreeSet::from([0, 2, 4, 5, place]);
+                let ready = BTreeSet::from([0, 2, 4, 5, position]);
                 assert_eq!(visited, ready);
             }
         }

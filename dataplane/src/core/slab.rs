@@ -12,11 +12,11 @@ use crate::core::time::Micros;
 /// Slots in one chunk.
 const CHUNK: usize = 256;
 /// How long a chunk stays empty before its memory is given back.
-const PATIENCE: Duration = Duration::from_secs(10);
+const UNMAP_AFTER: Duration = Duration::from_secs(10);
 /// The interval between scans for empty chunks.
-const LOOK: Duration = Duration::from_secs(1);
+const SCAN_INTERVAL: Duration = Duration::from_secs(1);
 /// Maximum chunks unmapped per call, because unmapping delays traffic.
-const AT_ONCE: usize = 8;
+const MAX_UNMAPS: usize = 8;
 /// Bits per bitmap word.
 const WORD: usize = 64;
 /// End of a free list.
@@ -39,11 +39,11 @@ pub struct Slab<T> {
     room: Vec<u64>,
     occupied: usize,
     /// The number of mapped chunks.
-    held: usize,
+    mapped: usize,
     /// The number of mapped chunks that are empty.
     empty: usize,
     /// The time of the next scan.
-    next_look: Micros,
+    next_scan: Micros,
 }
 
 #[derive(Debug)]
@@ -71,9 +71,9 @@ impl<T> Default for Slab<T> {
             chunks: Vec::new(),
             room: Vec::new(),
             occupied: 0,
-            held: 0,
+            mapped: 0,
             empty: 0,
-            next_look: Micros::default(),
+            next_scan: Micros::default(),
         }
     }
 }
@@ -155,24 +155,28 @@ impl<T> Slab<T> {
 
     /// Unmaps a few chunks that have been empty for a while. Call periodically; it is cheap if there are none.
     pub fn tidy(&mut self, now: Micros) {
-        if self.empty == 0 || now < self.next_look {
+        if self.empty == 0 || now < self.next_scan {
             return;
         }
-        let mut given = 0;
+        let mut unmapped = 0;
         for (number, chunk) in self.chunks.iter_mut().enumerate() {
             if chunk.occupied > 0 || chunk.slots.is_empty() {
                 continue;
             }
             let since = *chunk.empty_since.get_or_insert(now);
-            if since.after(PATIENCE) <= now && given < AT_ONCE {
-                chunk.give_back();
+            if since.after(UNMAP_AFTER) <= now && unmapped < MAX_UNMAPS {
+                chunk.unmap();
                 self.room[number / WORD] &= !(1 << (number % WORD));
-                given += 1;
+                unmapped += 1;
             }
         }
-        self.empty -= given;
-        self.held -= given;
-        self.next_look = if given == AT_ONCE { now } else { now.after(LOOK) };
+        self.empty -= unmapped;
+        self.mapped -= unmapped;
+        self.next_scan = if unmapped == MAX_UNMAPS {
+            now
+        } else {
+            now.after(SCAN_INTERVAL)
+        };
     }
 
     /// The size of a slot, including its metadata.
@@ -180,7 +184,7 @@ impl<T> Slab<T> {
 
     /// Bytes of memory that the slots take, free ones included.
     pub fn bytes(&self) -> usize {
-        self.held * CHUNK * Self::SLOT_BYTES
+        self.mapped * CHUNK * Self::SLOT_BYTES
     }
 
     /// Values held.
@@ -200,8 +204,8 @@ impl<T> Slab<T> {
 
     /// The first mapped chunk with a free slot.
     fn first_room(&self) -> Option<usize> {
-        let (place, word) = self.room.iter().enumerate().find(|(_, word)| **word != 0)?;
-        Some(place * WORD + word.trailing_zeros() as usize)
+        let (position, word) = self.room.iter().enumerate().find(|(_, word)| **word != 0)?;
+        Some(position * WORD + word.trailing_zeros() as usize)
     }
 
     /// Maps the first unmapped chunk, or a new one.
@@ -212,10 +216,10 @@ impl<T> Slab<T> {
             self.chunks.push(Chunk::default());
             self.room.resize(number / WORD + 1, 0);
         }
-        self.chunks[number].take_memory();
+        self.chunks[number].map();
         self.room[number / WORD] |= 1 << (number % WORD);
         self.empty += 1;
-        self.held += 1;
+        self.mapped += 1;
         number
     }
 
@@ -245,7 +249,7 @@ impl<T> Default for Chunk<T> {
 }
 
 impl<T> Chunk<T> {
-    fn take_memory(&mut self) {
+    fn map(&mut self) {
         let generation = self.generation;
         self.slots = Pages::new(CHUNK, |offset| Slot {
             generation,
@@ -258,7 +262,7 @@ impl<T> Chunk<T> {
         self.free = 0;
     }
 
-    fn give_back(&mut self) {
+    fn unmap(&mut self) {
         let latest = self.slots.iter().map(|slot| slot.generation).max();
         self.generation = latest.unwrap_or(self.generation);
         self.slots = Pages::default();
@@ -293,12 +297,12 @@ mod tests {
     fn addresses_are_stable_and_slots_reused() {
         let mut slab = Slab::default();
         let keys: Vec<Key> = (0..CHUNK * 3).map(|value| slab.insert(value)).collect();
-        let place = std::ptr::from_ref(slab.tenant_mut(keys[5].index).expect("tenant"));
+        let position = std::ptr::from_ref(slab.tenant_mut(keys[5].index).expect("tenant"));
         for value in 0..CHUNK * 5 {
             slab.insert(value);
         }
         assert_eq!(
-            place,
+            position,
             std::ptr::from_ref(slab.tenant_mut(keys[5].index).expect("tenant"))
         );
         let slots = slab.slots();
@@ -317,32 +321,33 @@ mod tests {
         let mut slab = Slab::default();
         let early = slab.insert(0);
         let small = slab.bytes();
-        let rush: Vec<Key> = (1..CHUNK * 41).map(|value| slab.insert(value)).collect();
+        let burst: Vec<Key> = (1..CHUNK * 41).map(|value| slab.insert(value)).collect();
         let peak = slab.bytes();
         assert_eq!(peak, 41 * small);
-        for key in &rush {
+        for key in &burst {
             slab.remove(*key);
         }
-        let mut now = Micros::default().after(PATIENCE);
+        let mut now = Micros::default().after(UNMAP_AFTER);
         slab.tidy(now);
         assert_eq!(slab.bytes(), peak, "it has just become empty");
-        now = now.after(PATIENCE);
+        now = now.after(UNMAP_AFTER);
         slab.tidy(now);
-        assert_eq!(slab.bytes(), peak - AT_ONCE * small, "unmapping is incremental");
-        for _ in 0..40 / AT_ONCE {
+        assert_eq!(slab.bytes(), peak - MAX_UNMAPS * small, "unmapping is incremental");
+        for _ in 0..40 / MAX_UNMAPS {
             slab.tidy(now);
         }
         assert_eq!((slab.bytes(), slab.len()), (small, 1));
         assert_eq!(slab.get(early), Some(&0));
         assert!(
-            rush.iter()
+            burst
+                .iter()
                 .all(|key| slab.get(*key).is_none() && slab.key(key.index).is_none())
         );
 
         let again: Vec<Key> = (1..CHUNK * 41).map(|value| slab.insert(value)).collect();
         assert_eq!(slab.bytes(), peak);
         assert!(
-            rush.iter().all(|key| slab.get(*key).is_none()),
+            burst.iter().all(|key| slab.get(*key).is_none()),
             "stale keys stay invalid"
         );
         assert!(again.iter().all(|key| slab.get(*key).is_some()));
@@ -357,10 +362,10 @@ mod tests {
             slab.tidy(now);
             slab.remove(key);
             slab.tidy(now);
-            now = now.after(PATIENCE / 2);
+            now = now.after(UNMAP_AFTER / 2);
             assert!(slab.bytes() > 0);
         }
-        slab.tidy(now.after(PATIENCE));
+        slab.tidy(now.after(UNMAP_AFTER));
         assert_eq!(slab.bytes(), 0);
     }
 }

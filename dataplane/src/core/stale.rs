@@ -41,7 +41,8 @@ pub fn is_stale(entry: &FlowEntry, pool: &Pool, pins: &Pins, own: Holder) -> boo
     if entry.quiet < QUIET {
         return false;
     }
-    let is_closing = || pool.entry(entry.endpoint).and_then(|place| pool.standing(place)) == Some(Standing::Closing);
+    let is_closing =
+        || pool.entry(entry.endpoint).and_then(|position| pool.standing(position)) == Some(Standing::Closing);
     match entry.kind {
         KeyKind::Relayed => false,
         KeyKind::Client => is_closing(),

@@ -13,7 +13,7 @@ use crate::core::session::Side;
 use crate::core::time::Micros;
 
 /// Samples per timeout.
-const LOOKS: u32 = 4;
+const SAMPLES: u32 = 4;
 
 /// A sample of one side's send queue.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -45,7 +45,7 @@ impl StallWatch {
     /// Starts with empty queues.
     pub fn new(timeout: Duration, now: Micros) -> StallWatch {
         StallWatch {
-            next: now.after(timeout / LOOKS),
+            next: now.after(timeout / SAMPLES),
             sides: [Last::default(); 2],
         }
     }
@@ -57,7 +57,7 @@ impl StallWatch {
 
     /// Samples both queues, and returns the stalled side, if any.
     pub fn look(&mut self, timeout: Duration, queues: [Queue; 2], now: Micros) -> Option<Side> {
-        self.next = now.after(timeout / LOOKS).max(Micros(now.0.saturating_add(1)));
+        self.next = now.after(timeout / SAMPLES).max(Micros(now.0.saturating_add(1)));
         Side::BOTH.into_iter().find(|side| {
             let (last, queue) = (&mut self.sides[side.index()], queues[side.index()]);
             let taken = queue.offered.wrapping_sub(queue.waiting);

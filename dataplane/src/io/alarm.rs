@@ -49,7 +49,7 @@ impl Alarm {
     }
 
     /// Records an expiry, so that the next wait rearms the timer.
-    pub(crate) fn note_ringing(&mut self) {
+    pub(crate) fn on_expiry(&mut self) {
         self.due = None;
     }
 }

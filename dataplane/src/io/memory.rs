@@ -37,8 +37,8 @@ mod tests {
         for (start, length) in [(1, 0), (1, 100), (7, 3 * page), (page - 1, 5 * page + 2)] {
             let mut all = vec![1_u8; 8 * page];
             release(&mut all[start..start + length]);
-            let zeros: Vec<usize> = (0..all.len()).filter(|place| all[*place] == 0).collect();
-            assert!(zeros.iter().all(|place| (start..start + length).contains(place)));
+            let zeros: Vec<usize> = (0..all.len()).filter(|index| all[*index] == 0).collect();
+            assert!(zeros.iter().all(|index| (start..start + length).contains(index)));
             assert!(zeros.len() + 2 * page > length, "{} of {length}", zeros.len());
         }
     }

@@ -14,9 +14,9 @@ use crate::io::udp_socket::last_error;
 /// Maximum messages per call.
 pub(crate) const BATCH: usize = 32;
 /// The maximum size of a datagram or GRO batch.
-pub(crate) const LONGEST: usize = 64 << 10;
+pub(crate) const MAX_DATAGRAM: usize = 64 << 10;
 /// The distance between buffers. Not a power of two, to avoid cache set conflicts.
-const STRIDE: usize = LONGEST + 320;
+const STRIDE: usize = MAX_DATAGRAM + 320;
 
 /// Buffers for one call: 2 MiB, of which only touched pages are resident.
 pub(crate) struct RecvBatch {
@@ -34,7 +34,7 @@ pub(crate) struct Received {
     /// The destination address, if `IP_PKTINFO` is enabled.
     pub(crate) dialled: Option<IpAddr>,
     /// The range in [`RecvBatch::bytes`].
-    pub(crate) place: Range<usize>,
+    pub(crate) range: Range<usize>,
     /// The GRO segment size; `None` for a single datagram. The last segment may be shorter.
     pub(crate) segment: Option<u16>,
 }
@@ -52,12 +52,12 @@ impl RecvBatch {
 
     /// Receives up to one batch; returns the number of messages.
     pub(crate) fn receive(&mut self, socket: &OwnedFd) -> Result<usize, Errno> {
-        let places = self.bytes.chunks_exact_mut(STRIDE);
+        let buffers = self.bytes.chunks_exact_mut(STRIDE);
         let addresses = self.names.iter_mut().zip(&mut self.controls);
         let messages = self.vectors.iter_mut().zip(&mut self.headers);
-        for ((place, (name, control)), (vector, header)) in places.zip(addresses).zip(messages) {
-            vector.iov_base = place.as_mut_ptr().cast();
-            vector.iov_len = LONGEST;
+        for ((buffer, (name, control)), (vector, header)) in buffers.zip(addresses).zip(messages) {
+            vector.iov_base = buffer.as_mut_ptr().cast();
+            vector.iov_len = MAX_DATAGRAM;
             let message = &mut header.msg_hdr;
             message.msg_name = std::ptr::from_mut(&mut name.0).cast();
             message.msg_namelen = 28;
@@ -68,8 +68,8 @@ impl RecvBatch {
         }
         let count = libc::c_uint::try_from(self.headers.len()).map_err(|_| Errno::INVAL)?;
         // SAFETY: the descriptor is open for the duration of the call. Each of the `count` headers points at a name, a
-        // control buffer and one vector with memory of `LONGEST` bytes, all at least as long as the header says, owned
-        // by this value, apart from one another, and not touched otherwise before the call returns.
+        // control buffer and one vector with memory of `MAX_DATAGRAM` bytes, all at least as long as the header says,
+        // owned by this value, apart from one another, and not touched otherwise before the call returns.
         let count = unsafe {
             libc::recvmmsg(
                 socket.as_raw_fd(),
@@ -88,11 +88,11 @@ impl RecvBatch {
         let control = self.controls.get_mut(index)?;
         control.length = header.msg_hdr.msg_controllen.min(Control::ROOM);
         let start = index * STRIDE;
-        let length = (header.msg_len as usize).min(LONGEST);
+        let length = (header.msg_len as usize).min(MAX_DATAGRAM);
         Some(Received {
             client: self.names.get(index)?.address()?,
             dialled: control.dialled(),
-            place: start..start + length,
+            range: start..start + length,
             segment: control.segment().filter(|segment| usize::from(*segment) < length),
         })
     }

@@ -16,7 +16,7 @@ use crate::io::udp_socket::{is_icmp, last_error};
 const BATCH: usize = 64;
 /// The maximum GSO segment: the UDP payload of an Ethernet frame over IPv6. Longer datagrams often need fragmentation,
 /// which GSO does not support.
-const LONGEST_TOGETHER: usize = 1452;
+const MAX_SEGMENT: usize = 1452;
 
 /// The messages to send on one socket, in order. They refer to a buffer that is passed when sending.
 #[derive(Debug, Default)]
@@ -39,7 +39,7 @@ struct Message {
 
 /// A view of one message, for sending through io_uring.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Outline<'a> {
+pub(crate) struct MessageView<'a> {
     /// `None` on a connected socket.
     pub(crate) to: Option<SocketAddr>,
     /// The source address; `None` unless the socket is bound to a wildcard.
@@ -52,13 +52,13 @@ pub(crate) struct Outline<'a> {
 
 /// The addressing of a flow's datagrams.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Envelope {
+pub(crate) struct Addressing {
     /// `None` on a connected socket.
     pub(crate) to: Option<SocketAddr>,
     /// The source address; `None` unless the socket is bound to a wildcard.
     pub(crate) from: Option<IpAddr>,
     /// The path does not support GSO.
-    pub(crate) singly: bool,
+    pub(crate) no_gso: bool,
 }
 
 /// A problem with sending a message.
@@ -67,7 +67,7 @@ pub(crate) enum Report {
     /// An error may have come back for an earlier datagram; this one is tried again.
     Icmp,
     /// The kernel rejected GSO, so the datagrams are sent individually.
-    Singly,
+    GsoRejected,
     /// This many datagrams could not be sent.
     Failed(Errno, usize),
 }
@@ -83,47 +83,47 @@ impl Messages {
     }
 
     /// A message and its tag.
-    pub(crate) fn message(&self, number: usize) -> Option<(usize, Outline<'_>)> {
+    pub(crate) fn message(&self, number: usize) -> Option<(usize, MessageView<'_>)> {
         let message = self.messages.get(number)?;
-        let outline = Outline {
+        let view = MessageView {
             to: message.to,
             from: message.from,
             segment: message.segment,
             datagrams: self.datagrams.get(message.datagrams.clone())?,
         };
-        Some((message.tag, outline))
+        Some((message.tag, view))
     }
 
     /// Adds one flow's datagrams, grouped into GSO batches where possible.
-    pub(crate) fn push(&mut self, tag: usize, envelope: Envelope, datagrams: impl Iterator<Item = Range<usize>>) {
+    pub(crate) fn push(&mut self, tag: usize, addressing: Addressing, datagrams: impl Iterator<Item = Range<usize>>) {
         let mut start = self.datagrams.len();
         self.datagrams.extend(datagrams);
         while start < self.datagrams.len() {
             let lengths = self.datagrams[start..].iter().map(Range::len);
-            let together = if envelope.singly { 0 } else { LONGEST_TOGETHER };
-            let Some(train) = gso_batch::head(lengths, together) else {
+            let max_segment = if addressing.no_gso { 0 } else { MAX_SEGMENT };
+            let Some(gso) = gso_batch::head(lengths, max_segment) else {
                 return;
             };
             self.messages.push(Message {
                 tag,
-                to: envelope.to,
-                from: envelope.from,
-                segment: train.segment,
-                datagrams: start..start + train.count,
+                to: addressing.to,
+                from: addressing.from,
+                segment: gso.segment,
+                datagrams: start..start + gso.count,
             });
-            start += train.count;
+            start += gso.count;
         }
     }
 }
 
 /// Splits a GRO batch into the ranges of its datagrams.
-pub(crate) fn datagrams(place: Range<usize>, segment: Option<u16>) -> impl Iterator<Item = Range<usize>> {
+pub(crate) fn datagrams(range: Range<usize>, segment: Option<u16>) -> impl Iterator<Item = Range<usize>> {
     let size = segment.map_or(usize::MAX, usize::from);
-    let mut next = Some(place.start);
+    let mut next = Some(range.start);
     std::iter::from_fn(move || {
         let start = next?;
-        let end = place.end.min(start.saturating_add(size));
-        next = (end < place.end).then_some(end);
+        let end = range.end.min(start.saturating_add(size));
+        next = (end < range.end).then_some(end);
         Some(start..end)
     })
 }
@@ -159,18 +159,18 @@ impl SendBatch {
         &mut self,
         socket: &OwnedFd,
         bytes: &[u8],
-        post: &Messages,
+        batch: &Messages,
         mut report: impl FnMut(usize, Report),
     ) {
         let mut next = 0;
         let mut retried = None;
-        while let Some(message) = post.messages.get(next) {
-            let end = post.messages.len().min(next + BATCH);
-            match self.submit(socket, bytes, post, next..end) {
+        while let Some(message) = batch.messages.get(next) {
+            let end = batch.messages.len().min(next + BATCH);
+            match self.submit(socket, bytes, batch, next..end) {
                 Ok(count) => next += count.max(1),
                 Err(Errno::INTR) => {}
                 Err(Errno::AGAIN) => {
-                    for message in &post.messages[next..] {
+                    for message in &batch.messages[next..] {
                         report(message.tag, Report::Failed(Errno::AGAIN, message.datagrams.len()));
                     }
                     return;
@@ -180,9 +180,9 @@ impl SendBatch {
                     retried = Some(next);
                 }
                 Err(errno) => {
-                    if message.segment.is_some() && refuses_pieces(errno) {
-                        report(message.tag, Report::Singly);
-                        self.send_singly(socket, bytes, post, message, &mut report);
+                    if message.segment.is_some() && is_gso_error(errno) {
+                        report(message.tag, Report::GsoRejected);
+                        self.send_without_gso(socket, bytes, batch, message, &mut report);
                     } else {
                         report(message.tag, Report::Failed(errno, message.datagrams.len()));
                     }
@@ -192,22 +192,22 @@ impl SendBatch {
         }
     }
 
-    fn send_singly(
+    fn send_without_gso(
         &mut self,
         socket: &OwnedFd,
         bytes: &[u8],
-        post: &Messages,
+        batch: &Messages,
         message: &Message,
         report: &mut impl FnMut(usize, Report),
     ) {
         let mut single = Messages::default();
-        let envelope = Envelope {
+        let addressing = Addressing {
             to: message.to,
             from: message.from,
-            singly: true,
+            no_gso: true,
         };
-        let datagrams = post.datagrams[message.datagrams.clone()].iter().cloned();
-        single.push(message.tag, envelope, datagrams);
+        let datagrams = batch.datagrams[message.datagrams.clone()].iter().cloned();
+        single.push(message.tag, addressing, datagrams);
         let mut next = 0;
         let mut retried = None;
         while next < single.messages.len() {
@@ -227,20 +227,26 @@ impl SendBatch {
     }
 
     /// Sends up to one batch; returns the number of messages sent. An error concerns the first message.
-    fn submit(&mut self, socket: &OwnedFd, bytes: &[u8], post: &Messages, range: Range<usize>) -> Result<usize, Errno> {
-        let messages = &post.messages[range];
+    fn submit(
+        &mut self,
+        socket: &OwnedFd,
+        bytes: &[u8],
+        batch: &Messages,
+        indexes: Range<usize>,
+    ) -> Result<usize, Errno> {
+        let messages = &batch.messages[indexes];
         if let [first, ..] = messages
-            && let Some(place) = first.plain(post)
+            && let Some(range) = first.plain(batch)
         {
-            let bytes = bytes.get(place).ok_or(Errno::FAULT)?;
+            let bytes = bytes.get(range).ok_or(Errno::FAULT)?;
             return send_plain(socket, bytes, first.to).map(|()| 1);
         }
         // Stop before the next message that is sent with `sendto`.
-        let end = messages.iter().position(|message| message.plain(post).is_some());
+        let end = messages.iter().position(|message| message.plain(batch).is_some());
         let messages = &messages[..end.unwrap_or(messages.len())];
         self.vectors.clear();
         for message in messages {
-            for datagram in &post.datagrams[message.datagrams.clone()] {
+            for datagram in &batch.datagrams[message.datagrams.clone()] {
                 let bytes = bytes.get(datagram.clone()).ok_or(Errno::FAULT)?;
                 self.vectors.push(libc::iovec {
                     // The kernel only reads from it.
@@ -294,9 +300,9 @@ impl SendBatch {
 
 impl Message {
     /// The range of a single datagram without control messages. For these, `sendto` is cheaper than a sendmmsg header.
-    fn plain(&self, post: &Messages) -> Option<Range<usize>> {
-        match &post.datagrams[self.datagrams.clone()] {
-            [place] if self.from.is_none() => Some(place.clone()),
+    fn plain(&self, batch: &Messages) -> Option<Range<usize>> {
+        match &batch.datagrams[self.datagrams.clone()] {
+            [range] if self.from.is_none() => Some(range.clone()),
             _ => None,
         }
     }
@@ -312,7 +318,7 @@ fn send_plain(socket: &OwnedFd, bytes: &[u8], to: Option<SocketAddr>) -> Result<
 }
 
 /// Whether an error may be specific to GSO: the segments exceed the MTU, or the interface or kernel lacks support.
-fn refuses_pieces(errno: Errno) -> bool {
+fn is_gso_error(errno: Errno) -> bool {
     matches!(
         errno,
         Errno::INVAL | Errno::MSGSIZE | Errno::IO | Errno::OPNOTSUPP | Errno::NOPROTOOPT
@@ -334,14 +340,14 @@ mod tests {
         (client, server)
     }
 
-    fn places(lengths: &[usize]) -> Vec<Range<usize>> {
+    fn ranges(lengths: &[usize]) -> Vec<Range<usize>> {
         let mut end = 0;
-        let place = |length: &usize| {
+        let range = |length: &usize| {
             let start = end;
             end += length;
             start..end
         };
-        lengths.iter().map(place).collect()
+        lengths.iter().map(range).collect()
     }
 
     #[test]
@@ -349,13 +355,13 @@ mod tests {
         let (client, server) = pair();
         let lengths = [0, 3, 3, 3, 1, 0, 1452, 1452, 1453, 9000, 65_507, 5];
         let bytes: Vec<u8> = (0..80_000u32).map(|number| number.to_le_bytes()[0]).collect();
-        let mut post = Messages::default();
-        post.push(0, Envelope::default(), places(&lengths).into_iter());
-        SendBatch::new().send(&client, &bytes, &post, |_, report| panic!("{report:?}"));
+        let mut batch = Messages::default();
+        batch.push(0, Addressing::default(), ranges(&lengths).into_iter());
+        SendBatch::new().send(&client, &bytes, &batch, |_, report| panic!("{report:?}"));
         let mut buffer = vec![0; 70_000];
-        for place in places(&lengths) {
+        for range in ranges(&lengths) {
             let length = server.recv(&mut buffer).expect("datagram");
-            assert!(buffer[..length] == bytes[place], "{length}");
+            assert!(buffer[..length] == bytes[range], "{length}");
         }
     }
 
@@ -363,13 +369,13 @@ mod tests {
     fn gso_batch_arrives_as_gro_batch() {
         let (client, server) = pair();
         let bytes: Vec<u8> = (0..100u8).collect();
-        udp_socket::receive_together(&client);
+        udp_socket::enable_gro(&client);
         let address = sockets_name(&client);
         server.connect(address).expect("connect");
         let server = OwnedFd::from(server);
-        let mut post = Messages::default();
-        post.push(0, Envelope::default(), places(&[30, 30, 30, 10]).into_iter());
-        SendBatch::new().send(&server, &bytes, &post, |_, report| panic!("{report:?}"));
+        let mut batch = Messages::default();
+        batch.push(0, Addressing::default(), ranges(&[30, 30, 30, 10]).into_iter());
+        SendBatch::new().send(&server, &bytes, &batch, |_, report| panic!("{report:?}"));
         let mut buffer = vec![0; 70_000];
         let (length, segment) = receive_one(&client, &mut buffer).expect("piece");
         assert_eq!((length, segment), (100, Some(30)));
@@ -390,25 +396,25 @@ mod tests {
         let port = sockets_name(&listener).port();
         let client = UdpSocket::bind("127.0.0.1:0").expect("client");
         client.send_to(b"to the seventh", ("127.0.0.7", port)).expect("send");
-        let mut intake = RecvBatch::new();
+        let mut recv_batch = RecvBatch::new();
         rustix::event::poll(
             &mut [rustix::event::PollFd::new(&listener, rustix::event::PollFlags::IN)],
             None,
         )
         .expect("poll");
-        assert_eq!(intake.receive(&listener), Ok(1));
-        let received = intake.received(0).expect("received");
+        assert_eq!(recv_batch.receive(&listener), Ok(1));
+        let received = recv_batch.received(0).expect("received");
         assert_eq!(received.client, client.local_addr().expect("address"));
         assert_eq!(received.dialled, Some([127, 0, 0, 7].into()));
-        assert_eq!(&intake.bytes()[received.place.clone()], b"to the seventh");
-        let mut post = Messages::default();
-        let envelope = Envelope {
+        assert_eq!(&recv_batch.bytes()[received.range.clone()], b"to the seventh");
+        let mut batch = Messages::default();
+        let addressing = Addressing {
             to: Some(received.client),
             from: received.dialled,
-            singly: false,
+            no_gso: false,
         };
-        post.push(0, envelope, std::iter::once(received.place));
-        SendBatch::new().send(&listener, intake.bytes(), &post, |_, report| panic!("{report:?}"));
+        batch.push(0, addressing, std::iter::once(received.range));
+        SendBatch::new().send(&listener, recv_batch.bytes(), &batch, |_, report| panic!("{report:?}"));
         let (length, from) = client.recv_from(&mut [0; 100]).expect("reply");
         assert_eq!((length, from.to_string()), (14, format!("127.0.0.7:{port}")));
     }
@@ -418,14 +424,14 @@ mod tests {
         let (client, server) = pair();
         let address = server.local_addr().expect("address");
         drop(server);
-        let mut post = Messages::default();
-        post.push(4, Envelope::default(), std::iter::once(0..5));
-        let mut dispatch = SendBatch::new();
-        dispatch.send(&client, b"first", &post, |_, report| panic!("{report:?}"));
+        let mut batch = Messages::default();
+        batch.push(4, Addressing::default(), std::iter::once(0..5));
+        let mut send_batch = SendBatch::new();
+        send_batch.send(&client, b"first", &batch, |_, report| panic!("{report:?}"));
         // The refusal has come back by now: on the loopback the kernel sends it within the call.
         let server = UdpSocket::bind(address).expect("server");
         let mut reports = Vec::new();
-        dispatch.send(&client, b"again", &post, |tag, report| reports.push((tag, report)));
+        send_batch.send(&client, b"again", &batch, |tag, report| reports.push((tag, report)));
         assert_eq!(reports, [(4, Report::Icmp)]);
         let mut buffer = [0; 9];
         let length = server.recv(&mut buffer).expect("datagram");

@@ -123,7 +123,7 @@ pub(crate) fn stream(address: SocketAddr) -> Result<OwnedFd, Errno> {
 }
 
 /// Sends small segments at once instead of waiting for acknowledgements of those before them (`TCP_NODELAY`).
-pub(crate) fn send_at_once(socket: &OwnedFd) {
+pub(crate) fn set_nodelay(socket: &OwnedFd) {
     // Fails only on a dead socket, which the next operation reports.
     sockopt::set_tcp_nodelay(socket, true).ok();
 }
@@ -181,7 +181,7 @@ fn forget(socket: &OwnedFd) -> Result<(), Errno> {
 }
 
 /// Sends FIN after what is queued.
-pub(crate) fn end_stream(socket: &OwnedFd) {
+pub(crate) fn shutdown_write(socket: &OwnedFd) {
     // Fails only on a dead connection, which the next receive or event reports.
     rustix::net::shutdown(socket, Shutdown::Write).ok();
 }

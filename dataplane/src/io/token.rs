@@ -26,39 +26,39 @@ pub(crate) enum Token {
 /// The low bits hold the token's kind.
 const KIND_BITS: u32 = 3;
 /// The bits of the index, far more than a worker needs.
-const PLACE_MASK: u64 = (1 << (32 - KIND_BITS)) - 1;
+const INDEX_MASK: u64 = (1 << (32 - KIND_BITS)) - 1;
 
 impl Token {
     pub(crate) fn encode(self) -> u64 {
-        let (kind, place, generation) = match self {
+        let (kind, index, generation) = match self {
             Token::Session(key, Side::Client) => (0, key.index, key.generation),
             Token::Session(key, Side::Endpoint) => (1, key.index, key.generation),
-            Token::Listener(place) => (2, place, 0),
+            Token::Listener(index) => (2, index, 0),
             Token::Wake => (3, 0, 0),
             Token::Alarm => (3, 1, 0),
             Token::Flow(key) => (4, key.index, key.generation),
-            Token::UdpListener(place) => (5, place, 0),
+            Token::UdpListener(index) => (5, index, 0),
             Token::Sent(number) => (6, number, 0),
             Token::Relayed(number) => (7, number, 0),
         };
-        u64::from(generation) << 32 | (u64::from(place) & PLACE_MASK) << KIND_BITS | kind
+        u64::from(generation) << 32 | (u64::from(index) & INDEX_MASK) << KIND_BITS | kind
     }
 
-    pub(crate) fn decode(word: u64) -> Token {
-        let place = ((word >> KIND_BITS) & PLACE_MASK) as u32;
+    pub(crate) fn decode(user_data: u64) -> Token {
+        let index = ((user_data >> KIND_BITS) & INDEX_MASK) as u32;
         let key = Key {
-            index: place,
-            generation: (word >> 32) as u32,
+            index,
+            generation: (user_data >> 32) as u32,
         };
-        match word & ((1 << KIND_BITS) - 1) {
+        match user_data & ((1 << KIND_BITS) - 1) {
             0 => Token::Session(key, Side::Client),
             1 => Token::Session(key, Side::Endpoint),
-            2 => Token::Listener(place),
-            3 if place == 1 => Token::Alarm,
+            2 => Token::Listener(index),
+            3 if index == 1 => Token::Alarm,
             4 => Token::Flow(key),
-            5 => Token::UdpListener(place),
-            6 => Token::Sent(place),
-            7 => Token::Relayed(place),
+            5 => Token::UdpListener(index),
+            6 => Token::Sent(index),
+            7 => Token::Relayed(index),
             _ => Token::Wake,
         }
     }

@@ -45,7 +45,7 @@ pub(crate) fn listen(listen: Listen, beside_flows: bool) -> Result<OwnedFd, Errn
         sockopt::set_socket_send_buffer_size(&socket, SEND_BUFFER)?;
     }
     allow_fragmentation(&socket, listen.address)?;
-    receive_together(&socket);
+    enable_gro(&socket);
     Ok(socket)
 }
 
@@ -117,7 +117,7 @@ fn allow_fragmentation(socket: &OwnedFd, family_of: SocketAddr) -> Result<(), Er
 }
 
 /// Enables `UDP_GRO` where supported.
-pub(crate) fn receive_together(socket: &OwnedFd) {
+pub(crate) fn enable_gro(socket: &OwnedFd) {
     // Without GRO, datagrams are received individually.
     set(socket, libc::SOL_UDP, libc::UDP_GRO, 1).ok();
 }

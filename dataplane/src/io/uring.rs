@@ -19,8 +19,8 @@ use io_uring::squeue::Flags;
 use io_uring::{EnterFlags, IoUring, Probe, cqueue, opcode, squeue, types};
 use rustix::io::Errno;
 
+use self::accept_connect::ConnectState;
 pub(crate) use self::accept_connect::Connecting;
-use self::accept_connect::Openings;
 pub(crate) use self::buffers::BufferPosition;
 use self::buffers::{Buffers, DATAGRAMS, STREAMS};
 use self::outgoing::Outgoing;
@@ -37,7 +37,7 @@ const NAME_ROOM: u32 = 32;
 
 /// The metadata that a receive returns.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Telling {
+pub(crate) enum Metadata {
     /// The source address and control messages.
     Sender,
     /// Control messages.
@@ -48,7 +48,7 @@ pub(crate) enum Telling {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Completion {
     /// The operation's user data.
-    pub(crate) word: u64,
+    pub(crate) user_data: u64,
     /// The byte count or the error.
     pub(crate) result: Result<u32, Errno>,
     /// The provided buffer, which the worker owns until it is recycled.
@@ -66,7 +66,7 @@ pub(crate) struct Ring {
     /// Buffers of either group that were reaped and not given back.
     lent: usize,
     outgoing: Outgoing,
-    openings: Openings,
+    connect_state: ConnectState,
     templates: Box<[libc::msghdr; 2]>,
 }
 
@@ -120,26 +120,26 @@ impl Ring {
             streams,
             lent: 0,
             outgoing: Outgoing::new(),
-            openings: Openings::new(),
+            connect_state: ConnectState::new(),
             templates: Box::new([template(NAME_ROOM), template(0)]),
         })
     }
 
     /// Queues a multishot `recvmsg`, which runs until it fails, is cancelled or runs out of buffers. The socket must
     /// stay open until its final completion.
-    pub(crate) fn receive(&mut self, socket: &OwnedFd, telling: Telling, word: u64) -> Result<(), Full> {
-        let template = &self.templates[telling as usize];
+    pub(crate) fn receive(&mut self, socket: &OwnedFd, metadata: Metadata, user_data: u64) -> Result<(), Full> {
+        let template = &self.templates[metadata as usize];
         let entry = opcode::RecvMsgMulti::new(types::Fd(socket.as_raw_fd()), template, DATAGRAMS.number)
             .build()
-            .user_data(word);
+            .user_data(user_data);
         // SAFETY: the template is on the heap and lives as long as the ring, and says that the kernel is to write
         // nothing through it; bytes, names and control messages go to buffers of the group, which live as long.
         unsafe { self.push(&entry) }
     }
 
     /// Cancels the operation with this user data. Its final completion follows, unless it has already arrived.
-    pub(crate) fn cancel(&mut self, word: u64) -> Result<(), Full> {
-        let entry = opcode::AsyncCancel::new(word)
+    pub(crate) fn cancel(&mut self, user_data: u64) -> Result<(), Full> {
+        let entry = opcode::AsyncCancel::new(user_data)
             .build()
             .flags(Flags::SKIP_SUCCESS)
             .user_data(NOTHING);
@@ -147,15 +147,20 @@ impl Ring {
         unsafe { self.push(&entry) }
     }
 
-    /// Queues a send from the ring's buffers. Only a failure produces a completion, whose user data `word` derives from
-    /// the message number. The socket must stay open until submission.
-    pub(crate) fn send(&mut self, socket: &OwnedFd, sent: &Sent, word: impl FnOnce(u32) -> u64) -> Result<(), Full> {
+    /// Queues a send from the ring's buffers. Only a failure produces a completion, whose user data `user_data` derives
+    /// from the message number. The socket must stay open until submission.
+    pub(crate) fn send(
+        &mut self,
+        socket: &OwnedFd,
+        sent: &Sent,
+        user_data: impl FnOnce(u32) -> u64,
+    ) -> Result<(), Full> {
         if self.io.submission().is_full() {
             return Err(Full);
         }
         let socket = types::Fd(socket.as_raw_fd());
         let (entry, number) = self.outgoing.put(socket, sent, &self.buffers)?;
-        let entry = entry.flags(Flags::SKIP_SUCCESS).user_data(word(number));
+        let entry = entry.flags(Flags::SKIP_SUCCESS).user_data(user_data(number));
         // SAFETY: the message lies in `outgoing` and its datagrams in `buffers`, where both stay as they are until they
         // are cleared or given back, which `Ring::clear` and `Ring::give_back` allow only after the kernel has taken
         // the entry; the kernel is done with a send when it has taken it, since the send may not wait.
@@ -163,10 +168,10 @@ impl Ring {
     }
 
     /// Queues a one-shot poll of an epoll instance.
-    pub(crate) fn watch(&mut self, epoll: &OwnedFd, word: u64) -> Result<(), Full> {
+    pub(crate) fn watch(&mut self, epoll: &OwnedFd, user_data: u64) -> Result<(), Full> {
         let entry = opcode::PollAdd::new(types::Fd(epoll.as_raw_fd()), libc::POLLIN.cast_unsigned().into())
             .build()
-            .user_data(word);
+            .user_data(user_data);
         // SAFETY: a poll refers to no memory.
         unsafe { self.push(&entry) }
     }
@@ -204,13 +209,13 @@ impl Ring {
     /// Drains the completion queue in order. Accept completions are kept for [`Ring::accepted`].
     pub(crate) fn reap(&mut self, taken: &mut Vec<Completion>) {
         for entry in self.io.completion() {
-            if entry.user_data() == NOTHING || self.openings.take(&entry) {
+            if entry.user_data() == NOTHING || self.connect_state.take(&entry) {
                 continue;
             }
             let buffer = cqueue::buffer_select(entry.flags());
             self.lent += usize::from(buffer.is_some());
             taken.push(Completion {
-                word: entry.user_data(),
+                user_data: entry.user_data(),
                 result: u32::try_from(entry.result()).map_err(|_| Errno::from_raw_os_error(-entry.result())),
                 buffer,
                 more: cqueue::more(entry.flags()),
@@ -219,8 +224,8 @@ impl Ring {
     }
 
     /// Parses a received message and locates it in [`Ring::bytes`]; `None` if it is malformed.
-    pub(crate) fn received(&self, buffer: u16, length: u32, telling: Telling) -> Option<BufferPosition> {
-        let template = &self.templates[telling as usize];
+    pub(crate) fn received(&self, buffer: u16, length: u32, metadata: Metadata) -> Option<BufferPosition> {
+        let template = &self.templates[metadata as usize];
         self.buffers
             .message(buffer, length, template.msg_namelen as usize, template.msg_controllen)
     }
@@ -254,7 +259,7 @@ impl Ring {
             self.buffers.release();
             self.streams.release();
         }
-        self.openings.release();
+        self.connect_state.release();
     }
 
     /// # Safety

@@ -8,13 +8,13 @@ use guideway_model::flow::FlowKey;
 use guideway_model::pin::PinKey;
 use guideway_model::plan::{Algorithm, Choice, KeyKind, Pool, Why};
 
-use super::{First, ListenerState, avoided, steer};
+use super::{ListenerState, Selection, avoided, skip_unhealthy};
 use crate::core::close_reason::CloseReason;
 use crate::core::scheduler::Rotation;
 use crate::core::selection::{self, Attempt};
 use crate::core::time::Micros;
 use crate::state::Shared;
-use crate::state::affinity::{self, Held};
+use crate::state::affinity::{self, AffinityRef};
 use crate::state::schedulers::{Counted, SharedScheduler};
 
 #[derive(Debug, Default)]
@@ -54,7 +54,7 @@ impl ListenerState {
         shared: &Arc<Shared>,
         now: Micros,
         pinned: impl FnOnce(&PinKey) -> Option<SocketAddr>,
-    ) -> Result<First, CloseReason> {
+    ) -> Result<Selection, CloseReason> {
         let kind = pool.key_kind(self.socket.protocol);
         let select = |choice: Choice| pool.naming_standby(self.by_algorithm(pool, choice, shared, now));
         let taken = if kind == KeyKind::Client {
@@ -68,17 +68,17 @@ impl ListenerState {
             let choice = pool.choose(kind, hash, pinned);
             choice.map(|choice| (Attempt::first(select(choice)), None))
         };
-        let (attempt, held) = taken.map_err(selection::refusal)?;
-        let first = First {
-            held,
-            ..First::free(attempt)
+        let (attempt, affinity_ref) = taken.map_err(selection::refusal)?;
+        let first = Selection {
+            affinity_ref,
+            ..Selection::new(attempt)
         };
-        let mut first = steer(pool, hash, first, shared, now);
+        let mut first = skip_unhealthy(pool, hash, first, shared, now);
         if pool.balancing.algorithm == Algorithm::LeastConnections
             && let Some(endpoint) = pool.address(first.attempt.entry)
         {
             let counted = Counted::new(self.scheduler(pool, shared), endpoint);
-            first.held = Some(Held::counting(first.held.take(), shared, counted));
+            first.affinity_ref = Some(AffinityRef::counting(first.affinity_ref.take(), shared, counted));
         }
         Ok(first)
     }

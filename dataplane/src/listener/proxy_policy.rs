@@ -14,7 +14,7 @@ use crate::listener::settings::SessionSettings;
 pub(crate) struct ProxyPolicy {
     pub(crate) settings: Arc<ProxyIn>,
     /// The settings that apply until the header is complete.
-    pub(crate) terms: Rc<SessionSettings>,
+    pub(crate) session_settings: Rc<SessionSettings>,
 }
 
 /// How to treat a new connection.
@@ -36,11 +36,11 @@ impl ProxyPolicy {
         };
         Some(ProxyPolicy {
             settings: Arc::clone(settings),
-            terms: Rc::new(SessionSettings::new(&waits, &BackendSettings::default(), defaults)),
+            session_settings: Rc::new(SessionSettings::new(&waits, &BackendSettings::default(), defaults)),
         })
     }
 
-    pub(crate) fn pass(&self, source: IpAddr) -> ProxyVerdict {
+    pub(crate) fn verdict(&self, source: IpAddr) -> ProxyVerdict {
         if self.settings.trusts(source) {
             ProxyVerdict::Header
         } else if self.settings.optional {

@@ -29,18 +29,18 @@ impl Service {
         Some(match service(plan, key)? {
             ListenerService::Opaque(listener) => {
                 let previous = match previous {
-                    Some(Service::Opaque(lane)) => Some(lane),
+                    Some(Service::Opaque(listener_state)) => Some(listener_state),
                     Some(Service::Tls(_)) | None => None,
                 };
-                let lane = ListenerState::of(key, listener, plan.seed, &shared.timeouts, previous);
-                if previous.is_none_or(|previous| !Rc::ptr_eq(previous, &lane)) {
-                    lane.keep_credentials(|| shared.credentials());
+                let listener_state = ListenerState::of(key, listener, plan.seed, &shared.timeouts, previous);
+                if previous.is_none_or(|previous| !Rc::ptr_eq(previous, &listener_state)) {
+                    listener_state.keep_credentials(|| shared.credentials());
                 }
-                Service::Opaque(lane)
+                Service::Opaque(listener_state)
             }
             ListenerService::Tls(port) => {
                 let previous = match previous {
-                    Some(Service::Tls(door)) => Some(door),
+                    Some(Service::Tls(router)) => Some(router),
                     Some(Service::Opaque(_)) | None => None,
                 };
                 let credentials = shared.credentials();
@@ -51,36 +51,36 @@ impl Service {
     }
 
     /// The counters for connections whose listener is not known yet.
-    pub(crate) fn tally(&self) -> &ListenerCounters {
+    pub(crate) fn counters(&self) -> &ListenerCounters {
         match self {
-            Service::Opaque(lane) => &lane.tally,
-            Service::Tls(door) => &door.tally,
+            Service::Opaque(listener_state) => &listener_state.counters,
+            Service::Tls(router) => &router.counters,
         }
     }
 
-    pub(crate) fn gate(&self) -> Option<&ProxyPolicy> {
+    pub(crate) fn proxy_policy(&self) -> Option<&ProxyPolicy> {
         match self {
-            Service::Opaque(lane) => lane.gate.as_ref(),
-            Service::Tls(door) => door.gate.as_ref(),
+            Service::Opaque(listener_state) => listener_state.proxy_policy.as_ref(),
+            Service::Tls(router) => router.proxy_policy.as_ref(),
         }
     }
 
     /// Whether the client must send first.
-    pub(crate) fn hears_first(&self) -> bool {
+    pub(crate) fn is_client_first(&self) -> bool {
         matches!(self, Service::Tls(_))
     }
 
     /// The options that accepted sockets inherit. On a TLS port they are set after routing.
     pub(crate) fn client_tuning(&self) -> Tuning {
         match self {
-            Service::Opaque(lane) => lane.client_tuning(),
+            Service::Opaque(listener_state) => listener_state.client_tuning(),
             Service::Tls(_) => Tuning::default(),
         }
     }
 }
 
 /// The listener of a socket, unless it is a TLS port.
-pub(crate) fn listener(plan: &Plan, key: SocketKey) -> Option<&OpaqueListener> {
+pub(crate) fn opaque_listener(plan: &Plan, key: SocketKey) -> Option<&OpaqueListener> {
     match service(plan, key)? {
         ListenerService::Opaque(listener) => Some(listener),
         ListenerService::Tls(_) => None,

@@ -27,10 +27,10 @@ pub(crate) fn version(out: ProxyOut) -> Version {
 }
 
 /// The session ID within this incarnation of the node.
-pub(crate) fn local_id(protocol: Protocol, seat: usize, key: Key) -> LocalSessionId {
+pub(crate) fn local_id(protocol: Protocol, worker_index: usize, key: Key) -> LocalSessionId {
     LocalSessionId {
         protocol,
-        seat: u16::try_from(seat).unwrap_or(u16::MAX),
+        seat: u16::try_from(worker_index).unwrap_or(u16::MAX),
         index: key.index,
         generation: key.generation,
     }

@@ -59,9 +59,9 @@ mod tests {
 
     #[test]
     fn defaults_apply_without_policies() {
-        let terms = SessionSettings::new(&ClientSettings::default(), &BackendSettings::default(), &DEFAULTS);
-        assert_eq!(terms.timeouts, DEFAULTS);
-        assert_eq!(terms.tuning, Tuning::default());
+        let session_settings = SessionSettings::new(&ClientSettings::default(), &BackendSettings::default(), &DEFAULTS);
+        assert_eq!(session_settings.timeouts, DEFAULTS);
+        assert_eq!(session_settings.tuning, Tuning::default());
     }
 
     #[test]
@@ -81,7 +81,7 @@ mod tests {
             user_timeout: seconds(5),
             ..BackendSettings::default()
         };
-        let terms = SessionSettings::new(&client, &backend, &DEFAULTS);
+        let session_settings = SessionSettings::new(&client, &backend, &DEFAULTS);
         let expected = Timeouts {
             handshake: Duration::from_secs(8),
             connect: Duration::from_secs(1),
@@ -91,10 +91,10 @@ mod tests {
             duration: seconds(70),
             hears_keepalive: false,
         };
-        assert_eq!(terms.timeouts, expected);
-        assert_eq!(terms.tuning.user_timeout, seconds(5));
+        assert_eq!(session_settings.timeouts, expected);
+        assert_eq!(session_settings.tuning.user_timeout, seconds(5));
         backend.tcp_idle_timeout = seconds(3);
-        let terms = SessionSettings::new(&client, &backend, &DEFAULTS);
-        assert_eq!(terms.timeouts.idle, Duration::from_secs(3));
+        let session_settings = SessionSettings::new(&client, &backend, &DEFAULTS);
+        assert_eq!(session_settings.timeouts.idle, Duration::from_secs(3));
     }
 }

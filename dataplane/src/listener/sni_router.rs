@@ -24,17 +24,17 @@ use crate::tls::credentials::Credentials;
 use crate::tls::server::Server;
 
 /// The index of a listener in its port, and of a route in that listener.
-type Places = (usize, Option<usize>);
+type RouteIndex = (usize, Option<usize>);
 
 /// A TLS port under one plan.
 #[derive(Debug)]
 pub(crate) struct SniRouter {
     /// Counts sessions that have not been routed to a listener.
-    pub(crate) tally: Rc<ListenerCounters>,
+    pub(crate) counters: Rc<ListenerCounters>,
     /// The settings before routing, with the longest handshake timeout of the port's listeners.
-    pub(crate) terms: Rc<SessionSettings>,
+    pub(crate) session_settings: Rc<SessionSettings>,
     /// The inbound PROXY protocol policy, which applies to the whole port.
-    pub(crate) gate: Option<ProxyPolicy>,
+    pub(crate) proxy_policy: Option<ProxyPolicy>,
     /// Whether some listener has `startTLS`. The request comes before the name, so it is answered for all of them.
     pub(crate) has_start_tls: bool,
     port: Arc<TlsPort>,
@@ -43,7 +43,7 @@ pub(crate) struct SniRouter {
     credentials: Arc<Credentials>,
     defaults: Timeouts,
     /// Built on first use.
-    ways: RefCell<BTreeMap<Places, Rc<SniRoute>>>,
+    routes: RefCell<BTreeMap<RouteIndex, Rc<SniRoute>>>,
     /// Admission control before routing, built on first use.
     guard: OnceCell<Option<PortGuard>>,
     /// The session counters for limits, shared across plans.
@@ -55,15 +55,15 @@ pub(crate) struct SniRouter {
 /// The state of one route of one listener.
 #[derive(Debug)]
 pub(crate) struct SniRoute {
-    pub(crate) lane: Rc<ListenerState>,
-    pub(crate) ending: Ending,
+    pub(crate) listener_state: Rc<ListenerState>,
+    pub(crate) termination: Termination,
     /// Whether its listener has `startTLS`.
     pub(crate) has_start_tls: bool,
 }
 
 /// Where TLS is terminated.
 #[derive(Debug)]
-pub(crate) enum Ending {
+pub(crate) enum Termination {
     /// At the endpoint.
     Endpoint,
     /// At this node; `None` if there is no usable certificate.
@@ -72,9 +72,9 @@ pub(crate) enum Ending {
 
 /// No route matches the server name.
 #[derive(Debug)]
-pub(crate) struct Nowhere {
+pub(crate) struct NoRoute {
     /// The counters of the listener that matches the name, if any.
-    pub(crate) tally: Option<Rc<ListenerCounters>>,
+    pub(crate) counters: Option<Rc<ListenerCounters>>,
 }
 
 impl SniRouter {
@@ -87,68 +87,68 @@ impl SniRouter {
         defaults: &Timeouts,
         previous: Option<&Rc<SniRouter>>,
     ) -> Rc<SniRouter> {
-        if let Some(door) = previous
-            && door.seed == seed
-            && (Arc::ptr_eq(&door.port, port) || door.port == *port)
+        if let Some(router) = previous
+            && router.seed == seed
+            && (Arc::ptr_eq(&router.port, port) || router.port == *port)
         {
-            return Rc::clone(door);
+            return Rc::clone(router);
         }
-        let patience = |listener: &TlsListener| listener.settings.handshake_timeout.unwrap_or(defaults.handshake);
+        let timeout = |listener: &TlsListener| listener.settings.handshake_timeout.unwrap_or(defaults.handshake);
         let settings = ClientSettings {
-            handshake_timeout: port.listeners.iter().map(patience).max(),
+            handshake_timeout: port.listeners.iter().map(timeout).max(),
             ..ClientSettings::default()
         };
-        let door = Rc::new(SniRouter {
-            tally: Rc::new(ListenerCounters::new(names(socket, port))),
-            gate: ProxyPolicy::of(
+        let router = Rc::new(SniRouter {
+            counters: Rc::new(ListenerCounters::new(names(socket, port))),
+            proxy_policy: ProxyPolicy::of(
                 ProxyIn::strictest(port.listeners.iter().map(|listener| &*listener.settings)),
                 defaults,
             ),
-            terms: Rc::new(SessionSettings::new(&settings, &BackendSettings::default(), defaults)),
+            session_settings: Rc::new(SessionSettings::new(&settings, &BackendSettings::default(), defaults)),
             has_start_tls: port.listeners.iter().any(|one| one.settings.start_tls.is_some()),
             port: Arc::clone(port),
             socket,
             seed,
             credentials: Arc::clone(credentials),
             defaults: *defaults,
-            ways: RefCell::default(),
+            routes: RefCell::default(),
             guard: OnceCell::new(),
-            scope: previous.map(|door| door.scope.clone()).unwrap_or_default(),
+            scope: previous.map(|router| router.scope.clone()).unwrap_or_default(),
             successor: OnceCell::new(),
         });
         if let Some(previous) = previous {
-            door.take_over(previous);
-            previous.successor.get_or_init(|| Rc::clone(&door));
+            router.take_over(previous);
+            previous.successor.get_or_init(|| Rc::clone(&router));
         }
-        door
+        router
     }
 
     /// Rebuilds the routes in use, so that connecting sessions find their successors.
     fn take_over(&self, previous: &SniRouter) {
-        for (place, before) in previous.ways.borrow().iter() {
-            let Some((listener, route)) = previous.at(*place) else {
+        for (index, before) in previous.routes.borrow().iter() {
+            let Some((listener, route)) = previous.at(*index) else {
                 continue;
             };
             let listeners = self.port.listeners.iter();
-            let Some(place) = listeners.clone().position(|one| one.name == listener.name) else {
+            let Some(index) = listeners.clone().position(|one| one.name == listener.name) else {
                 continue;
             };
-            let Some(listener) = self.port.listeners.get(place) else {
+            let Some(listener) = self.port.listeners.get(index) else {
                 continue;
             };
             let same =
                 |one: &Route| route.is_some_and(|route| (&one.namespace, &one.name) == (&route.namespace, &route.name));
-            let Some(route_place) = listener.routes.iter().position(|(_, one)| same(one)) else {
+            let Some(route_index) = listener.routes.iter().position(|(_, one)| same(one)) else {
                 continue;
             };
-            let route = listener.routes.get(route_place).map(|(_, route)| route);
-            self.known((place, Some(route_place)), listener, route, Some(before));
+            let route = listener.routes.get(route_index).map(|(_, route)| route);
+            self.cached_route((index, Some(route_index)), listener, route, Some(before));
         }
     }
 
-    fn at(&self, (place, route_place): Places) -> Option<(&TlsListener, Option<&Route>)> {
-        let listener = self.port.listeners.get(place)?;
-        let route = route_place.and_then(|place| listener.routes.get(place));
+    fn at(&self, (index, route_index): RouteIndex) -> Option<(&TlsListener, Option<&Route>)> {
+        let listener = self.port.listeners.get(index)?;
+        let route = route_index.and_then(|index| listener.routes.get(index));
         Some((listener, route.map(|(_, route)| route)))
     }
 
@@ -170,36 +170,37 @@ impl SniRouter {
     }
 
     /// Finds the route for a server name.
-    pub(crate) fn way(&self, name: Option<&str>) -> Result<Rc<SniRoute>, Nowhere> {
+    pub(crate) fn find_route(&self, name: Option<&str>) -> Result<Rc<SniRoute>, NoRoute> {
         match self.port.find(name) {
             Ok((listener, route)) => {
-                let place = self.port.listeners.iter().position(|one| std::ptr::eq(one, listener));
-                let route_place = listener.routes.iter().position(|(_, one)| std::ptr::eq(one, route));
-                let places = (place.unwrap_or_default(), route_place);
-                Ok(self.known(places, listener, Some(route), None))
+                let index = self.port.listeners.iter().position(|one| std::ptr::eq(one, listener));
+                let route_index = listener.routes.iter().position(|(_, one)| std::ptr::eq(one, route));
+                let indexes = (index.unwrap_or_default(), route_index);
+                Ok(self.cached_route(indexes, listener, Some(route), None))
             }
-            Err(Unmatched::Listener) => Err(Nowhere { tally: None }),
-            Err(Unmatched::Route(place)) => {
-                let listener = self.port.listeners.get(place);
-                let way = listener.map(|listener| self.known((place, None), listener, None, None));
-                Err(Nowhere {
-                    tally: way.map(|way| Rc::clone(&way.lane.tally)),
+            Err(Unmatched::Listener) => Err(NoRoute { counters: None }),
+            Err(Unmatched::Route(index)) => {
+                let listener = self.port.listeners.get(index);
+                let sni_route = listener.map(|listener| self.cached_route((index, None), listener, None, None));
+                Err(NoRoute {
+                    counters: sni_route.map(|sni_route| Rc::clone(&sni_route.listener_state.counters)),
                 })
             }
         }
     }
 
-    fn known(
+    fn cached_route(
         &self,
-        places: Places,
+        indexes: RouteIndex,
         listener: &TlsListener,
         route: Option<&Route>,
         before: Option<&Rc<SniRoute>>,
     ) -> Rc<SniRoute> {
-        let mut ways = self.ways.borrow_mut();
+        let mut routes = self.routes.borrow_mut();
         Rc::clone(
-            ways.entry(places)
-                .or_insert_with(|| Rc::new(self.make(listener, route, before.map(|before| &before.lane)))),
+            routes
+                .entry(indexes)
+                .or_insert_with(|| Rc::new(self.make(listener, route, before.map(|before| &before.listener_state)))),
         )
     }
 
@@ -209,14 +210,14 @@ impl SniRouter {
             settings: Arc::clone(&listener.settings),
             route: route.cloned(),
         };
-        let lane = ListenerState::of(self.socket, &opaque, self.seed, &self.defaults, before);
-        lane.keep_credentials(|| Arc::clone(&self.credentials));
+        let listener_state = ListenerState::of(self.socket, &opaque, self.seed, &self.defaults, before);
+        listener_state.keep_credentials(|| Arc::clone(&self.credentials));
         SniRoute {
-            lane,
+            listener_state,
             has_start_tls: listener.settings.start_tls.is_some(),
-            ending: match &listener.handling {
-                TlsHandling::Passthrough => Ending::Endpoint,
-                TlsHandling::Terminate { .. } => Ending::Here(self.credentials.server(listener)),
+            termination: match &listener.handling {
+                TlsHandling::Passthrough => Termination::Endpoint,
+                TlsHandling::Terminate { .. } => Termination::Here(self.credentials.server(listener)),
             },
         }
     }

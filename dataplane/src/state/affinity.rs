@@ -31,16 +31,16 @@ pub(crate) struct Affinity {
 
 /// A session's reference to its affinity entry and its least-connections count, released on drop.
 #[derive(Debug)]
-pub(crate) struct Held {
+pub(crate) struct AffinityRef {
     shared: Arc<Shared>,
     hash: u64,
-    place: Option<Key>,
+    slot: Option<Key>,
     unsettled: bool,
     counted: Option<Counted>,
 }
 
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Walk {
+pub(crate) struct Scan {
     shard: usize,
     slot: u32,
 }
@@ -57,8 +57,8 @@ impl Affinity {
     }
 
     /// The number of entries and the capacity.
-    pub(crate) fn figures(&self) -> [usize; 2] {
-        let used = (0..self.shards.len()).map(|place| self.shard(place).len()).sum();
+    pub(crate) fn usage(&self) -> [usize; 2] {
+        let used = (0..self.shards.len()).map(|slot| self.shard(slot).len()).sum();
         [used, self.capacity]
     }
 
@@ -67,8 +67,8 @@ impl Affinity {
         self.shard(usize::try_from((hash >> 32) % self.shards.len() as u64).unwrap_or(0))
     }
 
-    fn shard(&self, place: usize) -> MutexGuard<'_, Affinities> {
-        self.shards[place].lock().unwrap_or_else(PoisonError::into_inner)
+    fn shard(&self, slot: usize) -> MutexGuard<'_, Affinities> {
+        self.shards[slot].lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -79,7 +79,7 @@ pub(crate) fn take(
     flow: FlowKey,
     choice_hash: u64,
     now: Micros,
-) -> Result<(Attempt, Option<Box<Held>>), NoChoice> {
+) -> Result<(Attempt, Option<Box<AffinityRef>>), NoChoice> {
     take_with(shared, pool, flow, choice_hash, now, |choice| choice)
 }
 
@@ -91,7 +91,7 @@ pub(crate) fn take_with(
     choice_hash: u64,
     now: Micros,
     select: impl FnOnce(Choice) -> Choice,
-) -> Result<(Attempt, Option<Box<Held>>), NoChoice> {
+) -> Result<(Attempt, Option<Box<AffinityRef>>), NoChoice> {
     let key = pool.pin_key(flow);
     // A client has a separate entry per pool, but the entries of an affinity group must share a shard.
     let salt = if pool.group.is_some() { 0 } else { key.pool.0 };
@@ -105,72 +105,76 @@ pub(crate) fn take_with(
     };
     let mut shard = shared.affinity.of(hash);
     let taken = shard.take_with(asker, now, &shared.disputes(), select);
-    pass_on(shared, &mut shard);
+    publish_pin_changes(shared, &mut shard);
     drop(shard);
     let taken = taken?;
-    let held = taken.place.map(|place| {
-        Box::new(Held {
+    let affinity_ref = taken.place.map(|slot| {
+        Box::new(AffinityRef {
             shared: Arc::clone(shared),
             hash,
-            place: Some(place),
+            slot: Some(slot),
             unsettled: taken.unsettled,
             counted: None,
         })
     });
-    Ok((Attempt::first(taken.choice), held))
+    Ok((Attempt::first(taken.choice), affinity_ref))
 }
 
-impl Held {
+impl AffinityRef {
     /// Attaches a least-connections count, creating the reference if needed.
-    pub(crate) fn counting(held: Option<Box<Held>>, shared: &Arc<Shared>, counted: Counted) -> Box<Held> {
-        let mut held = held.unwrap_or_else(|| {
-            Box::new(Held {
+    pub(crate) fn counting(
+        affinity_ref: Option<Box<AffinityRef>>,
+        shared: &Arc<Shared>,
+        counted: Counted,
+    ) -> Box<AffinityRef> {
+        let mut affinity_ref = affinity_ref.unwrap_or_else(|| {
+            Box::new(AffinityRef {
                 shared: Arc::clone(shared),
                 hash: 0,
-                place: None,
+                slot: None,
                 unsettled: false,
                 counted: None,
             })
         });
-        held.counted = Some(counted);
-        held
+        affinity_ref.counted = Some(counted);
+        affinity_ref
     }
 
     /// Records which endpoint accepted the session.
-    pub(crate) fn settle(&mut self, endpoint: SocketAddr, redispatched: bool, now: Micros) {
+    pub(crate) fn confirm(&mut self, endpoint: SocketAddr, redispatched: bool, now: Micros) {
         if let Some(counted) = &mut self.counted {
-            counted.settle(endpoint);
+            counted.confirm(endpoint);
         }
-        let Some(place) = self.place else { return };
+        let Some(slot) = self.slot else { return };
         if !self.unsettled && !redispatched {
             return;
         }
         self.unsettled = false;
         let mut shard = self.shared.affinity.of(self.hash);
-        shard.settle(place, endpoint, redispatched, now);
-        pass_on(&self.shared, &mut shard);
+        shard.settle(slot, endpoint, redispatched, now);
+        publish_pin_changes(&self.shared, &mut shard);
     }
 }
 
-impl Drop for Held {
+impl Drop for AffinityRef {
     fn drop(&mut self) {
-        let Some(place) = self.place else { return };
+        let Some(slot) = self.slot else { return };
         let now = self.shared.clock.now();
         let mut shard = self.shared.affinity.of(self.hash);
-        shard.release(place, now);
-        pass_on(&self.shared, &mut shard);
+        shard.release(slot, now);
+        publish_pin_changes(&self.shared, &mut shard);
     }
 }
 
 /// Expires entries, and makes deferred pin decisions for redispatched ones.
 pub(crate) fn tick(shared: &Shared, pools: &Pools, now: Micros) {
-    for place in 0..shared.affinity.shards.len() {
+    for slot in 0..shared.affinity.shards.len() {
         let mut more = true;
         while more {
-            let mut shard = shared.affinity.shard(place);
+            let mut shard = shared.affinity.shard(slot);
             more = shard.expire(now, SLICE as usize);
             shard.prove(now, pools, &shared.disputes());
-            pass_on(shared, &mut shard);
+            publish_pin_changes(shared, &mut shard);
             let shed = shard.take_shed();
             if shed > 0 {
                 shared.metrics.affinity_shed.increment(shed);
@@ -180,14 +184,14 @@ pub(crate) fn tick(shared: &Shared, pools: &Pools, now: Micros) {
 }
 
 /// Scans one slice of entries against a new plan; returns the next cursor.
-pub(crate) fn walk(shared: &Shared, pools: &Pools, from: Walk) -> Option<Walk> {
+pub(crate) fn scan(shared: &Shared, pools: &Pools, from: Scan) -> Option<Scan> {
     let mut shard = shared.affinity.shard(from.shard);
     let next = shard.walk(from.slot, SLICE, pools, &shared.disputes());
-    pass_on(shared, &mut shard);
+    publish_pin_changes(shared, &mut shard);
     let shards = shared.affinity.shards.len();
     match next {
-        Some(slot) => Some(Walk { slot, ..from }),
-        None if from.shard + 1 < shards => Some(Walk {
+        Some(slot) => Some(Scan { slot, ..from }),
+        None if from.shard + 1 < shards => Some(Scan {
             shard: from.shard + 1,
             slot: 0,
         }),
@@ -196,9 +200,9 @@ pub(crate) fn walk(shared: &Shared, pools: &Pools, from: Walk) -> Option<Walk> {
 }
 
 /// Publishes pin changes under the shard's lock, so that each key's changes stay in order.
-fn pass_on(shared: &Shared, shard: &mut Affinities) {
+fn publish_pin_changes(shared: &Shared, shard: &mut Affinities) {
     for change in shard.moves.drain(..) {
-        shared.need(change);
+        shared.update_pin(change);
     }
 }
 
@@ -212,6 +216,6 @@ pub(crate) fn restore(shared: &Shared, pools: &Pools, entries: &[AffinityEntry])
     for entry in entries {
         let mut shard = shared.affinity.of(entry.hash);
         shard.restore(entry, pools, &shared.disputes());
-        pass_on(shared, &mut shard);
+        publish_pin_changes(shared, &mut shard);
     }
 }

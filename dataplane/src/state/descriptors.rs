@@ -14,12 +14,12 @@ use self::count::Counter;
 pub use self::count::open_descriptors;
 use crate::state::WorkerHandle;
 
-/// What a TCP session needs: a socket toward the client, one toward the endpoint.
-pub(crate) const OF_SESSION: u64 = 2;
-/// What a UDP flow needs: a socket toward the endpoint.
-pub(crate) const OF_FLOW: u64 = 1;
+/// File descriptors per TCP session: the client socket and the endpoint socket.
+pub(crate) const PER_SESSION: u64 = 2;
+/// File descriptors per UDP flow: the endpoint socket.
+pub(crate) const PER_FLOW: u64 = 1;
 /// The minimum left for the rest of the process, capped at a quarter of the limit.
-const KEPT: u64 = 400;
+const MIN_FOR_OTHERS: u64 = 400;
 /// The margin on top of the measured use: 1/64 of the limit, within these bounds.
 const MARGIN: std::ops::RangeInclusive<u64> = 4..=64;
 /// The preallocated size of the kernel's descriptor table, at 8 bytes per entry.
@@ -31,7 +31,7 @@ pub(crate) struct Descriptors {
     limit: u64,
     /// Open, and not held by a session, when last measured.
     others: AtomicU64,
-    promised: AtomicU64,
+    reserved: AtomicU64,
     counter: Counter,
 }
 
@@ -59,7 +59,7 @@ impl Descriptors {
         Descriptors {
             limit,
             others: AtomicU64::new(0),
-            promised: AtomicU64::new(0),
+            reserved: AtomicU64::new(0),
             counter: Counter::new(),
         }
     }
@@ -68,43 +68,44 @@ impl Descriptors {
     pub(crate) fn room(&self) -> u64 {
         let margin = (self.limit / 64).clamp(*MARGIN.start(), *MARGIN.end());
         let measured = self.others.load(Ordering::Relaxed).saturating_add(margin);
-        self.limit.saturating_sub(measured.max(KEPT.min(self.limit / 4)))
+        self.limit
+            .saturating_sub(measured.max(MIN_FOR_OTHERS.min(self.limit / 4)))
     }
 
     /// The unreserved part of the budget.
     pub(crate) fn spare(&self) -> u64 {
-        self.room().saturating_sub(self.promised.load(Ordering::Relaxed))
+        self.room().saturating_sub(self.reserved.load(Ordering::Relaxed))
     }
 
     /// Reserves `count` descriptors if the budget allows.
-    pub(crate) fn promise(&self, count: u64) -> bool {
-        let promised = self.promised.fetch_add(count, Ordering::AcqRel) + count <= self.room();
-        if !promised {
+    pub(crate) fn reserve(&self, count: u64) -> bool {
+        let reserved = self.reserved.fetch_add(count, Ordering::AcqRel) + count <= self.room();
+        if !reserved {
             self.release(count);
         }
-        promised
+        reserved
     }
 
     /// Counts descriptors that are open already, whether or not there is room.
     pub(crate) fn take(&self, count: u64) {
-        self.promised.fetch_add(count, Ordering::AcqRel);
+        self.reserved.fetch_add(count, Ordering::AcqRel);
     }
 
     pub(crate) fn release(&self, count: u64) {
-        self.promised.fetch_sub(count, Ordering::AcqRel);
+        self.reserved.fetch_sub(count, Ordering::AcqRel);
     }
 
     /// Measures the descriptors not held by sessions. Keeps the last value if no fresh count is available.
-    pub(crate) fn measure(&self, seats: &[WorkerHandle]) {
+    pub(crate) fn measure(&self, workers: &[WorkerHandle]) {
         if let Some(open) = self.counter.fresh() {
-            self.others.store(open.saturating_sub(held(seats)), Ordering::Relaxed);
+            self.others.store(open.saturating_sub(held(workers)), Ordering::Relaxed);
         }
     }
 
     /// Records `EMFILE`, which means that the process is at its limit.
-    pub(crate) fn exhausted(&self, seats: &[WorkerHandle]) {
+    pub(crate) fn exhausted(&self, workers: &[WorkerHandle]) {
         self.others
-            .store(self.limit.saturating_sub(held(seats)), Ordering::Relaxed);
+            .store(self.limit.saturating_sub(held(workers)), Ordering::Relaxed);
         self.counter.invalidate();
     }
 }
@@ -117,8 +118,8 @@ fn grow_table(descriptors: u64) {
     drop(rustix::io::fcntl_dupfd_cloexec(std::io::stderr(), last));
 }
 
-fn held(seats: &[WorkerHandle]) -> u64 {
-    seats.iter().map(WorkerHandle::held).sum()
+fn held(workers: &[WorkerHandle]) -> u64 {
+    workers.iter().map(WorkerHandle::held).sum()
 }
 
 #[cfg(test)]
@@ -139,10 +140,10 @@ mod tests {
     #[test]
     fn reservations_stay_within_budget() {
         let descriptors = Descriptors::new(100);
-        let promised = (0..).take_while(|_| descriptors.promise(OF_SESSION)).count();
-        assert_eq!(promised, 37);
-        descriptors.release(OF_SESSION);
-        assert!(descriptors.promise(OF_SESSION) && !descriptors.promise(OF_SESSION));
+        let reserved = (0..).take_while(|_| descriptors.reserve(PER_SESSION)).count();
+        assert_eq!(reserved, 37);
+        descriptors.release(PER_SESSION);
+        assert!(descriptors.reserve(PER_SESSION) && !descriptors.reserve(PER_SESSION));
     }
 
     #[test]

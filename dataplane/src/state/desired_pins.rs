@@ -6,7 +6,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use guideway_model::pin::PinKey;
 
-use crate::core::desired_pins::{Move, Needs as Part};
+use crate::core::desired_pins::{Move, Needs as Shard};
 
 /// The number of independently locked shards.
 const SHARDS: usize = 16;
@@ -15,9 +15,9 @@ const SHARDS: usize = 16;
 /// pin.
 #[derive(Debug)]
 pub(crate) struct Needs {
-    shards: [Mutex<Part>; SHARDS],
+    shards: [Mutex<Shard>; SHARDS],
     /// Whether the observer has been notified of pending changes.
-    told: AtomicBool,
+    notified: AtomicBool,
     /// The first shard of the next read, rotated for fairness.
     next: AtomicUsize,
 }
@@ -26,7 +26,7 @@ impl Default for Needs {
     fn default() -> Self {
         Needs {
             shards: Default::default(),
-            told: AtomicBool::new(false),
+            notified: AtomicBool::new(false),
             next: AtomicUsize::new(0),
         }
     }
@@ -35,19 +35,19 @@ impl Default for Needs {
 impl Needs {
     /// Records a change; returns whether the observer must be notified.
     pub(crate) fn change(&self, change: Move) -> bool {
-        let mut shard = self.shard(place(&change.key));
+        let mut shard = self.shard(shard_index(&change.key));
         shard.change(change);
-        shard.untold() > 0 && !self.told.load(Ordering::Acquire) && !self.told.swap(true, Ordering::AcqRel)
+        shard.untold() > 0 && !self.notified.load(Ordering::Acquire) && !self.notified.swap(true, Ordering::AcqRel)
     }
 
-    /// Takes up to `most` changes. A shorter result means that none are left.
-    pub(crate) fn take_changes(&self, most: usize) -> Vec<(PinKey, Option<SocketAddr>)> {
+    /// Takes up to `max` changes. A shorter result means that none are left.
+    pub(crate) fn take_changes(&self, max: usize) -> Vec<(PinKey, Option<SocketAddr>)> {
         // Cleared first, so that a concurrent change notifies again.
-        self.told.store(false, Ordering::Release);
+        self.notified.store(false, Ordering::Release);
         let mut changes = Vec::new();
         let first = self.next.fetch_add(1, Ordering::Relaxed);
         for offset in 0..SHARDS {
-            let left = most.saturating_sub(changes.len());
+            let left = max.saturating_sub(changes.len());
             if left == 0 {
                 break;
             }
@@ -58,31 +58,31 @@ impl Needs {
     }
 
     pub(crate) fn all(&self) -> Vec<(PinKey, SocketAddr)> {
-        let mut needs = Vec::new();
-        for place in 0..SHARDS {
-            needs.extend(self.shard(place).all());
+        let mut desired_pins = Vec::new();
+        for index in 0..SHARDS {
+            desired_pins.extend(self.shard(index).all());
         }
-        needs
+        desired_pins
     }
 
     /// The numbers of desired pins and of pending changes.
-    pub(crate) fn figures(&self) -> [usize; 2] {
-        let mut figures = [0; 2];
-        for place in 0..SHARDS {
-            let shard = self.shard(place);
-            figures[0] += shard.len();
-            figures[1] += shard.untold();
+    pub(crate) fn usage(&self) -> [usize; 2] {
+        let mut usage = [0; 2];
+        for index in 0..SHARDS {
+            let shard = self.shard(index);
+            usage[0] += shard.len();
+            usage[1] += shard.untold();
         }
-        figures
+        usage
     }
 
-    fn shard(&self, place: usize) -> MutexGuard<'_, Part> {
-        self.shards[place].lock().unwrap_or_else(PoisonError::into_inner)
+    fn shard(&self, index: usize) -> MutexGuard<'_, Shard> {
+        self.shards[index].lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 /// Clients of one network differ in the last bytes of their keys.
-fn place(key: &PinKey) -> usize {
+fn shard_index(key: &PinKey) -> usize {
     let bytes = key.flow.as_bytes().iter().rev().take(8);
     let mixed = bytes.fold(key.pool.0, |mixed, byte| {
         (mixed ^ u32::from(*byte)).wrapping_mul(0x0100_0193)
@@ -100,10 +100,10 @@ mod tests {
 
     #[test]
     fn observer_is_notified_once_per_batch() {
-        let needs = Needs::default();
+        let desired_pins = Needs::default();
         let endpoint: SocketAddr = ([10, 0, 0, 1], 53).into();
         let add = |port| {
-            needs.change(Move {
+            desired_pins.change(Move {
                 key: PinKey {
                     pool: PoolNumber(1),
                     flow: FlowKey::five_tuple(Protocol::Udp, 53, ([192, 0, 2, 1], port).into()),
@@ -112,22 +112,25 @@ mod tests {
                 to: Some(endpoint),
             })
         };
-        let told: Vec<bool> = (1..=1000).map(add).collect();
-        assert_eq!(told.iter().filter(|told| **told).count(), 1);
-        assert!(told[0]);
-        assert_eq!(needs.figures(), [1000, 1000]);
+        let notified: Vec<bool> = (1..=1000).map(add).collect();
+        assert_eq!(notified.iter().filter(|notified| **notified).count(), 1);
+        assert!(notified[0]);
+        assert_eq!(desired_pins.usage(), [1000, 1000]);
         // Keys spread evenly over the shards.
-        assert!((0..SHARDS).all(|place| (30..200).contains(&needs.shard(place).len())));
+        assert!((0..SHARDS).all(|index| (30..200).contains(&desired_pins.shard(index).len())));
         let mut taken = 0;
         loop {
-            let changes = needs.take_changes(300);
+            let changes = desired_pins.take_changes(300);
             taken += changes.len();
             assert!(changes.iter().all(|(_, to)| *to == Some(endpoint)));
             if changes.len() < 300 {
                 break;
             }
         }
-        assert_eq!((taken, needs.all().len(), needs.figures()), (1000, 1000, [1000, 0]));
+        assert_eq!(
+            (taken, desired_pins.all().len(), desired_pins.usage()),
+            (1000, 1000, [1000, 0])
+        );
         assert!(add(2000) && !add(2001));
     }
 }

@@ -15,7 +15,7 @@ use guideway_maglev::Seed;
 
 use crate::state::flows::counts::Registry;
 use crate::state::flows::directory::Directory;
-use crate::state::flows::handover::Ring;
+use crate::state::flows::handover::HandoverQueue;
 use crate::state::flows::ports::Ports;
 
 /// Shared UDP state. Touched when a flow opens or closes, never per datagram.
@@ -30,7 +30,7 @@ pub(crate) struct Udp {
     pub(crate) registry: Registry,
     pub(crate) ports: Ports,
     /// One for each worker.
-    pub(crate) rings: Vec<Ring>,
+    pub(crate) handover_queues: Vec<HandoverQueue>,
 }
 
 impl Udp {
@@ -45,7 +45,7 @@ impl Udp {
             directory: Directory::default(),
             registry: Registry::default(),
             ports: Ports::of_this_machine(),
-            rings: (0..threads).map(|_| Ring::new()).collect(),
+            handover_queues: (0..threads).map(|_| HandoverQueue::new()).collect(),
         }
     }
 }

@@ -12,11 +12,11 @@ use guideway_model::node::SocketKey;
 
 use self::format::{BufferId, Descriptor, Payload, WorkerState};
 use crate::state::Shared;
-use crate::state::descriptors::{OF_FLOW, OF_SESSION};
+use crate::state::descriptors::{PER_FLOW, PER_SESSION};
 
 /// One step of a handover.
 #[derive(Debug)]
-pub(crate) enum Order {
+pub(crate) enum HandoverCommand {
     /// Copy some of the buffers that wait for slow receivers, from this slot on, and say where to continue. Traffic
     /// continues.
     Copy {
@@ -122,13 +122,13 @@ impl Shared {
     /// Counts an inherited TCP session, beyond the limits if need be.
     pub(crate) fn session_adopted(&self) {
         self.sessions.fetch_add(1, Ordering::AcqRel);
-        self.descriptors.take(OF_SESSION);
+        self.descriptors.take(PER_SESSION);
     }
 
-    /// The same for a UDP flow.
+    /// Counts an inherited UDP flow, beyond the limits if need be.
     pub(crate) fn flow_adopted(&self) {
         self.sessions.fetch_add(1, Ordering::AcqRel);
         self.udp.flows.fetch_add(1, Ordering::AcqRel);
-        self.descriptors.take(OF_FLOW);
+        self.descriptors.take(PER_FLOW);
     }
 }

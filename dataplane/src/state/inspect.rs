@@ -1,8 +1,8 @@
 //! Queries about active sessions, answered by the workers.
 //!
-//! Each worker gets an [`Inquiry`] and streams its results into a shared [`Reply`], which the caller drains. There is
-//! no index, so sessions cost nothing until queried. A reply holds at most one row per session, and an abandoned query
-//! stops.
+//! Each worker gets an [`QueryRequest`] and streams its results into a shared [`Reply`], which the caller drains. There
+//! is no index, so sessions cost nothing until queried. A reply holds at most one row per session, and an abandoned
+//! query stops.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::net::{IpAddr, SocketAddr};
@@ -15,11 +15,11 @@ use crate::core::close_reason::CloseReason;
 use crate::state::{Shared, WorkerCommand};
 
 /// The timeout for the workers' replies.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(2);
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A session query.
 #[derive(Clone, Debug)]
-pub(crate) enum Question {
+pub(crate) enum Query {
     /// Every session.
     List,
     /// How many sessions go to each of these.
@@ -34,7 +34,7 @@ pub(crate) enum Question {
 
 /// A partial result.
 #[derive(Debug)]
-pub(crate) enum Piece {
+pub(crate) enum Chunk {
     Rows(Vec<SessionRow>),
     Counts(BTreeMap<SocketAddr, u64>),
     Detail(Box<SessionDetail>),
@@ -43,8 +43,8 @@ pub(crate) enum Piece {
 
 /// One worker's share of a query. Dropping it ends that worker's reply.
 #[derive(Debug)]
-pub(crate) struct Inquiry {
-    pub(crate) question: Question,
+pub(crate) struct QueryRequest {
+    pub(crate) query: Query,
     reply: Arc<Reply>,
     complete: bool,
 }
@@ -58,7 +58,7 @@ struct Reply {
 
 #[derive(Debug, Default)]
 struct State {
-    pieces: VecDeque<Piece>,
+    chunks: VecDeque<Chunk>,
     /// Threads that have not answered.
     awaited: usize,
     /// Threads that ended before they had answered.
@@ -67,12 +67,12 @@ struct State {
     abandoned: bool,
 }
 
-impl Inquiry {
+impl QueryRequest {
     /// Sends a partial result; returns `false` if the caller has given up.
-    pub(crate) fn give(&self, piece: Piece) -> bool {
+    pub(crate) fn send(&self, chunk: Chunk) -> bool {
         let mut state = self.reply.state();
         if !state.abandoned {
-            state.pieces.push_back(piece);
+            state.chunks.push_back(chunk);
             self.reply.changed.notify_one();
         }
         !state.abandoned
@@ -83,7 +83,7 @@ impl Inquiry {
     }
 }
 
-impl Drop for Inquiry {
+impl Drop for QueryRequest {
     fn drop(&mut self) {
         let mut state = self.reply.state();
         state.awaited -= 1;
@@ -99,29 +99,29 @@ impl Reply {
 }
 
 /// Queries workers by index and passes their results to `take`. Returns the number that did not reply in time.
-pub(crate) fn ask(shared: &Shared, questions: Vec<(usize, Question)>, mut take: impl FnMut(Piece)) -> usize {
+pub(crate) fn query_workers(shared: &Shared, queries: Vec<(usize, Query)>, mut take: impl FnMut(Chunk)) -> usize {
     let reply = Arc::new(Reply {
         state: Mutex::new(State {
-            awaited: questions.len(),
+            awaited: queries.len(),
             ..State::default()
         }),
         changed: Condvar::new(),
     });
-    for (seat, question) in questions {
-        let inquiry = Inquiry {
-            question,
+    for (worker, query) in queries {
+        let request = QueryRequest {
+            query,
             reply: Arc::clone(&reply),
             complete: false,
         };
         // Dropping the request for an unknown worker ends its reply.
-        if let Some(seat) = shared.seats.get(seat) {
-            seat.order(WorkerCommand::Inspect(inquiry));
+        if let Some(worker) = shared.workers.get(worker) {
+            worker.send(WorkerCommand::Inspect(request));
         }
     }
-    let deadline = shared.clock.now().after(PATIENCE);
+    let deadline = shared.clock.now().after(TIMEOUT);
     loop {
         let mut state = reply.state();
-        while state.pieces.is_empty() && state.awaited > 0 {
+        while state.chunks.is_empty() && state.awaited > 0 {
             let left = deadline.since(shared.clock.now());
             if left.is_zero() {
                 state.abandoned = true;
@@ -130,11 +130,11 @@ pub(crate) fn ask(shared: &Shared, questions: Vec<(usize, Question)>, mut take: 
             let waited = reply.changed.wait_timeout(state, left);
             state = waited.unwrap_or_else(PoisonError::into_inner).0;
         }
-        let pieces = std::mem::take(&mut state.pieces);
-        if pieces.is_empty() {
+        let chunks = std::mem::take(&mut state.chunks);
+        if chunks.is_empty() {
             return state.broken;
         }
         drop(state);
-        pieces.into_iter().for_each(&mut take);
+        chunks.into_iter().for_each(&mut take);
     }
 }

@@ -52,7 +52,7 @@ impl Counted {
     }
 
     /// The session has connected, after a redispatch perhaps to another endpoint.
-    pub(crate) fn settle(&mut self, endpoint: SocketAddr) {
+    pub(crate) fn confirm(&mut self, endpoint: SocketAddr) {
         if endpoint != self.endpoint {
             *self = Counted::new(&self.scheduler, endpoint);
         }

@@ -14,7 +14,7 @@ use crate::io::sockets;
 use crate::listener::proxy_policy::{ProxyPolicy, ProxyVerdict};
 use crate::listener::service::Service;
 use crate::listener::sni_router::SniRouter;
-use crate::listener::{First, ListenerState};
+use crate::listener::{ListenerState, Selection};
 use crate::tcp::interest::Interest;
 use crate::tcp::preread::Preread;
 use crate::tcp::proxy_inbound::ProxyInbound;
@@ -25,45 +25,49 @@ use crate::tcp::tls_state::Tls;
 
 impl Sessions {
     /// Starts a session for an accepted connection. The caller has reserved its capacity and file descriptors.
-    pub(crate) fn take_in(&mut self, service: &Service, socket: OwnedFd, client: SocketAddr) {
+    pub(crate) fn accept(&mut self, service: &Service, socket: OwnedFd, client: SocketAddr) {
         // These connections wait for client data before the listener's limits apply.
-        let is_held = service.gate().is_some() || service.hears_first();
-        if is_held && !fair_share::admits(service.tally(), &self.shared) {
-            return self.refuse_unread(service, socket, client, CloseReason::ConnectionLimit);
+        let needs_preread = service.proxy_policy().is_some() || service.is_client_first();
+        if needs_preread && !fair_share::admits(service.counters(), &self.shared) {
+            return self.reject_unread(service, socket, client, CloseReason::ConnectionLimit);
         }
-        let Some(gate) = service.gate() else {
+        let Some(proxy_policy) = service.proxy_policy() else {
             return self.enter(service, socket, client);
         };
-        match gate.pass(client.ip()) {
+        match proxy_policy.verdict(client.ip()) {
             ProxyVerdict::Plain => self.enter(service, socket, client),
-            ProxyVerdict::Header => self.await_header(service, gate, socket, client),
-            ProxyVerdict::Refused => self.refuse_unread(service, socket, client, CloseReason::ProxyUntrusted),
+            ProxyVerdict::Header => self.await_header(service, proxy_policy, socket, client),
+            ProxyVerdict::Refused => self.reject_unread(service, socket, client, CloseReason::ProxyUntrusted),
         }
     }
 
     fn enter(&mut self, service: &Service, socket: OwnedFd, client: SocketAddr) {
         match service {
-            Service::Opaque(lane) => self.admit(lane, socket, client),
-            Service::Tls(door) => self.greet_client(door, socket, client),
+            Service::Opaque(listener_state) => self.admit(listener_state, socket, client),
+            Service::Tls(router) => self.start_tls_preread(router, socket, client),
         }
     }
 
     /// Starts a session on a plain TCP listener.
-    pub(super) fn admit(&mut self, lane: &Rc<ListenerState>, socket: OwnedFd, client: SocketAddr) {
-        let account = self.ledger.open(&lane.tally, client);
-        let (hash, choice) = lane.choose(client, None, &self.shared, self.clock.now());
-        let First { attempt, held, pass } = match choice {
+    pub(super) fn admit(&mut self, listener_state: &Rc<ListenerState>, socket: OwnedFd, client: SocketAddr) {
+        let session = self.stats.open(&listener_state.counters, client);
+        let (hash, choice) = listener_state.choose(client, None, &self.shared, self.clock.now());
+        let Selection {
+            attempt,
+            affinity_ref,
+            permit,
+        } = match choice {
             Ok(first) => first,
             Err(reason) => {
-                let refusal = lane.refusal(reason, &self.shared);
-                return self.turn_away(&account, socket, reason, refusal);
+                let refusal = listener_state.refusal(reason, &self.shared);
+                return self.reject(&session, socket, reason, refusal);
             }
         };
         let (machine, ops) = Session::start(attempt);
-        let mut record = Record::new(machine, account, &lane.terms, socket);
-        (record.held, record.pass) = (held, pass);
+        let mut record = Record::new(machine, session, &listener_state.session_settings, socket);
+        (record.affinity_ref, record.permit) = (affinity_ref, permit);
         record.dial = Some(Dial {
-            lane: Rc::clone(lane),
+            listener_state: Rc::clone(listener_state),
             hash,
             attempt,
         });
@@ -71,76 +75,76 @@ impl Sessions {
     }
 
     /// Starts a session on a TLS port.
-    pub(super) fn greet_client(&mut self, door: &Rc<SniRouter>, socket: OwnedFd, client: SocketAddr) {
-        let account = self.ledger.await_listener(&door.tally, client);
-        let guard = door.guard(&self.shared);
-        let pass = match guard.map(|guard| guard.enter(client.ip(), &self.shared, self.clock.now())) {
-            Some(Ok(pass)) => pass,
+    pub(super) fn start_tls_preread(&mut self, router: &Rc<SniRouter>, socket: OwnedFd, client: SocketAddr) {
+        let session = self.stats.await_listener(&router.counters, client);
+        let guard = router.guard(&self.shared);
+        let permit = match guard.map(|guard| guard.enter(client.ip(), &self.shared, self.clock.now())) {
+            Some(Ok(permit)) => permit,
             None => None,
             Some(Err(reason)) => {
                 let refusal = guard.map(|guard| guard.refusal()).unwrap_or_default();
-                self.ledger.unrouted(&account);
-                return self.turn_away(&account, socket, reason, refusal);
+                self.stats.unrouted(&session);
+                return self.reject(&session, socket, reason, refusal);
             }
         };
         let (machine, ops) = Session::greet();
-        let mut record = Record::new(machine, account, &door.terms, socket);
-        record.pass = pass;
-        record.tls = Some(Box::new(Tls::new(door, self.clock.now())));
+        let mut record = Record::new(machine, session, &router.session_settings, socket);
+        record.permit = permit;
+        record.tls = Some(Box::new(Tls::new(router, self.clock.now())));
         // With `TCP_DEFER_ACCEPT`, data has usually arrived.
         record.client.ready.set(Ready::READABLE);
         self.begin(record, ops);
     }
 
-    fn await_header(&mut self, service: &Service, gate: &ProxyPolicy, socket: OwnedFd, client: SocketAddr) {
+    fn await_header(&mut self, service: &Service, proxy_policy: &ProxyPolicy, socket: OwnedFd, client: SocketAddr) {
         let (machine, ops) = Session::greet();
-        let (account, tls) = match service {
-            Service::Opaque(lane) => (self.ledger.open(&lane.tally, client), None),
-            Service::Tls(door) => {
-                let tls = Tls::new(door, self.clock.now());
-                (self.ledger.await_listener(&door.tally, client), Some(Box::new(tls)))
+        let (session, tls) = match service {
+            Service::Opaque(listener_state) => (self.stats.open(&listener_state.counters, client), None),
+            Service::Tls(router) => {
+                let tls = Tls::new(router, self.clock.now());
+                (self.stats.await_listener(&router.counters, client), Some(Box::new(tls)))
             }
         };
-        let mut record = Record::new(machine, account, &gate.terms, socket);
+        let mut record = Record::new(machine, session, &proxy_policy.session_settings, socket);
         record.tls = tls;
-        record.entrance = Some(Box::new(ProxyInbound::new(service, gate)));
+        record.proxy_inbound = Some(Box::new(ProxyInbound::new(service, proxy_policy)));
         self.begin(record, ops);
     }
 
-    fn refuse_unread(&mut self, service: &Service, socket: OwnedFd, client: SocketAddr, reason: CloseReason) {
-        let account = match service {
-            Service::Opaque(lane) => self.ledger.open(&lane.tally, client),
-            Service::Tls(door) => {
-                let account = self.ledger.await_listener(&door.tally, client);
-                self.ledger.unrouted(&account);
-                account
+    fn reject_unread(&mut self, service: &Service, socket: OwnedFd, client: SocketAddr, reason: CloseReason) {
+        let session = match service {
+            Service::Opaque(listener_state) => self.stats.open(&listener_state.counters, client),
+            Service::Tls(router) => {
+                let session = self.stats.await_listener(&router.counters, client);
+                self.stats.unrouted(&session);
+                session
             }
         };
-        self.turn_away(&account, socket, reason, Refusal::Reset);
+        self.reject(&session, socket, reason, Refusal::Reset);
     }
 
     /// Rejects a connection before it has a session record.
-    pub(super) fn turn_away(&mut self, account: &SessionStats, socket: OwnedFd, reason: CloseReason, refusal: Refusal) {
+    pub(super) fn reject(&mut self, session: &SessionStats, socket: OwnedFd, reason: CloseReason, refusal: Refusal) {
         sockets::refuse(&socket, refusal);
-        self.ledger.close(account, reason, Sockets::of_client(&socket));
+        self.stats.close(session, reason, Sockets::of_client(&socket));
         drop(socket);
-        self.gone();
+        self.release_capacity();
     }
 
     /// Inserts a session and runs its first operations.
     pub(super) fn begin(&mut self, record: Record, ops: Ops) {
         let key = self.records.insert(record);
         if !self.streams.begins_in_ring(&mut self.records, key, &self.shared) {
-            self.watch(key, Interest::Arrivals);
+            self.watch(key, Interest::Read);
         }
         self.run(key, ops);
     }
 
-    /// Runs `take_in` in burst mode, in which new sessions start in the ring.
-    pub(crate) fn in_rush<T>(&mut self, take_in: impl FnOnce(&mut Sessions) -> T) -> T {
-        self.streams.rushed = true;
-        let taken = take_in(self);
-        self.streams.rushed = false;
+    /// Runs `accept` in burst mode, in which new sessions start in the ring.
+    pub(crate) fn in_burst<T>(&mut self, accept: impl FnOnce(&mut Sessions) -> T) -> T {
+        self.streams.is_in_burst = true;
+        let taken = accept(self);
+        self.streams.is_in_burst = false;
         taken
     }
 
@@ -149,23 +153,23 @@ impl Sessions {
         let mut preread = Preread {
             record: self.records.get_mut(key)?,
             transfer: &mut self.transfer,
-            ledger: &mut self.ledger,
+            stats: &mut self.stats,
             shared: &self.shared,
             now: self.clock.now(),
             needs_timer: false,
-            needs_room: false,
+            needs_writable: false,
         };
         let event = step(&mut preread);
         let Preread {
             needs_timer,
-            needs_room,
+            needs_writable,
             ..
         } = preread;
-        if needs_room {
-            self.watch_room(key);
+        if needs_writable {
+            self.watch_writable(key);
         }
         if needs_timer {
-            self.timers.time_greeting(&mut self.records, key);
+            self.timers.arm_preread(&mut self.records, key);
         }
         event
     }

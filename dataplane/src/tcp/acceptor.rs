@@ -34,13 +34,13 @@ pub(crate) struct Acceptors {
     epoll: Arc<OwnedFd>,
     plan: Option<Arc<Plan>>,
     /// A socket keeps its index while it is open.
-    places: Vec<Option<Acceptor>>,
+    sockets: Vec<Option<Acceptor>>,
     /// No slot before this one is free.
     first_free: usize,
     /// Paused sockets with their resume times, earliest first.
     paused: Vec<(u32, Micros)>,
     /// Sockets in multishot-accept mode.
-    rushed: Vec<u32>,
+    multishot_indexes: Vec<u32>,
     /// The event loop iteration count.
     round: u32,
 }
@@ -54,13 +54,17 @@ struct Acceptor {
     expected: usize,
     /// An event in this round means that the last batch did not empty the queue.
     left_over_in: Option<u32>,
-    rush: Option<MultishotAccept>,
+    multishot: Option<MultishotAccept>,
 }
 
 impl Acceptor {
     /// Accepts the oldest pending connection.
     fn next(&mut self) -> Result<(OwnedFd, SocketAddr), Errno> {
-        match self.rush.as_mut().and_then(|rush| rush.waiting.pop_front()) {
+        match self
+            .multishot
+            .as_mut()
+            .and_then(|multishot| multishot.waiting.pop_front())
+        {
             Some(socket) => sockets::peer_address(&socket).map(|client| (socket, client)),
             None => sockets::accept(&self.socket),
         }
@@ -75,8 +79,8 @@ impl Acceptor {
             tracing::error!(%errno, "failed to set TCP keepalive and TCP_USER_TIMEOUT on a listening socket; its new connections run without them");
         }
         // One wake-up then covers both the accept and the first data.
-        let defer = self.service.hears_first();
-        if defer != previous.is_some_and(Service::hears_first)
+        let defer = self.service.is_client_first();
+        if defer != previous.is_some_and(Service::is_client_first)
             && let Err(errno) = sockets::defer_accept(&self.socket, defer)
         {
             tracing::error!(%errno, defer, "failed to change TCP_DEFER_ACCEPT; the listening socket keeps its previous setting");
@@ -86,7 +90,7 @@ impl Acceptor {
 
 /// Why an accept batch ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Taken {
+enum BatchEnd {
     /// The queue is empty.
     Empty,
     /// The batch is full; the queue may hold more.
@@ -103,55 +107,55 @@ impl Acceptors {
             shared: Arc::clone(shared),
             epoll,
             plan: None,
-            places: Vec::new(),
+            sockets: Vec::new(),
             first_free: 0,
             paused: Vec::new(),
-            rushed: Vec::new(),
+            multishot_indexes: Vec::new(),
             round: 0,
         }
     }
 
     /// Accepts from a readable listening socket, up to the estimated queue length, because a failing accept costs as
     /// much as a successful one. The rest triggers another event.
-    pub(crate) fn accept(&mut self, place: u32, sessions: &mut Sessions) {
-        let Some(Some(acceptor)) = self.places.get_mut(place as usize) else {
+    pub(crate) fn accept(&mut self, index: u32, sessions: &mut Sessions) {
+        let Some(Some(acceptor)) = self.sockets.get_mut(index as usize) else {
             return;
         };
         if acceptor.left_over_in == Some(self.round) {
             acceptor.expected = (acceptor.expected * 2).min(BATCH);
         }
-        let (taken, count) = take(&self.shared, acceptor, acceptor.expected, sessions);
+        let (end, count) = take(&self.shared, acceptor, acceptor.expected, sessions);
         acceptor.expected = count.max(1);
-        acceptor.left_over_in = (taken == Taken::Batch).then_some(self.round.wrapping_add(1));
-        if taken == Taken::Empty {
-            self.consider(place, count, sessions);
+        acceptor.left_over_in = (end == BatchEnd::Batch).then_some(self.round.wrapping_add(1));
+        if end == BatchEnd::Empty {
+            self.consider(index, count, sessions);
         }
-        self.pause_after(place, taken, sessions.clock.now());
+        self.pause_after(index, end, sessions.clock.now());
     }
 
     /// Pauses a socket if a resource has run out.
-    fn pause_after(&mut self, place: u32, taken: Taken, now: Micros) {
-        let pauses = match taken {
-            Taken::Empty | Taken::Batch => return,
-            Taken::Shortage => &self.shared.metrics.pauses_shortage,
-            Taken::Full => &self.shared.metrics.pauses_sessions,
+    fn pause_after(&mut self, index: u32, end: BatchEnd, now: Micros) {
+        let pauses = match end {
+            BatchEnd::Empty | BatchEnd::Batch => return,
+            BatchEnd::Shortage => &self.shared.metrics.pauses_shortage,
+            BatchEnd::Full => &self.shared.metrics.pauses_sessions,
         };
         pauses.increment(1);
-        self.watch(place, EventFlags::empty());
-        self.paused.push((place, now.after(PAUSE)));
+        self.watch(index, EventFlags::empty());
+        self.paused.push((index, now.after(PAUSE)));
     }
 
-    fn is_paused(&self, place: u32) -> bool {
-        self.paused.iter().any(|(paused, _)| *paused == place)
+    fn is_paused(&self, index: u32) -> bool {
+        self.paused.iter().any(|(paused, _)| *paused == index)
     }
 
     /// Resumes the sockets whose pause has expired.
     pub(crate) fn end_round(&mut self, now: Micros) {
         self.round = self.round.wrapping_add(1);
         while self.next_resume().is_some_and(|until| until <= now) {
-            let (place, _) = self.paused.remove(0);
-            if self.rush(place).is_none() {
-                self.watch(place, EventFlags::IN);
+            let (index, _) = self.paused.remove(0);
+            if self.multishot(index).is_none() {
+                self.watch(index, EventFlags::IN);
             }
         }
     }
@@ -164,9 +168,9 @@ impl Acceptors {
     /// Updates the sockets to a new plan, and closes removed ones.
     pub(crate) fn adopt(&mut self, change: &PlanChange, sessions: &mut Sessions) {
         let plan = &change.plan;
-        sessions.ledger.generation = u32::try_from(plan.generation).unwrap_or(u32::MAX);
-        for place in 0..self.places.len() {
-            let Some(Some(acceptor)) = self.places.get_mut(place) else {
+        sessions.stats.generation = u32::try_from(plan.generation).unwrap_or(u32::MAX);
+        for index in 0..self.sockets.len() {
+            let Some(Some(acceptor)) = self.sockets.get_mut(index) else {
                 continue;
             };
             if !change.touches(acceptor.key) {
@@ -177,7 +181,7 @@ impl Acceptors {
                     let previous = std::mem::replace(&mut acceptor.service, service);
                     acceptor.tune(Some(&previous));
                 }
-                None => self.close(place, sessions),
+                None => self.close(index, sessions),
             }
         }
         self.plan = Some(Arc::clone(plan));
@@ -190,15 +194,15 @@ impl Acceptors {
             return;
         };
         for socket in sockets {
-            let taken = self
-                .places
+            let occupied = self
+                .sockets
                 .iter()
                 .skip(self.first_free)
-                .take_while(|place| place.is_some());
-            let free = self.first_free + taken.count();
+                .take_while(|slot| slot.is_some());
+            let free = self.first_free + occupied.count();
             self.first_free = free;
-            let Ok(place) = u32::try_from(free) else { return };
-            let token = Token::Listener(place).encode();
+            let Ok(index) = u32::try_from(free) else { return };
+            let token = Token::Listener(index).encode();
             if let Err(errno) = epoll::add(&*self.epoll, &socket, EventData::new_u64(token), EventFlags::IN) {
                 tracing::error!(%errno, "failed to register a listening socket with epoll; its share of connections is refused");
                 continue;
@@ -209,85 +213,89 @@ impl Acceptors {
                 service: service.clone(),
                 expected: 1,
                 left_over_in: None,
-                rush: None,
+                multishot: None,
             };
             acceptor.tune(None);
-            match self.places.get_mut(free) {
-                Some(place) => *place = Some(acceptor),
-                None => self.places.push(Some(acceptor)),
+            match self.sockets.get_mut(free) {
+                Some(slot) => *slot = Some(acceptor),
+                None => self.sockets.push(Some(acceptor)),
             }
-            self.consider(place, 0, sessions);
+            self.consider(index, 0, sessions);
         }
     }
 
     /// Closes every socket.
     pub(crate) fn close_all(&mut self, sessions: &mut Sessions) {
-        for place in 0..self.places.len() {
-            self.close(place, sessions);
+        for index in 0..self.sockets.len() {
+            self.close(index, sessions);
         }
         self.plan = None;
     }
 
-    /// Drains the accept queue, then closes the socket. It has been [recalled](Acceptors::recall).
-    fn close(&mut self, place: usize, sessions: &mut Sessions) {
-        self.first_free = self.first_free.min(place);
-        let Some(mut acceptor) = self.places.get_mut(place).and_then(Option::take) else {
+    /// Drains the accept queue, then closes the socket. It has been [recalled](Acceptors::cancel_multishot).
+    fn close(&mut self, index: usize, sessions: &mut Sessions) {
+        self.first_free = self.first_free.min(index);
+        let Some(mut acceptor) = self.sockets.get_mut(index).and_then(Option::take) else {
             return;
         };
-        self.paused.retain(|(paused, _)| *paused as usize != place);
-        self.rushed.retain(|rushed| *rushed as usize != place);
+        self.paused.retain(|(paused, _)| *paused as usize != index);
+        self.multishot_indexes
+            .retain(|multishot_indexes| *multishot_indexes as usize != index);
         // Bounded by the backlog, so that new clients cannot keep the listener open.
         let queue = usize::try_from(self.shared.config.backlog).unwrap_or(usize::MAX);
-        let accepted = acceptor.rush.as_ref().map_or(0, |rush| rush.waiting.len());
+        let accepted = acceptor
+            .multishot
+            .as_ref()
+            .map_or(0, |multishot| multishot.waiting.len());
         take(&self.shared, &mut acceptor, queue.saturating_add(accepted), sessions);
     }
 
-    fn watch(&self, place: u32, events: EventFlags) {
-        let Some(Some(acceptor)) = self.places.get(place as usize) else {
+    fn watch(&self, index: u32, events: EventFlags) {
+        let Some(Some(acceptor)) = self.sockets.get(index as usize) else {
             return;
         };
-        let token = Token::Listener(place).encode();
+        let token = Token::Listener(index).encode();
         if let Err(errno) = epoll::modify(&*self.epoll, &acceptor.socket, EventData::new_u64(token), events) {
             tracing::error!(%errno, "failed to update the epoll registration of a listening socket");
         }
     }
 }
 
-/// Accepts until the queue is empty, `most` calls are made, or a resource runs out. Also returns the number accepted.
-fn take(shared: &Shared, acceptor: &mut Acceptor, most: usize, sessions: &mut Sessions) -> (Taken, usize) {
+/// Accepts until the queue is empty, `max` calls are made, or a resource runs out. Also returns the number accepted.
+fn take(shared: &Shared, acceptor: &mut Acceptor, max: usize, sessions: &mut Sessions) -> (BatchEnd, usize) {
     let mut count = 0;
-    for _ in 0..most {
+    for _ in 0..max {
         if !sessions.has_reserve() {
-            return (Taken::Shortage, count);
+            return (BatchEnd::Shortage, count);
         }
-        match shared.session_begins() {
+        match shared.reserve_session() {
             Admission::Granted => {}
-            Admission::Shortage => return (Taken::Shortage, count),
-            Admission::Full => return (Taken::Full, count),
+            Admission::Shortage => return (BatchEnd::Shortage, count),
+            Admission::Full => return (BatchEnd::Full, count),
         }
         let errno = match acceptor.next() {
             Ok((socket, client)) => {
                 count += 1;
-                sessions.take_in(&acceptor.service, socket, client);
+                sessions.accept(&acceptor.service, socket, client);
                 continue;
             }
             Err(errno) => errno,
         };
-        shared.session_over();
+        shared.release_session();
         match errno {
-            Errno::AGAIN => return (Taken::Empty, count),
+            Errno::AGAIN => return (BatchEnd::Empty, count),
             Errno::INTR => {}
             errno => {
                 shared.metrics.accept_error(errno);
                 if sockets::is_shortage(errno) {
                     if errno == Errno::MFILE {
-                        shared.seats[sessions.seat].holds(sessions.descriptors());
-                        shared.descriptors.exhausted(&shared.seats);
+                        shared.workers[sessions.worker_index].set_tcp_descriptors(sessions.descriptors());
+                        shared.descriptors.exhausted(&shared.workers);
                     }
-                    return (Taken::Shortage, count);
+                    return (BatchEnd::Shortage, count);
                 }
             }
         }
     }
-    (Taken::Batch, count)
+    (BatchEnd::Batch, count)
 }

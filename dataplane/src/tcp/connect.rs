@@ -21,7 +21,7 @@ use crate::tcp::upstream::{Handshake, Upstream};
 use crate::tcp::wait_queue::SlotState;
 
 /// An attempt that fails within this time does not count as slow.
-const AT_ONCE: Duration = Duration::from_millis(50);
+const FAST_FAILURE: Duration = Duration::from_millis(50);
 
 impl Sessions {
     /// Begins an attempt.
@@ -30,32 +30,32 @@ impl Sessions {
         let dial = record.dial.as_mut()?;
         dial.attempt = attempt;
         let hash = dial.hash;
-        let reach = dial.lane.endpoint(attempt, &self.shared)?;
-        let (address, target) = (reach.tally.address, reach.tally.target());
-        if record.account.tries == 0 {
-            record.account.place = dial.lane.place(hash, self.ledger.generation);
+        let endpoint_state = dial.listener_state.endpoint(attempt, &self.shared)?;
+        let (address, target) = (endpoint_state.counters.address, endpoint_state.counters.target());
+        if record.stats.tries == 0 {
+            record.stats.table_position = dial.listener_state.table_position(hash, self.stats.generation);
         }
         // The attempt was already counted when it joined the wait queue.
         if record
-            .place
+            .slot
             .as_ref()
-            .is_some_and(|place| place.is_for(reach.limit.as_ref()))
+            .is_some_and(|slot| slot.is_for(endpoint_state.limit.as_ref()))
         {
-            record.account.dialed = self.clock.now();
+            record.stats.dialed = self.clock.now();
         } else {
-            self.ledger.dialing(&mut record.account, reach.tally, attempt);
+            self.stats.dialing(&mut record.stats, endpoint_state.counters, attempt);
         }
-        record.terms = reach.terms;
-        let tuning = record.terms.tuning;
-        let is_for_ring = record.client.watched == Interest::Not;
-        self.timers.time_dial(&mut self.records, key);
+        record.session_settings = endpoint_state.session_settings;
+        let tuning = record.session_settings.tuning;
+        let is_for_ring = record.client.watched == Interest::None;
+        self.timers.arm_connect(&mut self.records, key);
         match self
-            .places
-            .place(&mut self.records, key, reach.limit.as_ref(), &self.shared)
+            .wait_queue
+            .acquire(&mut self.records, key, endpoint_state.limit.as_ref(), &self.shared)
         {
-            SlotState::Placed => {}
+            SlotState::Acquired => {}
             SlotState::Waiting => return None,
-            SlotState::Refused => return self.no_place(key),
+            SlotState::Refused => return self.fail_for_limit(key),
         }
         let source = self.shared.sources.choose(address, hash, attempt.sources_tried);
         let token = Token::Session(key, Side::Endpoint);
@@ -65,7 +65,7 @@ impl Sessions {
             let mut port = Port::endpoint(socket);
             if !is_for_ring {
                 sockets::connect(&port.socket, target)?;
-                port.watch(&self.epoll, token, Interest::Room)?;
+                port.watch(&self.epoll, token, Interest::ReadWrite)?;
             }
             Ok(port)
         });
@@ -73,8 +73,8 @@ impl Sessions {
             Ok(port) => {
                 let record = self.records.get_mut(key)?;
                 record.endpoint = Some(port);
-                self.dialed += 1;
-                self.ledger.port_taken(&record.account);
+                self.endpoint_sockets += 1;
+                self.stats.port_taken(&record.stats);
                 None
             }
             Err(errno) => self.dial_failed(key, errno),
@@ -82,30 +82,30 @@ impl Sessions {
     }
 
     /// Handles an epoll event on a connecting endpoint socket.
-    pub(super) fn dialed(&mut self, key: Key, event: EventFlags) {
+    pub(super) fn on_connect_event(&mut self, key: Key, event: EventFlags) {
         let Some(record) = self.records.get_mut(key) else {
             return;
         };
-        if record.is_sealed(Side::Endpoint) {
-            let event = self.handshake(key, |upstream| upstream.secure());
-            return self.tell_if(key, event);
+        if record.terminates_tls(Side::Endpoint) {
+            let event = self.handshake(key, |upstream| upstream.advance_handshake());
+            return self.handle_event_if_any(key, event);
         }
         if record.ssl_request() == SslRequest::Sent {
             let event = self.handshake(key, |upstream| upstream.read_ssl_response());
-            return self.tell_if(key, event);
+            return self.handle_event_if_any(key, event);
         }
         let Some(port) = &mut record.endpoint else { return };
         let lost = event.intersects(EventFlags::ERR | EventFlags::HUP);
         let event = match lost.then(|| sockets::take_error(&port.socket)).flatten() {
-            Some(errno) => self.dial_met(key, errno),
-            None if event.contains(EventFlags::OUT) => self.reached(key),
+            Some(errno) => self.on_connect_error(key, errno),
+            None if event.contains(EventFlags::OUT) => self.on_tcp_connected(key),
             None => return,
         };
         self.after_dial(key, event);
     }
 
     /// Handles a socket error during a connect.
-    pub(super) fn dial_met(&mut self, key: Key, errno: Errno) -> Option<Event> {
+    pub(super) fn on_connect_error(&mut self, key: Key, errno: Errno) -> Option<Event> {
         if !matches!(errno, Errno::CONNRESET | Errno::PIPE) {
             return self.dial_failed(key, errno);
         }
@@ -113,12 +113,12 @@ impl Sessions {
         let port = self.records.get_mut(key)?.endpoint.as_mut()?;
         port.ready.set(Ready::BROKEN);
         port.ready.set(Ready::READABLE);
-        self.reached(key)
+        self.on_tcp_connected(key)
     }
 
     /// Applies an attempt's result, and sends the delayed handshake ACK.
     pub(super) fn after_dial(&mut self, key: Key, event: Option<Event>) {
-        self.tell_if(key, event);
+        self.handle_event_if_any(key, event);
         if let Some(port) = self.records.get(key).and_then(|record| record.endpoint.as_ref()) {
             sockets::acknowledge(&port.socket);
         }
@@ -129,8 +129,8 @@ impl Sessions {
         let now = self.clock.now();
         let record = self.records.get_mut(key)?;
         record.dial = None;
-        if let (Some(held), Some(endpoint)) = (&mut record.held, &record.account.endpoint) {
-            held.settle(endpoint.address, record.account.tries > 1, now);
+        if let (Some(affinity_ref), Some(endpoint)) = (&mut record.affinity_ref, &record.stats.endpoint) {
+            affinity_ref.confirm(endpoint.address, record.stats.tries > 1, now);
         }
         if let Some(tls) = &mut record.tls {
             tls.stage = Stage::Settled;
@@ -139,51 +139,50 @@ impl Sessions {
             client: &record.client.socket,
             endpoint: record.endpoint.as_ref().map(|port| &port.socket),
             hello: record.tls.as_ref().and_then(|tls| tls.hello.as_ref()),
-            peer: record.conveyed_peer(),
+            peer: record.proxy_peer(),
             identity: record.tls.as_ref().and_then(|tls| tls.identity.as_ref()),
         };
-        self.ledger.connected(&mut record.account, sockets);
+        self.stats.connected(&mut record.stats, sockets);
         // Count the bytes that were read early to be linked to the connect.
-        if let (Pending::Kept(first), 0) = (
-            &record.flights[Side::Client.index()],
-            record.account.bytes[Side::Client.index()],
+        if let (Pending::Buffered(first), 0) = (
+            &record.pending[Side::Client.index()],
+            record.stats.bytes[Side::Client.index()],
         ) {
-            record.account.look(Side::Client, &first.bytes);
-            self.ledger
-                .relayed(&mut record.account, Side::Client, first.bytes.len());
+            record.stats.inspect(Side::Client, &first.bytes);
+            self.stats.relayed(&mut record.stats, Side::Client, first.bytes.len());
         }
         // With TLS or an SSLRequest, the PROXY header has been sent already.
-        if record.terms.proxy.is_some()
-            && !record.is_sealed(Side::Endpoint)
+        if record.session_settings.proxy.is_some()
+            && !record.terminates_tls(Side::Endpoint)
             && record.ssl_request() != SslRequest::Accepted
         {
-            self.upstream(key)?.lead();
+            self.upstream(key)?.prepend_proxy_header();
         }
         let record = self.records.get_mut(key)?;
-        let greeted = matches!(record.flights[Side::Client.index()], Pending::Kept(_));
-        self.listing().tell_opened(key);
-        self.timers.time_relay(&mut self.records, key);
+        let greeted = matches!(record.pending[Side::Client.index()], Pending::Buffered(_));
+        self.listing().publish_opened(key);
+        self.timers.arm_relay(&mut self.records, key);
         self.streams.consider(&mut self.records, key, 0);
         Some(Event::Connected { greeted })
     }
 
     /// An attempt took too long.
     pub(super) fn dial_timed_out(&mut self, key: Key) -> Option<Event> {
-        if self.waits_for_place(key) {
-            return self.no_place(key);
+        if self.waits_for_slot(key) {
+            return self.fail_for_limit(key);
         }
         let record = self.records.get_mut(key)?;
-        if record.is_sealed(Side::Endpoint) {
+        if record.terminates_tls(Side::Endpoint) {
             let since = record.tls.as_ref()?.since;
-            self.ledger
-                .handshaken(&record.account, Side::Endpoint, Outcome::Timeout, since);
+            self.stats
+                .handshake_finished(&record.stats, Side::Endpoint, Outcome::Timeout, since);
         }
         self.dial_failed(key, Errno::TIMEDOUT)
     }
 
     /// Fails an attempt with an errno.
     pub(super) fn dial_failed(&mut self, key: Key, errno: Errno) -> Option<Event> {
-        let endpoint = self.records.get(key)?.account.endpoint.as_ref()?.address;
+        let endpoint = self.records.get(key)?.stats.endpoint.as_ref()?.address;
         self.attempt_failed(key, sockets::connect_failure(errno, endpoint), Some(errno))
     }
 
@@ -191,20 +190,20 @@ impl Sessions {
     pub(super) fn attempt_failed(&mut self, key: Key, failure: ConnectFailure, errno: Option<Errno>) -> Option<Event> {
         let record = self.records.get_mut(key)?;
         record.renew();
-        record.place = None;
+        record.slot = None;
         let dial = record.dial.as_ref()?;
-        if let Some(suspect) = dial.lane.suspect(dial.attempt, failure) {
+        if let Some(suspect) = dial.listener_state.suspect(dial.attempt, failure) {
             self.shared.suspect(suspect);
         }
         // Unreachability is often reported at once, for example on a host without IPv6.
-        let at_once = self.clock.now().since(record.account.dialed) < AT_ONCE;
+        let at_once = self.clock.now().since(record.stats.dialed) < FAST_FAILURE;
         let is_slow = match failure {
             ConnectFailure::Refused => false,
             // A failed handshake may be fast, but it costs CPU.
             ConnectFailure::HandshakeFailed => true,
             _ => !at_once,
         };
-        let next = dial.lane.next(
+        let next = dial.listener_state.next(
             dial.hash,
             dial.attempt,
             (failure, is_slow),
@@ -212,14 +211,14 @@ impl Sessions {
             self.shared.config.try_limits(),
         );
         if record.endpoint.take().is_some() {
-            self.dialed -= 1;
-            self.ledger.port_freed(&record.account);
+            self.endpoint_sockets -= 1;
+            self.stats.port_freed(&record.stats);
         }
         if let Some(tls) = &mut record.tls {
             tls.streams[Side::Endpoint.index()] = None;
             tls.ssl_request = tls.ssl_request.retried();
         }
-        self.ledger.dial_failed(&mut record.account, failure, errno);
+        self.stats.dial_failed(&mut record.stats, failure, errno);
         Some(Event::ConnectFailed {
             next,
             reason: failure.reason(),
@@ -227,9 +226,9 @@ impl Sessions {
     }
 
     /// Assigns freed endpoint slots to waiting sessions.
-    pub(crate) fn seat_waiting(&mut self) {
-        for _ in 0..self.places.len() {
-            let Some(key) = self.places.try_next(&mut self.records) else {
+    pub(crate) fn assign_free_slots(&mut self) {
+        for _ in 0..self.wait_queue.len() {
+            let Some(key) = self.wait_queue.try_next(&mut self.records) else {
                 continue;
             };
             // The endpoint may have stopped taking new sessions.
@@ -240,28 +239,28 @@ impl Sessions {
             {
                 Some(Ok(attempt)) => {
                     let event = self.connect(key, attempt);
-                    self.tell_if(key, event);
+                    self.handle_event_if_any(key, event);
                 }
-                Some(Err(reason)) => self.tell(key, Event::Killed(reason)),
+                Some(Err(reason)) => self.handle_event(key, Event::Killed(reason)),
                 None => {}
             }
         }
     }
 
     /// Whether a session is waiting for an endpoint slot.
-    pub(super) fn waits_for_place(&self, key: Key) -> bool {
-        let place = self.records.get(key).and_then(|record| record.place.as_ref());
-        place.is_some_and(|place| place.waits())
+    pub(super) fn waits_for_slot(&self, key: Key) -> bool {
+        let slot = self.records.get(key).and_then(|record| record.slot.as_ref());
+        slot.is_some_and(|slot| slot.is_waiting())
     }
 
     /// Fails an attempt because the endpoint's wait queue is full or the wait timed out.
-    pub(super) fn no_place(&mut self, key: Key) -> Option<Event> {
+    pub(super) fn fail_for_limit(&mut self, key: Key) -> Option<Event> {
         self.attempt_failed(key, ConnectFailure::Full, None)
     }
 
     /// Continues after the TCP handshake with the endpoint.
-    pub(super) fn reached(&mut self, key: Key) -> Option<Event> {
-        self.handshake(key, |upstream| upstream.reached())
+    pub(super) fn on_tcp_connected(&mut self, key: Key) -> Option<Event> {
+        self.handshake(key, |upstream| upstream.on_tcp_connected())
     }
 
     fn handshake(&mut self, key: Key, step: impl FnOnce(&mut Upstream<'_>) -> Option<Handshake>) -> Option<Event> {
@@ -275,9 +274,9 @@ impl Sessions {
         Some(Upstream {
             record: self.records.get_mut(key)?,
             transfer: &mut self.transfer,
-            ledger: &mut self.ledger,
+            stats: &mut self.stats,
             shared: &self.shared,
-            seat: self.seat,
+            worker_index: self.worker_index,
             key,
             now: self.clock.now(),
         })

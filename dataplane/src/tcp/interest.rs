@@ -17,11 +17,11 @@ const ARRIVALS: EventFlags = EventFlags::IN
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Interest {
     /// Not registered: the socket is in the ring, or may move there at the end of the round.
-    Not,
+    None,
     /// Data, EOF and errors.
-    Arrivals,
+    Read,
     /// Also writability.
-    Room,
+    ReadWrite,
 }
 
 impl Port {
@@ -31,11 +31,11 @@ impl Port {
             return Ok(());
         }
         let mut events = ARRIVALS;
-        events.set(EventFlags::OUT, wanted == Interest::Room);
+        events.set(EventFlags::OUT, wanted == Interest::ReadWrite);
         let data = EventData::new_u64(token.encode());
         match self.watched {
-            Interest::Not => epoll::add(epoll, &self.socket, data, events)?,
-            Interest::Arrivals | Interest::Room => epoll::modify(epoll, &self.socket, data, events)?,
+            Interest::None => epoll::add(epoll, &self.socket, data, events)?,
+            Interest::Read | Interest::ReadWrite => epoll::modify(epoll, &self.socket, data, events)?,
         }
         self.watched = wanted;
         Ok(())
@@ -43,9 +43,9 @@ impl Port {
 
     /// Removes the socket from epoll.
     pub(super) fn unwatch(&mut self, epoll: &OwnedFd) -> Result<(), Errno> {
-        match std::mem::replace(&mut self.watched, Interest::Not) {
-            Interest::Not => Ok(()),
-            Interest::Arrivals | Interest::Room => epoll::delete(epoll, &self.socket),
+        match std::mem::replace(&mut self.watched, Interest::None) {
+            Interest::None => Ok(()),
+            Interest::Read | Interest::ReadWrite => epoll::delete(epoll, &self.socket),
         }
     }
 }

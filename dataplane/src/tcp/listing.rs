@@ -19,7 +19,7 @@ use crate::tcp::record::Record;
 pub(crate) struct Listing<'a> {
     pub(super) records: &'a Slab<Record>,
     pub(super) shared: &'a Shared,
-    pub(super) seat: usize,
+    pub(super) worker_index: usize,
     pub(super) now: Micros,
 }
 
@@ -41,39 +41,39 @@ impl Listing<'_> {
     /// A session's row in a listing.
     pub(crate) fn row(&self, key: Key) -> Option<SessionRow> {
         let record = self.records.get(key)?;
-        let account = &record.account;
+        let session = &record.stats;
         let hello = record.tls.as_ref().and_then(|tls| tls.hello.as_ref());
         Some(SessionRow {
-            id: local_id(Protocol::Tcp, self.seat, key),
-            listener: Arc::clone(&account.listener.names.listener),
-            route: Arc::clone(&account.listener.names.route),
-            client: account.client,
-            peer: record.conveyed_peer(),
-            endpoint: account.endpoint.as_ref().map(|endpoint| endpoint.address),
-            why: account.why,
+            id: local_id(Protocol::Tcp, self.worker_index, key),
+            listener: Arc::clone(&session.listener.names.listener),
+            route: Arc::clone(&session.listener.names.route),
+            client: session.client,
+            peer: record.proxy_peer(),
+            endpoint: session.endpoint.as_ref().map(|endpoint| endpoint.address),
+            why: session.why,
             sni: hello.and_then(|hello| hello.name.clone()),
             alpn: hello.and_then(|hello| first(hello.protocols.as_ref()?)),
             state: state(record.machine.state()),
-            age: self.now.since(account.opened),
-            idle: self.now.since(account.touched),
-            bytes: account.bytes,
+            age: self.now.since(session.opened),
+            idle: self.now.since(session.touched),
+            bytes: session.bytes,
             packets: [0; 2],
         })
     }
 
     /// Publishes an open event to watchers.
-    pub(super) fn tell_opened(&self, key: Key) {
+    pub(super) fn publish_opened(&self, key: Key) {
         self.shared.accounting.publish(None, || self.row(key));
     }
 
     /// Publishes a close event to watchers. Call before removing the session.
-    pub(super) fn tell_closed(&self, key: Key, reason: CloseReason) {
+    pub(super) fn publish_closed(&self, key: Key, reason: CloseReason) {
         self.shared.accounting.publish(Some(reason), || self.row(key));
     }
 
     pub(crate) fn endpoint(&self, index: u32) -> Option<SocketAddr> {
         let record = self.records.tenant(index)?;
-        record.account.endpoint.as_ref().map(|endpoint| endpoint.address)
+        record.stats.endpoint.as_ref().map(|endpoint| endpoint.address)
     }
 
     /// The local address that the client of the session in a slot connected to.
@@ -81,7 +81,7 @@ impl Listing<'_> {
         let record = self.records.tenant(index)?;
         Some(
             record
-                .account
+                .stats
                 .local_address(self.shared.config.data_address, &record.client.socket),
         )
     }
@@ -102,10 +102,10 @@ impl Listing<'_> {
         let data_address = self.shared.config.data_address;
         Some(SessionDetail {
             row,
-            local: Some(record.account.local_address(data_address, &record.client.socket)),
+            local: Some(record.stats.local_address(data_address, &record.client.socket)),
             source: endpoint.map(sockets::local_address),
             tcp,
-            place: record.account.why.map(|_| record.account.place),
+            place: record.stats.why.map(|_| record.stats.table_position),
             certificate: record.tls.as_ref().and_then(|tls| tls.identity.as_deref()).cloned(),
             rates: None,
         })

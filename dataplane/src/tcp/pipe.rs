@@ -11,7 +11,7 @@ use crate::state::Shared;
 /// The pipe size. Smaller pipes make splicing slower than copying.
 pub(super) const PIPE_BYTES: usize = 1 << 20;
 /// Empty pipes that a worker pools until it is idle; further ones are closed.
-const KEPT: usize = 8;
+const MAX_POOLED: usize = 8;
 /// The backoff after pipe creation fails.
 const REFUSAL_PAUSE: std::time::Duration = std::time::Duration::from_secs(1);
 
@@ -26,7 +26,7 @@ pub(super) struct Pipe {
 #[derive(Debug)]
 pub(super) struct Pipes {
     shared: Arc<Shared>,
-    kept: Vec<Pipe>,
+    pooled: Vec<Pipe>,
     refused_until: Micros,
 }
 
@@ -34,14 +34,14 @@ impl Pipes {
     pub(super) fn new(shared: Arc<Shared>) -> Pipes {
         Pipes {
             shared,
-            kept: Vec::new(),
+            pooled: Vec::new(),
             refused_until: Micros(0),
         }
     }
 
     /// An empty pipe; `None` when all are in use or the kernel allows no more.
     pub(super) fn lease(&mut self, now: Micros) -> Option<Pipe> {
-        if let Some(pipe) = self.kept.pop() {
+        if let Some(pipe) = self.pooled.pop() {
             return Some(pipe);
         }
         if now < self.refused_until || !self.shared.pipes.try_take_one() {
@@ -50,7 +50,7 @@ impl Pipes {
         match create() {
             Ok(pipe) => Some(pipe),
             Err(errno) => {
-                self.shared.pipes.give(1);
+                self.shared.pipes.release(1);
                 self.refused_until = now.after(REFUSAL_PAUSE);
                 tracing::debug!(%errno, "failed to create a 1 MiB splice pipe; bulk transfers fall back to copying");
                 None
@@ -60,8 +60,8 @@ impl Pipes {
 
     /// Takes back an empty pipe.
     pub(super) fn give_back(&mut self, pipe: Pipe) {
-        if self.kept.len() < KEPT {
-            self.kept.push(pipe);
+        if self.pooled.len() < MAX_POOLED {
+            self.pooled.push(pipe);
         } else {
             self.discard(pipe);
         }
@@ -69,13 +69,13 @@ impl Pipes {
 
     /// Closes the pooled pipes.
     pub(super) fn release(&mut self) {
-        self.shared.pipes.give(self.kept.drain(..).count());
+        self.shared.pipes.release(self.pooled.drain(..).count());
     }
 
     /// Closes a pipe that may hold bytes.
     pub(super) fn discard(&mut self, pipe: Pipe) {
         drop(pipe);
-        self.shared.pipes.give(1);
+        self.shared.pipes.release(1);
     }
 }
 

@@ -18,15 +18,15 @@ use crate::core::close_reason::CloseReason;
 use crate::core::session::{Event, Side};
 use crate::core::time::Micros;
 use crate::io::sockets;
-use crate::listener::sni_router::{Ending, SniRoute};
-use crate::listener::{First, ListenerState};
+use crate::listener::sni_router::{SniRoute, Termination};
+use crate::listener::{ListenerState, Selection};
 use crate::state::Shared;
 use crate::tcp::record::{Dial, Pending, Record};
 use crate::tcp::start_tls::{ClientStart, Preamble, SslRequest};
 use crate::tcp::stats::TcpStats;
 use crate::tcp::tls_state::Stage;
 use crate::tcp::tls_transfer::{Flushed, flush};
-use crate::tcp::transfer::{Pulled, SCARCE_BYTES, Transfer, pull, push};
+use crate::tcp::transfer::{LOW_MEMORY_READ_BYTES, RecvResult, Transfer, push, recv};
 use crate::tls::outcome::classify_error;
 use crate::tls::server::Server;
 use crate::tls::stream::Stream;
@@ -40,35 +40,35 @@ const HANDSHAKE_FAILURE: u8 = 40;
 pub(super) struct Preread<'a> {
     pub(super) record: &'a mut Record,
     pub(super) transfer: &'a mut Transfer,
-    pub(super) ledger: &'a mut TcpStats,
+    pub(super) stats: &'a mut TcpStats,
     pub(super) shared: &'a Arc<Shared>,
     pub(super) now: Micros,
     /// Set when the session's timer must be armed, or its timeout has changed.
     pub(super) needs_timer: bool,
     /// Set when the client's socket must be watched for writability.
-    pub(super) needs_room: bool,
+    pub(super) needs_writable: bool,
 }
 
 impl Preread<'_> {
     /// Reads what the client has sent; `None` while more is needed.
     pub(super) fn advance(&mut self) -> Option<Event> {
         self.needs_timer = !self.record.link.is_armed();
-        if self.record.is_entering() {
+        if self.record.is_reading_header() {
             return self.read_header();
         }
         match self.record.tls.as_ref()?.stage {
             Stage::Hello(..) => self.read_hello(),
-            Stage::Handshake(_) => self.shake_hands(),
+            Stage::Handshake(_) => self.advance_handshake(),
             Stage::Dialing | Stage::Settled => None,
         }
     }
 
     /// Handles a preread timeout.
     pub(super) fn expire(&mut self) -> Option<Event> {
-        if self.record.is_entering() {
+        if self.record.is_reading_header() {
             return self.header_expired();
         }
-        self.count_failed_greeting(Outcome::Timeout);
+        self.count_failed_handshake(Outcome::Timeout);
         Some(refused(CloseReason::HelloTimeout, false))
     }
 
@@ -80,29 +80,29 @@ impl Preread<'_> {
                 return None;
             };
             let scarce = self.transfer.shared.buffers.is_spent();
-            if scarce && reader.taken() > SCARCE_BYTES {
+            if scarce && reader.taken() > LOW_MEMORY_READ_BYTES {
                 return Some(refused(CloseReason::Overload, false));
             }
             let limit = reader.room().min(self.transfer.scratch.len());
             let scratch = &mut self.transfer.scratch[..limit];
-            let bytes = match pull(&mut record.client, scratch) {
-                Pulled::Bytes(bytes) => bytes,
-                Pulled::Nothing => return None,
-                Pulled::End if reader.taken() == 0 => return Some(Event::Ended { side: Side::Client }),
-                Pulled::End => return Some(refused(CloseReason::BadHello, false)),
-                Pulled::Lost => return Some(Event::Reset { side: Side::Client }),
+            let bytes = match recv(&mut record.client, scratch) {
+                RecvResult::Bytes(bytes) => bytes,
+                RecvResult::Nothing => return None,
+                RecvResult::End if reader.taken() == 0 => return Some(Event::Ended { side: Side::Client }),
+                RecvResult::End => return Some(refused(CloseReason::BadHello, false)),
+                RecvResult::Lost => return Some(Event::Reset { side: Side::Client }),
             };
             match tls.client_start.read(&mut record.client, &scratch[..bytes]) {
                 Preamble::Absent => {}
                 Preamble::Consumed => continue,
                 Preamble::Failed(event) => return Some(event),
             }
-            let held = reader.taken();
+            let buffered = reader.taken();
             match reader.read(&scratch[..bytes]) {
                 Ok(None) => self.transfer.shared.buffers.take(bytes),
                 Ok(Some(greeting)) => {
-                    self.transfer.shared.buffers.give(held);
-                    return self.follow(greeting);
+                    self.transfer.shared.buffers.release(buffered);
+                    return self.route_hello(greeting);
                 }
                 Err(bad) => {
                     let all = reader.with(&scratch[..bytes]);
@@ -113,7 +113,7 @@ impl Preread<'_> {
     }
 
     /// Starts reading the ClientHello with the bytes that followed the PROXY header.
-    pub(super) fn greet_after_header(&mut self, first: &[u8]) -> Option<Event> {
+    pub(super) fn read_hello_after_header(&mut self, first: &[u8]) -> Option<Event> {
         let record = &mut *self.record;
         let tls = record.tls.as_mut()?;
         let Stage::Hello(_, reader) = &mut tls.stage else {
@@ -129,7 +129,7 @@ impl Preread<'_> {
                 self.transfer.shared.buffers.take(first.len());
                 self.read_hello()
             }
-            Ok(Some(greeting)) => self.follow(greeting),
+            Ok(Some(greeting)) => self.route_hello(greeting),
             Err(bad) => {
                 let all = reader.with(first);
                 self.pass_or_refuse(all, &bad)
@@ -140,29 +140,31 @@ impl Preread<'_> {
     /// Handles a ClientHello that rustls cannot answer. A Passthrough route still gets it: its endpoint may be able to.
     fn pass_or_refuse(&mut self, bytes: Vec<u8>, bad: &BadHello) -> Option<Event> {
         let tls = self.record.tls.as_mut()?;
-        let Stage::Hello(door, reader) = &tls.stage else {
+        let Stage::Hello(router, reader) = &tls.stage else {
             return None;
         };
         let passed = Hello::parse_leniently(&bytes).and_then(|hello| {
-            let way = door.newest().way(hello.name.as_deref()).ok()?;
-            matches!(way.ending, Ending::Endpoint).then_some((hello, way))
+            let sni_route = router.newest().find_route(hello.name.as_deref()).ok()?;
+            matches!(sni_route.termination, Termination::Endpoint).then_some((hello, sni_route))
         });
-        let Some((hello, way)) = passed else {
+        let Some((hello, sni_route)) = passed else {
             return self.refuse(bad.reason, &bad.alert);
         };
-        self.transfer.shared.buffers.give(reader.taken());
+        self.transfer.shared.buffers.release(reader.taken());
         tls.hello = Some(Arc::new(hello));
-        match self.route(&way)? {
+        match self.route(&sni_route)? {
             Ok(()) => self.pass_through(bytes),
             Err(reason) => Some(refused(reason, false)),
         }
     }
 
     /// Routes a complete ClientHello, then passes it through or starts the handshake.
-    fn follow(&mut self, greeting: Greeting) -> Option<Event> {
+    fn route_hello(&mut self, greeting: Greeting) -> Option<Event> {
         let record = &mut *self.record;
         let tls = record.tls.as_mut()?;
-        let Stage::Hello(door, _) = &tls.stage else { return None };
+        let Stage::Hello(router, _) = &tls.stage else {
+            return None;
+        };
         let Greeting {
             hello,
             accepted,
@@ -170,16 +172,16 @@ impl Preread<'_> {
             unread,
         } = greeting;
         // The plan may have changed while the ClientHello was read.
-        let way = door.newest().way(hello.name.as_deref());
+        let sni_route = router.newest().find_route(hello.name.as_deref());
         let named = hello.name.is_some();
         tls.hello = Some(Arc::new(hello));
         tls.since = self.now;
-        let way = match way {
-            Ok(way) => way,
-            Err(nowhere) => {
-                if let Some(tally) = nowhere.tally {
+        let sni_route = match sni_route {
+            Ok(sni_route) => sni_route,
+            Err(unmatched) => {
+                if let Some(counters) = unmatched.counters {
                     tls.stage = Stage::Settled;
-                    self.ledger.routed(&mut record.account, &tally);
+                    self.stats.routed(&mut record.stats, &counters);
                 }
                 let reason = if named {
                     CloseReason::NoSniMatch
@@ -189,40 +191,43 @@ impl Preread<'_> {
                 return Some(refused(reason, false));
             }
         };
-        if let Err(reason) = self.route(&way)? {
+        if let Err(reason) = self.route(&sni_route)? {
             return Some(refused(reason, false));
         }
-        match &way.ending {
-            Ending::Endpoint => self.pass_through(bytes),
-            Ending::Here(server) => {
+        match &sni_route.termination {
+            Termination::Endpoint => self.pass_through(bytes),
+            Termination::Here(server) => {
                 self.begin_handshake(server.clone());
                 let Some(server) = server else {
-                    self.count_failed_greeting(Outcome::NoCertificate);
+                    self.count_failed_handshake(Outcome::NoCertificate);
                     return self.refuse(CloseReason::HandshakeFailed, &alert(HANDSHAKE_FAILURE));
                 };
                 let after = bytes.get(bytes.len() - unread..).unwrap_or_default();
-                self.answer(accepted, after, server)
+                self.accept_hello(accepted, after, server)
             }
         }
     }
 
     /// Gives a session to the listener and route that its ClientHello selects.
-    fn route(&mut self, way: &SniRoute) -> Option<Result<(), CloseReason>> {
+    fn route(&mut self, sni_route: &SniRoute) -> Option<Result<(), CloseReason>> {
         let record = &mut *self.record;
         let tls = record.tls.as_mut()?;
         tls.stage = Stage::Settled;
-        self.ledger.routed(&mut record.account, &way.lane.tally);
-        if way.has_start_tls {
+        self.stats.routed(&mut record.stats, &sni_route.listener_state.counters);
+        if sni_route.has_start_tls {
             tls.ssl_request = SslRequest::Due;
             // Puts the session under epoll: io_uring would send the ClientHello together with the connect.
-            self.needs_room = true;
+            self.needs_writable = true;
         } else if tls.client_start == ClientStart::Requested {
             // The request was accepted for another listener of the port.
             return Some(Err(CloseReason::BadHello));
         }
-        let assigned = self.assign(&way.lane);
+        let assigned = self.assign(&sni_route.listener_state);
         if assigned.is_ok()
-            && let Err(errno) = way.lane.client_tuning().tune(&self.record.client.socket)
+            && let Err(errno) = sni_route
+                .listener_state
+                .client_tuning()
+                .tune(&self.record.client.socket)
         {
             tracing::debug!(%errno, "failed to set TCP keepalive and TCP_USER_TIMEOUT on a client connection");
         }
@@ -230,21 +235,25 @@ impl Preread<'_> {
     }
 
     /// Admits a session after preread, and selects its first endpoint.
-    pub(super) fn assign(&mut self, lane: &Rc<ListenerState>) -> Result<(), CloseReason> {
+    pub(super) fn assign(&mut self, listener_state: &Rc<ListenerState>) -> Result<(), CloseReason> {
         let record = &mut *self.record;
-        let (client, earlier) = (record.account.client, record.pass.take());
-        let (hash, choice) = lane.choose(client, earlier, self.shared, self.now);
-        let First { attempt, held, pass } = match choice {
+        let (client, earlier) = (record.stats.client, record.permit.take());
+        let (hash, choice) = listener_state.choose(client, earlier, self.shared, self.now);
+        let Selection {
+            attempt,
+            affinity_ref,
+            permit,
+        } = match choice {
             Ok(first) => first,
             Err(reason) => {
-                sockets::refuse(&record.client.socket, lane.refusal(reason, self.shared));
+                sockets::refuse(&record.client.socket, listener_state.refusal(reason, self.shared));
                 return Err(reason);
             }
         };
-        (record.held, record.pass) = (held, pass);
-        record.terms = Rc::clone(&lane.terms);
+        (record.affinity_ref, record.permit) = (affinity_ref, permit);
+        record.session_settings = Rc::clone(&listener_state.session_settings);
         record.dial = Some(Dial {
-            lane: Rc::clone(lane),
+            listener_state: Rc::clone(listener_state),
             hash,
             attempt,
         });
@@ -256,10 +265,10 @@ impl Preread<'_> {
         let record = &mut *self.record;
         let attempt = record.dial.as_ref()?.attempt;
         if !bytes.is_empty() {
-            record.account.look(Side::Client, &bytes);
-            self.ledger.relayed(&mut record.account, Side::Client, bytes.len());
+            record.stats.inspect(Side::Client, &bytes);
+            self.stats.relayed(&mut record.stats, Side::Client, bytes.len());
             self.transfer.shared.buffers.take(bytes.len());
-            record.flights[Side::Client.index()] = Pending::keep(bytes.into_boxed_slice());
+            record.pending[Side::Client.index()] = Pending::keep(bytes.into_boxed_slice());
         }
         Some(Event::Greeted(attempt))
     }
@@ -269,17 +278,17 @@ impl Preread<'_> {
         if let Some(tls) = &mut self.record.tls {
             tls.stage = Stage::Handshake(server);
         }
-        self.needs_room = true;
+        self.needs_writable = true;
         self.needs_timer = true;
     }
 
     /// Answers a ClientHello, and processes the bytes that followed it.
-    fn answer(&mut self, hello: Accepted, after: &[u8], server: &Server) -> Option<Event> {
+    fn accept_hello(&mut self, hello: Accepted, after: &[u8], server: &Server) -> Option<Event> {
         let config = server.config(&hello.client_hello());
         let connection = match hello.into_connection(config) {
             Ok(connection) => connection,
             Err((error, told)) => {
-                self.count_failed_greeting(classify_error(&error));
+                self.count_failed_handshake(classify_error(&error));
                 return self.refuse(CloseReason::HandshakeFailed, &client_hello::bytes_of(told));
             }
         };
@@ -288,36 +297,36 @@ impl Preread<'_> {
         let tls = self.record.tls.as_mut()?;
         tls.streams[Side::Client.index()] = Some(stream);
         match taken {
-            Ok(()) => self.shake_hands(),
-            Err(error) => self.break_off(&error),
+            Ok(()) => self.advance_handshake(),
+            Err(error) => self.abort_handshake(&error),
         }
     }
 
-    fn shake_hands(&mut self) -> Option<Event> {
+    fn advance_handshake(&mut self) -> Option<Event> {
         loop {
             let record = &mut *self.record;
-            let (stream, port) = record.sealed(Side::Client)?;
+            let (stream, port) = record.tls_stream(Side::Client)?;
             if flush(stream, port) == Flushed::Lost {
-                self.count_failed_greeting(Outcome::Closed);
+                self.count_failed_handshake(Outcome::Closed);
                 return Some(Event::Reset { side: Side::Client });
             }
             if !stream.is_handshaking() {
-                return self.shaken_hands();
+                return self.finish_handshake();
             }
             let scratch = &mut self.transfer.scratch[..Stream::TAKEN];
-            match pull(port, scratch) {
-                Pulled::Bytes(bytes) => {
+            match recv(port, scratch) {
+                RecvResult::Bytes(bytes) => {
                     if let Err(error) = stream.take(&scratch[..bytes]) {
-                        return self.break_off(&error);
+                        return self.abort_handshake(&error);
                     }
                 }
-                Pulled::Nothing => return None,
-                Pulled::End => {
-                    self.count_failed_greeting(Outcome::Closed);
+                RecvResult::Nothing => return None,
+                RecvResult::End => {
+                    self.count_failed_handshake(Outcome::Closed);
                     return Some(refused(CloseReason::HandshakeFailed, false));
                 }
-                Pulled::Lost => {
-                    self.count_failed_greeting(Outcome::Closed);
+                RecvResult::Lost => {
+                    self.count_failed_handshake(Outcome::Closed);
                     return Some(Event::Reset { side: Side::Client });
                 }
             }
@@ -325,7 +334,7 @@ impl Preread<'_> {
     }
 
     /// The handshake with the client is done.
-    fn shaken_hands(&mut self) -> Option<Event> {
+    fn finish_handshake(&mut self) -> Option<Event> {
         let record = &mut *self.record;
         let tls = record.tls.as_mut()?;
         let stream = tls.streams[Side::Client.index()].as_ref()?;
@@ -344,8 +353,8 @@ impl Preread<'_> {
             }
         }
         let since = tls.since;
-        self.ledger
-            .handshaken(&record.account, Side::Client, Outcome::Ok, since);
+        self.stats
+            .handshake_finished(&record.stats, Side::Client, Outcome::Ok, since);
         Some(match self.record.first_attempt(self.shared, self.now)? {
             Ok(attempt) => Event::Greeted(attempt),
             Err(reason) => refused(reason, false),
@@ -353,14 +362,14 @@ impl Preread<'_> {
     }
 
     /// Fails the handshake after a TLS error, and sends the alert.
-    fn break_off(&mut self, error: &rustls::Error) -> Option<Event> {
+    fn abort_handshake(&mut self, error: &rustls::Error) -> Option<Event> {
         tracing::debug!(%error, "TLS handshake with a client failed");
-        self.count_failed_greeting(classify_error(error));
+        self.count_failed_handshake(classify_error(error));
         let record = &mut *self.record;
         if let Some(violation) = Violation::of(error) {
-            record.account.listener.tls_failed(Side::Client, violation.rule());
+            record.stats.listener.tls_failed(Side::Client, violation.rule());
         }
-        let (stream, port) = record.sealed(Side::Client)?;
+        let (stream, port) = record.tls_stream(Side::Client)?;
         let told = flush(stream, port) == Flushed::All;
         let reason = match error {
             rustls::Error::NoCertificatesPresented => CloseReason::NoClientCertificate,
@@ -370,13 +379,13 @@ impl Preread<'_> {
         Some(refused(reason, told))
     }
 
-    fn count_failed_greeting(&mut self, outcome: Outcome) {
+    fn count_failed_handshake(&mut self, outcome: Outcome) {
         let record = &*self.record;
         if let Some(tls) = &record.tls
             && matches!(tls.stage, Stage::Handshake(_))
         {
-            self.ledger
-                .handshaken(&record.account, Side::Client, outcome, tls.since);
+            self.stats
+                .handshake_finished(&record.stats, Side::Client, outcome, tls.since);
         }
     }
 

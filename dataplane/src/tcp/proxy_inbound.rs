@@ -18,7 +18,7 @@ use crate::listener::proxy_policy::ProxyPolicy;
 use crate::listener::service::Service;
 use crate::tcp::preread::{Preread, refused};
 use crate::tcp::record::Record;
-use crate::tcp::transfer::{Pulled, SCARCE_BYTES, pull};
+use crate::tcp::transfer::{LOW_MEMORY_READ_BYTES, RecvResult, recv};
 
 /// The read size for a header. Payload read with it is buffered until the endpoint accepts.
 const TAKEN: usize = 16 << 10;
@@ -27,12 +27,12 @@ const TAKEN: usize = 16 << 10;
 #[derive(Debug)]
 pub(super) struct ProxyInbound {
     /// `None` once the header has been read.
-    reading: Option<Passing>,
-    pub(super) conveyed: Option<Arc<ProxyHeader>>,
+    reading: Option<HeaderRead>,
+    pub(super) proxy_header: Option<Arc<ProxyHeader>>,
 }
 
 #[derive(Debug)]
-struct Passing {
+struct HeaderRead {
     reader: HeaderReader,
     optional: bool,
     /// Handles the connection after the header.
@@ -52,11 +52,11 @@ pub(crate) struct ProxyHeader {
 
 impl ProxyInbound {
     /// The state of an inherited session with a partial header.
-    pub(super) fn resume(service: &Service, gate: &ProxyPolicy, held: &[u8]) -> ProxyInbound {
-        let mut inbound = ProxyInbound::new(service, gate);
-        if let Some(passing) = inbound.reading.as_mut().filter(|_| !held.is_empty()) {
+    pub(super) fn resume(service: &Service, proxy_policy: &ProxyPolicy, buffered: &[u8]) -> ProxyInbound {
+        let mut inbound = ProxyInbound::new(service, proxy_policy);
+        if let Some(reading) = inbound.reading.as_mut().filter(|_| !buffered.is_empty()) {
             // These bytes were an incomplete header before, too.
-            passing.reader.read(held).ok();
+            reading.reader.read(buffered).ok();
         }
         inbound
     }
@@ -65,42 +65,42 @@ impl ProxyInbound {
     pub(super) fn complete(header: ProxyHeader) -> ProxyInbound {
         ProxyInbound {
             reading: None,
-            conveyed: Some(Arc::new(header)),
+            proxy_header: Some(Arc::new(header)),
         }
     }
 
-    pub(super) fn new(service: &Service, gate: &ProxyPolicy) -> ProxyInbound {
+    pub(super) fn new(service: &Service, proxy_policy: &ProxyPolicy) -> ProxyInbound {
         ProxyInbound {
-            reading: Some(Passing {
-                reader: HeaderReader::new(gate.settings.max_header_bytes),
-                optional: gate.settings.optional,
+            reading: Some(HeaderRead {
+                reader: HeaderReader::new(proxy_policy.settings.max_header_bytes),
+                optional: proxy_policy.settings.optional,
                 service: service.clone(),
             }),
-            conveyed: None,
+            proxy_header: None,
         }
     }
 }
 
 impl Record {
     /// The inbound PROXY header, if any.
-    pub(super) fn conveyed(&self) -> Option<&Arc<ProxyHeader>> {
-        self.entrance.as_ref()?.conveyed.as_ref()
+    pub(super) fn proxy_header(&self) -> Option<&Arc<ProxyHeader>> {
+        self.proxy_inbound.as_ref()?.proxy_header.as_ref()
     }
 
     /// The bytes of its header so far, while that is incomplete.
     pub(super) fn partial_header(&self) -> Option<&[u8]> {
-        Some(self.entrance.as_ref()?.reading.as_ref()?.reader.held())
+        Some(self.proxy_inbound.as_ref()?.reading.as_ref()?.reader.held())
     }
 
     /// The TCP peer that sent the PROXY header.
-    pub(super) fn conveyed_peer(&self) -> Option<SocketAddr> {
-        self.conveyed().map(|conveyed| conveyed.peer)
+    pub(super) fn proxy_peer(&self) -> Option<SocketAddr> {
+        self.proxy_header().map(|proxy_header| proxy_header.peer)
     }
 
     /// Whether the PROXY header is still being read.
-    pub(super) fn is_entering(&self) -> bool {
-        let entrance = self.entrance.as_ref();
-        entrance.is_some_and(|entrance| entrance.reading.is_some())
+    pub(super) fn is_reading_header(&self) -> bool {
+        let proxy_inbound = self.proxy_inbound.as_ref();
+        proxy_inbound.is_some_and(|proxy_inbound| proxy_inbound.reading.is_some())
     }
 }
 
@@ -109,35 +109,37 @@ impl Preread<'_> {
     pub(super) fn read_header(&mut self) -> Option<Event> {
         loop {
             let record = &mut *self.record;
-            let passing = record.entrance.as_mut()?.reading.as_mut()?;
+            let reading = record.proxy_inbound.as_mut()?.reading.as_mut()?;
             let limit = if self.transfer.shared.buffers.is_spent() {
-                SCARCE_BYTES
+                LOW_MEMORY_READ_BYTES
             } else {
                 TAKEN
             };
             let scratch = &mut self.transfer.scratch[..limit];
-            let bytes = match pull(&mut record.client, scratch) {
-                Pulled::Bytes(bytes) => bytes,
-                Pulled::Nothing => return None,
-                Pulled::End if passing.reader.held().is_empty() => return Some(Event::Ended { side: Side::Client }),
-                Pulled::End => return Some(refused(CloseReason::BadProxyHeader, false)),
-                Pulled::Lost => return Some(Event::Reset { side: Side::Client }),
+            let bytes = match recv(&mut record.client, scratch) {
+                RecvResult::Bytes(bytes) => bytes,
+                RecvResult::Nothing => return None,
+                RecvResult::End if reading.reader.held().is_empty() => {
+                    return Some(Event::Ended { side: Side::Client });
+                }
+                RecvResult::End => return Some(refused(CloseReason::BadProxyHeader, false)),
+                RecvResult::Lost => return Some(Event::Reset { side: Side::Client }),
             };
             let taken = &scratch[..bytes];
-            match passing.reader.read(taken) {
+            match reading.reader.read(taken) {
                 Ok(Reading::More) => {}
                 Ok(Reading::Whole(header, used)) => {
                     let rest = taken[used..].to_vec();
-                    return self.pass(Some(header), rest);
+                    return self.finish_header(Some(header), rest);
                 }
-                Ok(Reading::Absent(_)) if passing.optional => {
-                    let first = [passing.reader.held(), taken].concat();
-                    return self.pass(None, first);
+                Ok(Reading::Absent(_)) if reading.optional => {
+                    let first = [reading.reader.held(), taken].concat();
+                    return self.finish_header(None, first);
                 }
                 Ok(Reading::Absent(Instead::Tls)) => return Some(refused(CloseReason::ProxyTlsInstead, false)),
                 Ok(Reading::Absent(Instead::Other)) => return Some(refused(CloseReason::ProxyMissing, false)),
                 Err(error) => {
-                    tracing::debug!(%error, peer = %record.account.client, "PROXY protocol header rejected");
+                    tracing::debug!(%error, peer = %record.stats.client, "PROXY protocol header rejected");
                     return Some(refused(CloseReason::BadProxyHeader, false));
                 }
             }
@@ -146,46 +148,46 @@ impl Preread<'_> {
 
     /// The header took too long. Where it is optional, a silent client continues without one.
     pub(super) fn header_expired(&mut self) -> Option<Event> {
-        let passing = self.record.entrance.as_ref()?.reading.as_ref()?;
-        if passing.optional && passing.reader.held().is_empty() {
-            return self.pass(None, Vec::new());
+        let reading = self.record.proxy_inbound.as_ref()?.reading.as_ref()?;
+        if reading.optional && reading.reader.held().is_empty() {
+            return self.finish_header(None, Vec::new());
         }
         Some(refused(CloseReason::ProxyTimeout, false))
     }
 
     /// Continues after a complete header, or without an optional one. `first` is the payload read so far.
-    fn pass(&mut self, header: Option<Header>, first: Vec<u8>) -> Option<Event> {
+    fn finish_header(&mut self, header: Option<Header>, first: Vec<u8>) -> Option<Event> {
         let record = &mut *self.record;
-        let entrance = record.entrance.as_mut()?;
-        let Passing { service, .. } = entrance.reading.take()?;
-        self.ledger.header_read(&record.account, header_kind(header.as_ref()));
+        let proxy_inbound = record.proxy_inbound.as_mut()?;
+        let HeaderRead { service, .. } = proxy_inbound.reading.take()?;
+        self.stats.header_read(&record.stats, header_kind(header.as_ref()));
         if let Some(header) = header
             && let Some(addresses) = header.addresses
         {
-            let peer = std::mem::replace(&mut record.account.client, addresses.source());
-            entrance.conveyed = Some(Arc::new(ProxyHeader {
+            let peer = std::mem::replace(&mut record.stats.client, addresses.source());
+            proxy_inbound.proxy_header = Some(Arc::new(ProxyHeader {
                 peer,
                 dialled: addresses.destination(),
                 tlvs: header.tlvs,
             }));
         } else {
-            record.entrance = None;
+            record.proxy_inbound = None;
         }
         match service {
-            Service::Opaque(lane) => {
+            Service::Opaque(listener_state) => {
                 // The plan may have changed while the header was read.
-                let lane = Rc::clone(lane.newest());
-                match self.assign(&lane) {
+                let listener_state = Rc::clone(listener_state.newest());
+                match self.assign(&listener_state) {
                     Ok(()) => self.pass_through(first),
                     Err(reason) => Some(refused(reason, false)),
                 }
             }
-            Service::Tls(door) => {
-                let door = Rc::clone(door.newest());
-                record.terms = Rc::clone(&door.terms);
-                if let Some(guard) = door.guard(self.shared) {
-                    match guard.enter(record.account.client.ip(), self.shared, self.now) {
-                        Ok(pass) => record.pass = pass,
+            Service::Tls(router) => {
+                let router = Rc::clone(router.newest());
+                record.session_settings = Rc::clone(&router.session_settings);
+                if let Some(guard) = router.guard(self.shared) {
+                    match guard.enter(record.stats.client.ip(), self.shared, self.now) {
+                        Ok(permit) => record.permit = permit,
                         Err(reason) => {
                             sockets::refuse(&record.client.socket, guard.refusal());
                             return Some(refused(reason, false));
@@ -193,7 +195,7 @@ impl Preread<'_> {
                     }
                 }
                 self.needs_timer = true;
-                self.greet_after_header(&first)
+                self.read_hello_after_header(&first)
             }
         }
     }

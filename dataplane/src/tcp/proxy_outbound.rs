@@ -15,40 +15,44 @@ use crate::core::session::Side;
 use crate::listener::session_ids::{local_id, session_name, version};
 use crate::tcp::listing::first;
 use crate::tcp::record::{Pending, Record};
-use crate::tcp::transfer::{Pulled, pull, retry};
+use crate::tcp::transfer::{RecvResult, recv, retry};
 use crate::tcp::upstream::Upstream;
 
 /// Maximum client bytes sent together with the header.
-const TOGETHER: usize = 16 << 10;
+const COALESCED_BYTES: usize = 16 << 10;
 
 impl Upstream<'_> {
     /// Prepends the header to the buffered client data, if the endpoint expects one.
-    pub(super) fn lead(&mut self) {
-        let Some(mut bytes) = self.heading() else { return };
+    pub(super) fn prepend_proxy_header(&mut self) {
+        let Some(mut bytes) = self.encode_proxy_header() else {
+            return;
+        };
         let header = bytes.len();
         let record = &mut *self.record;
         let half = Side::Client.index();
-        match std::mem::take(&mut record.flights[half]) {
-            Pending::Kept(kept) => bytes.extend_from_slice(&kept.bytes[kept.sent..]),
-            _ if record.is_sealed(Side::Client) => {}
+        match std::mem::take(&mut record.pending[half]) {
+            Pending::Buffered(buffered) => bytes.extend_from_slice(&buffered.bytes[buffered.sent..]),
+            _ if record.terminates_tls(Side::Client) => {}
             _ => {
-                let scratch = &mut self.transfer.scratch[..TOGETHER];
+                let scratch = &mut self.transfer.scratch[..COALESCED_BYTES];
                 // The next receive sees an EOF or error again.
-                if let Pulled::Bytes(taken) = pull(&mut record.client, scratch) {
+                if let RecvResult::Bytes(taken) = recv(&mut record.client, scratch) {
                     bytes.extend_from_slice(&scratch[..taken]);
-                    record.account.look(Side::Client, &scratch[..taken]);
-                    self.ledger.relayed(&mut record.account, Side::Client, taken);
+                    record.stats.inspect(Side::Client, &scratch[..taken]);
+                    self.stats.relayed(&mut record.stats, Side::Client, taken);
                     self.transfer.shared.buffers.take(taken);
                 }
             }
         }
         self.transfer.shared.buffers.take(header);
-        record.flights[half] = Pending::keep(bytes.into_boxed_slice());
+        record.pending[half] = Pending::keep(bytes.into_boxed_slice());
     }
 
     /// Sends the header before a TLS handshake with the endpoint; `false` if it cannot be sent.
-    pub(super) fn lead_handshake(&mut self) -> bool {
-        let Some(bytes) = self.heading() else { return true };
+    pub(super) fn send_proxy_header(&mut self) -> bool {
+        let Some(bytes) = self.encode_proxy_header() else {
+            return true;
+        };
         let Some(port) = &self.record.endpoint else {
             return false;
         };
@@ -57,11 +61,11 @@ impl Upstream<'_> {
         retry(|| rustix::net::send(&port.socket, &bytes, flags)) == Ok(bytes.len())
     }
 
-    fn heading(&mut self) -> Option<Vec<u8>> {
+    fn encode_proxy_header(&mut self) -> Option<Vec<u8>> {
         let record = &mut *self.record;
-        let out = record.terms.proxy?;
-        record.account.led = NonZeroU64::new(self.now.0);
-        let id = local_id(guideway_model::node::Protocol::Tcp, self.seat, self.key);
+        let out = record.session_settings.proxy?;
+        record.stats.header_sent = NonZeroU64::new(self.now.0);
+        let id = local_id(guideway_model::node::Protocol::Tcp, self.worker_index, self.key);
         let name = session_name(self.shared, id);
         let mut bytes = Vec::with_capacity(256);
         write(record, self.shared.config.data_address, out, &name, &mut bytes);
@@ -81,29 +85,31 @@ fn certificate(record: &Record) -> Option<ClientCertificate<'_>> {
 }
 
 fn write(record: &Record, data_address: Option<IpAddr>, out: ProxyOut, name: &str, bytes: &mut Vec<u8>) {
-    let conveyed = record.conveyed();
-    let dialled = match conveyed {
-        Some(conveyed) => conveyed.dialled,
-        None => record.account.local_address(data_address, &record.client.socket),
+    let proxy_header = record.proxy_header();
+    let dialled = match proxy_header {
+        Some(proxy_header) => proxy_header.dialled,
+        None => record.stats.local_address(data_address, &record.client.socket),
     };
     let hello = record.tls.as_ref().and_then(|tls| tls.hello.as_deref());
     let protocol = hello.and_then(|hello| first(hello.protocols.as_ref()?));
-    let secured = hello.filter(|_| record.is_sealed(Side::Client)).map(|hello| Secured {
-        version: if hello.version == TlsVersion::Tls13 {
-            "TLSv1.3"
-        } else {
-            "TLSv1.2"
-        },
-        certificate: certificate(record),
-    });
+    let secured = hello
+        .filter(|_| record.terminates_tls(Side::Client))
+        .map(|hello| Secured {
+            version: if hello.version == TlsVersion::Tls13 {
+                "TLSv1.3"
+            } else {
+                "TLSv1.2"
+            },
+            certificate: certificate(record),
+        });
     let message = Message {
-        addresses: Addresses::new(record.account.client, dialled),
+        addresses: Addresses::new(record.stats.client, dialled),
         transport: Transport::Stream,
         authority: hello.and_then(|hello| hello.name.as_deref()),
         protocol: protocol.as_deref(),
         unique_id: name,
         secured,
-        passed_on: conveyed.map(|conveyed| &conveyed.tlvs),
+        passed_on: proxy_header.map(|proxy_header| &proxy_header.tlvs),
         checked: out.checksum,
     };
     proxy_protocol::encode(version(out), &message, bytes);

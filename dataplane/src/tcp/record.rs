@@ -16,7 +16,7 @@ use crate::core::wheel::{Link, Links};
 use crate::io::sockets;
 use crate::listener::ListenerState;
 use crate::listener::settings::SessionSettings;
-use crate::state::affinity::Held;
+use crate::state::affinity::AffinityRef;
 use crate::state::limits::endpoint_slots::EndpointSlot;
 use crate::tcp::interest::Interest;
 use crate::tcp::pipe::Pipe;
@@ -26,18 +26,18 @@ use crate::tcp::tls_state::Tls;
 use crate::tcp::uring::{Promotion, UringSession};
 
 /// The default TCP MSS, which fits every path (RFC 9293, 3.7.1).
-const LEAST_SEGMENT: usize = 536;
+const DEFAULT_MSS: usize = 536;
 
 /// One session: at most 300 bytes with what the slab adds, see the test.
 #[derive(Debug)]
 pub(super) struct Record {
     pub(super) machine: Session,
-    pub(super) account: SessionStats,
+    pub(super) stats: SessionStats,
     /// The settings from the session's initial plan.
-    pub(super) terms: Rc<SessionSettings>,
+    pub(super) session_settings: Rc<SessionSettings>,
     /// Set if there is a write stall timeout.
     pub(super) stall: Option<Box<StallWatch>>,
-    pub(super) heard: Option<Heard>,
+    pub(super) segment_sample: Option<SegmentSample>,
     pub(super) link: Link,
     /// Whether the session has yielded and is in the run queue.
     pub(super) queued: bool,
@@ -45,61 +45,66 @@ pub(super) struct Record {
     /// `None` between two attempts.
     pub(super) endpoint: Option<Port>,
     /// Pending bytes from the client and from the endpoint.
-    pub(super) flights: [Pending; 2],
+    pub(super) pending: [Pending; 2],
     /// `None` once connected.
     pub(super) dial: Option<Dial>,
     /// `None` on ports of other protocols.
     pub(super) tls: Option<Box<Tls>>,
     /// `None` where no PROXY header came, or is expected.
-    pub(super) entrance: Option<Box<ProxyInbound>>,
+    pub(super) proxy_inbound: Option<Box<ProxyInbound>>,
     /// The reference to the client's affinity entry, if the pool has any.
-    pub(super) held: Option<Box<Held>>,
+    pub(super) affinity_ref: Option<Box<AffinityRef>>,
     /// The admission permit, if the listener has limits.
-    pub(super) pass: Option<Box<Permit>>,
+    pub(super) permit: Option<Box<Permit>>,
     /// The endpoint slot, if the endpoint has a connection limit.
-    pub(super) place: Option<Box<EndpointSlot>>,
-    pub(super) inclination: Promotion,
+    pub(super) slot: Option<Box<EndpointSlot>>,
+    pub(super) promotion: Promotion,
     /// Set while the session is in the ring.
-    pub(super) carried: Option<Box<UringSession>>,
+    pub(super) uring: Option<Box<UringSession>>,
 }
 
 /// A sample of the client's segment count, for detecting keepalive probes.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Heard {
+pub(super) struct SegmentSample {
     /// Identifies the idle period of the sample.
-    pub(super) silence: u32,
+    pub(super) idle_period: u32,
     pub(super) segments: NonZeroU32,
 }
 
 /// The state needed only while connecting.
 #[derive(Debug)]
 pub(super) struct Dial {
-    pub(super) lane: Rc<ListenerState>,
+    pub(super) listener_state: Rc<ListenerState>,
     pub(super) hash: u64,
     pub(super) attempt: Attempt,
 }
 
 impl Record {
-    pub(super) fn new(machine: Session, account: SessionStats, terms: &Rc<SessionSettings>, client: OwnedFd) -> Record {
+    pub(super) fn new(
+        machine: Session,
+        stats: SessionStats,
+        session_settings: &Rc<SessionSettings>,
+        client: OwnedFd,
+    ) -> Record {
         Record {
             machine,
-            account,
-            terms: Rc::clone(terms),
+            stats,
+            session_settings: Rc::clone(session_settings),
             stall: None,
-            heard: None,
+            segment_sample: None,
             link: Link::default(),
             queued: false,
             client: Port::client(client),
             endpoint: None,
-            flights: [Pending::Empty, Pending::Empty],
+            pending: [Pending::Empty, Pending::Empty],
             dial: None,
             tls: None,
-            entrance: None,
-            held: None,
-            pass: None,
-            place: None,
-            inclination: Promotion::default(),
-            carried: None,
+            proxy_inbound: None,
+            affinity_ref: None,
+            permit: None,
+            slot: None,
+            promotion: Promotion::default(),
+            uring: None,
         }
     }
 
@@ -116,7 +121,7 @@ impl Record {
             client: &self.client.socket,
             endpoint: self.endpoint.as_ref().map(|port| &port.socket),
             hello: self.tls.as_ref().and_then(|tls| tls.hello.as_ref()),
-            peer: self.conveyed_peer(),
+            peer: self.proxy_peer(),
             identity: self.tls.as_ref().and_then(|tls| tls.identity.as_ref()),
         }
     }
@@ -136,9 +141,9 @@ pub(super) enum Pending {
     /// This many in the worker's scratch buffer; only until the operation that follows the receive.
     Scratch(usize),
     /// Buffered for a slow receiver. Boxed, because few sessions need it.
-    Kept(Box<Kept>),
+    Buffered(Box<Buffered>),
     /// This many bytes are encrypted and wait in the TLS stream.
-    Sealed(usize),
+    Encrypted(usize),
     /// In a pipe.
     Piped(Pipe, NonZeroU32),
 }
@@ -146,15 +151,15 @@ pub(super) enum Pending {
 impl Pending {
     /// Buffers bytes for the receiver.
     pub(super) fn keep(bytes: Box<[u8]>) -> Pending {
-        Pending::Kept(Box::new(Kept { bytes, sent: 0 }))
+        Pending::Buffered(Box::new(Buffered { bytes, sent: 0 }))
     }
 
     /// Bytes that wait for the receiver.
     pub(super) fn waiting(&self) -> u64 {
         match self {
             Pending::Empty => 0,
-            Pending::Scratch(bytes) | Pending::Sealed(bytes) => *bytes as u64,
-            Pending::Kept(kept) => (kept.bytes.len() - kept.sent) as u64,
+            Pending::Scratch(bytes) | Pending::Encrypted(bytes) => *bytes as u64,
+            Pending::Buffered(buffered) => (buffered.bytes.len() - buffered.sent) as u64,
             Pending::Piped(_, bytes) => u64::from(bytes.get()),
         }
     }
@@ -162,7 +167,7 @@ impl Pending {
 
 /// Bytes that wait for a slow receiver.
 #[derive(Debug)]
-pub(super) struct Kept {
+pub(super) struct Buffered {
     pub(super) bytes: Box<[u8]>,
     pub(super) sent: usize,
 }
@@ -182,8 +187,8 @@ impl Port {
     pub(super) fn client(socket: OwnedFd) -> Port {
         Port {
             socket,
-            ready: Ready(Ready::PROMPT.0 | Ready::WRITABLE.0),
-            watched: Interest::Not,
+            ready: Ready(Ready::NODELAY.0 | Ready::WRITABLE.0),
+            watched: Interest::None,
             short_splices: ShortSplices::default(),
         }
     }
@@ -192,7 +197,7 @@ impl Port {
         Port {
             socket,
             ready: Ready(0),
-            watched: Interest::Not,
+            watched: Interest::None,
             short_splices: ShortSplices::default(),
         }
     }
@@ -200,10 +205,10 @@ impl Port {
     /// Sets `TCP_NODELAY` lazily; call before each send. Nagle's algorithm never delays the first segment, so a session
     /// with one small request saves the system call.
     pub(super) fn before_send(&mut self, bytes: usize, first: bool) {
-        let leaves_at_once = self.ready.any(Ready::PROMPT) || (first && bytes <= LEAST_SEGMENT);
+        let leaves_at_once = self.ready.any(Ready::NODELAY) || (first && bytes <= DEFAULT_MSS);
         if !leaves_at_once {
-            self.ready.set(Ready::PROMPT);
-            sockets::send_at_once(&self.socket);
+            self.ready.set(Ready::NODELAY);
+            sockets::set_nodelay(&self.socket);
         }
     }
 }
@@ -222,21 +227,21 @@ impl Ready {
     /// All data before the FIN has been read, so the next receive would return EOF.
     pub(super) const AT_END: Ready = Ready(8);
     /// The socket has a pending error.
-    pub(super) const FAULT: Ready = Ready(16);
+    pub(super) const ERROR: Ready = Ready(16);
     /// A send failed. After the remaining data is read, the connection counts as reset even if a receive returns EOF.
     pub(super) const BROKEN: Ready = Ready(32);
     /// Urgent data was announced: a receive stops at its mark, so a short one does not mean that there is no more.
-    pub(super) const MARKED: Ready = Ready(64);
+    pub(super) const URGENT: Ready = Ready(64);
 
     /// `TCP_NODELAY` is set.
-    pub(super) const PROMPT: Ready = Ready(128);
+    pub(super) const NODELAY: Ready = Ready(128);
 
     /// An EOF, an error or urgent data is pending.
     pub(super) const UNUSUAL: Ready =
-        Ready(Self::HUNG_UP.0 | Self::AT_END.0 | Self::FAULT.0 | Self::BROKEN.0 | Self::MARKED.0);
+        Ready(Self::HUNG_UP.0 | Self::AT_END.0 | Self::ERROR.0 | Self::BROKEN.0 | Self::URGENT.0);
 
     /// A short receive does not prove that the socket is drained.
-    pub(super) const DOUBTFUL: Ready = Ready(Self::FAULT.0 | Self::BROKEN.0 | Self::MARKED.0);
+    pub(super) const MAY_READ_SHORT: Ready = Ready(Self::ERROR.0 | Self::BROKEN.0 | Self::URGENT.0);
 
     pub(super) const fn any(self, flags: Ready) -> bool {
         self.0 & flags.0 != 0
@@ -263,10 +268,10 @@ impl Ready {
             self.set(Ready::HUNG_UP);
         }
         if event.contains(EventFlags::ERR) {
-            self.set(Ready::FAULT);
+            self.set(Ready::ERROR);
         }
         if event.contains(EventFlags::PRI) {
-            self.set(Ready::MARKED);
+            self.set(Ready::URGENT);
         }
     }
 }

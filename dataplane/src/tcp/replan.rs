@@ -14,12 +14,12 @@ impl Record {
     pub(super) fn first_attempt(&mut self, shared: &Arc<Shared>, now: Micros) -> Option<Result<Attempt, CloseReason>> {
         self.renew();
         let dial = self.dial.as_mut()?;
-        if dial.lane.takes(dial.attempt) {
+        if dial.listener_state.accepts_new_sessions(dial.attempt) {
             return Some(Ok(dial.attempt));
         }
-        let (hash, first) = dial.lane.choose_again(self.account.client, shared, now);
+        let (hash, first) = dial.listener_state.select_endpoint(self.stats.client, shared, now);
         Some(first.map(|first| {
-            (dial.hash, dial.attempt, self.held) = (hash, first.attempt, first.held);
+            (dial.hash, dial.attempt, self.affinity_ref) = (hash, first.attempt, first.affinity_ref);
             first.attempt
         }))
     }
@@ -27,12 +27,12 @@ impl Record {
     /// Maps the attempt to the listener's latest state.
     pub(super) fn renew(&mut self) {
         let Some(dial) = &mut self.dial else { return };
-        let newest = dial.lane.newest();
-        if Rc::ptr_eq(newest, &dial.lane) {
+        let newest = dial.listener_state.newest();
+        if Rc::ptr_eq(newest, &dial.listener_state) {
             return;
         }
         let newest = Rc::clone(newest);
-        dial.attempt = dial.lane.carried(dial.attempt, &newest);
-        dial.lane = newest;
+        dial.attempt = dial.listener_state.remap_attempt(dial.attempt, &newest);
+        dial.listener_state = newest;
     }
 }

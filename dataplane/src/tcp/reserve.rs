@@ -35,9 +35,9 @@ impl Reserve {
 
     /// A socket toward `endpoint`: a new one, or that of the reserve when there are no descriptors.
     pub(super) fn socket(&mut self, endpoint: SocketAddr) -> Result<OwnedFd, Errno> {
-        let kept = if endpoint.is_ipv4() { &mut self.v4 } else { &mut self.v6 };
+        let buffered = if endpoint.is_ipv4() { &mut self.v4 } else { &mut self.v6 };
         match sockets::stream(endpoint) {
-            Err(errno) if sockets::is_shortage(errno) => kept.take().ok_or(errno),
+            Err(errno) if sockets::is_shortage(errno) => buffered.take().ok_or(errno),
             outcome => outcome,
         }
     }

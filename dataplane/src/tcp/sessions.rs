@@ -28,54 +28,54 @@ use crate::tcp::uring::Streams;
 use crate::tcp::wait_queue::WaitQueue;
 
 /// Operations that a session may run before it yields. Filling a pipe, with up to 1 MiB, uses the whole budget.
-const TURN: usize = 32;
+const OPERATION_BUDGET: usize = 32;
 /// Copied bytes that count as one more operation, so that a full scratch buffer also ends the turn.
-const BYTES_PER_OPERATION: usize = SCRATCH_BYTES / TURN;
+const BYTES_PER_OPERATION: usize = SCRATCH_BYTES / OPERATION_BUDGET;
 
 /// The TCP sessions of one worker, with their I/O resources.
 #[derive(Debug)]
 pub(crate) struct Sessions {
     pub(crate) shared: Arc<Shared>,
-    pub(crate) seat: usize,
+    pub(crate) worker_index: usize,
     pub(crate) epoll: Arc<OwnedFd>,
     pub(super) records: Slab<Record>,
     pub(super) timers: Timers,
     pub(crate) clock: CachedClock,
     pub(super) transfer: Transfer,
-    pub(crate) ledger: TcpStats,
+    pub(crate) stats: TcpStats,
     /// The run queue of sessions that have yielded, without duplicates.
-    waiting: VecDeque<Key>,
+    run_queue: VecDeque<Key>,
     pub(super) reserve: Reserve,
     pub(crate) streams: Streams,
-    pub(super) places: WaitQueue,
+    pub(super) wait_queue: WaitQueue,
     /// The number of endpoint sockets.
-    pub(super) dialed: u64,
+    pub(super) endpoint_sockets: u64,
 }
 
 impl Sessions {
     pub(crate) fn new(
         shared: &Arc<Shared>,
-        seat: usize,
+        worker_index: usize,
         epoll: Arc<OwnedFd>,
         clock: CachedClock,
         has_ring: bool,
     ) -> Sessions {
-        let ledger = TcpStats::new(shared, clock.clone());
+        let stats = TcpStats::new(shared, clock.clone());
         let threshold = has_ring.then_some(shared.config.ring_after);
         Sessions {
             shared: Arc::clone(shared),
-            seat,
+            worker_index,
             epoll,
             records: Slab::default(),
             timers: Timers::new(clock.clone()),
             clock,
             transfer: Transfer::new(shared),
-            ledger,
-            waiting: VecDeque::new(),
+            stats,
+            run_queue: VecDeque::new(),
             reserve: Reserve::default(),
             streams: Streams::new(threshold, shared.metrics.ring_sessions.clone()),
-            places: WaitQueue::default(),
-            dialed: 0,
+            wait_queue: WaitQueue::default(),
+            endpoint_sockets: 0,
         }
     }
 
@@ -86,7 +86,7 @@ impl Sessions {
 
     /// Descriptors of sessions.
     pub(crate) fn descriptors(&self) -> u64 {
-        self.records.len() as u64 + self.dialed
+        self.records.len() as u64 + self.endpoint_sockets
     }
 
     /// Handles an epoll event on a session's socket.
@@ -94,26 +94,26 @@ impl Sessions {
         let Some(record) = self.records.get_mut(key) else {
             return;
         };
-        if record.carried.is_some() {
+        if record.uring.is_some() {
             return;
         }
-        let (machine, waits_for_turn) = (record.machine, record.queued);
+        let (machine, has_yielded) = (record.machine, record.queued);
         let Some(port) = record.port(side) else { return };
         port.ready.note(event);
-        if record.is_sealed(side)
+        if record.terminates_tls(side)
             && event.contains(EventFlags::OUT)
-            && let Some(reason) = record.send_last_words(side)
+            && let Some(reason) = record.flush_shutdown(side)
         {
             return self.close(key, reason, false);
         }
         match (machine.state(), side) {
-            (State::Dialing, Side::Endpoint) => self.dialed(key, event),
+            (State::Dialing, Side::Endpoint) => self.on_connect_event(key, event),
             (State::Greeting | State::Dialing | State::Relaying { .. } | State::Closed, _) => {
                 let ops = machine.outstanding(side);
                 // An outstanding receive reports the error after the remaining data. Without one, report it here.
                 if event.contains(EventFlags::ERR) && ops.0.is_none() {
-                    self.tell(key, Event::Reset { side });
-                } else if !waits_for_turn {
+                    self.handle_event(key, Event::Reset { side });
+                } else if !has_yielded {
                     self.run(key, ops);
                 }
             }
@@ -122,14 +122,14 @@ impl Sessions {
 
     /// Runs each session that has yielded.
     pub(crate) fn resume(&mut self) {
-        for _ in 0..self.waiting.len() {
-            let Some(key) = self.waiting.pop_front() else { return };
+        for _ in 0..self.run_queue.len() {
+            let Some(key) = self.run_queue.pop_front() else { return };
             if let Some(record) = self.records.get_mut(key) {
                 record.queued = false;
             }
             for side in Side::BOTH {
                 if let Some(record) = self.records.get_mut(key)
-                    && record.carried.is_none()
+                    && record.uring.is_none()
                 {
                     let ops = record.machine.outstanding(side);
                     self.run(key, ops);
@@ -140,25 +140,25 @@ impl Sessions {
 
     /// Whether a session is ready to run.
     pub(crate) fn has_waiting(&self) -> bool {
-        !self.waiting.is_empty() || self.streams.has_waiting(&self.records)
+        !self.run_queue.is_empty() || self.streams.has_waiting(&self.records)
     }
 
     /// Ends every session.
     pub(crate) fn kill_all(&mut self, reason: CloseReason) {
         for index in 0..self.records.slots() {
             if let Some(key) = self.records.key(index) {
-                self.tell(key, Event::Killed(reason));
+                self.handle_event(key, Event::Killed(reason));
             }
         }
     }
 
-    pub(crate) fn tell(&mut self, key: Key, event: Event) {
+    pub(crate) fn handle_event(&mut self, key: Key, event: Event) {
         let Some(record) = self.records.get_mut(key) else {
             return;
         };
-        if record.carried.is_some() {
-            self.streams.depart(&mut self.records, key, Some(event));
-        } else if let Some(reason) = record.leaving() {
+        if record.uring.is_some() {
+            self.streams.demote(&mut self.records, key, Some(event));
+        } else if let Some(reason) = record.linger_reason() {
             self.close(key, reason, true);
         } else {
             let ops = record.machine.on(event);
@@ -172,7 +172,7 @@ impl Sessions {
         // follow-ups, so four slots are enough.
         let mut stack = [ops.1, ops.0, None, None];
         let mut top = 2;
-        let mut turn = TURN;
+        let mut budget = OPERATION_BUDGET;
         while top > 0 {
             top -= 1;
             let Some(op) = stack[top].take() else { continue };
@@ -180,27 +180,27 @@ impl Sessions {
                 return;
             };
             let event = match op {
-                Op::Receive { .. } | Op::Fill { .. } if turn == 0 => {
-                    self.wait_for_turn(key);
+                Op::Receive { .. } | Op::Fill { .. } if budget == 0 => {
+                    self.yield_session(key);
                     continue;
                 }
                 Op::Greet => self.preread(key, |preread| preread.advance()),
                 Op::Receive { from } => {
-                    let received = self.transfer.receive(record, from, &mut self.ledger);
-                    if let Pending::Scratch(bytes) = record.flights[from.index()] {
+                    let received = self.transfer.receive(record, from, &mut self.stats);
+                    if let Pending::Scratch(bytes) = record.pending[from.index()] {
                         self.streams.consider(&mut self.records, key, bytes);
-                        turn = turn.saturating_sub(bytes / BYTES_PER_OPERATION);
+                        budget = budget.saturating_sub(bytes / BYTES_PER_OPERATION);
                     }
                     received
                 }
-                Op::Fill { from } => self.transfer.fill(record, from, &mut self.ledger, self.clock.now()),
+                Op::Fill { from } => self.transfer.fill(record, from, &mut self.stats, self.clock.now()),
                 Op::Send { to } => self.transfer.send(record, to),
                 Op::Drain { to } => self.transfer.drain(record, to),
                 Op::Shutdown { to } => {
-                    if record.is_sealed(to) {
+                    if record.terminates_tls(to) {
                         tls_transfer::end(record, to);
                     } else if let Some(port) = record.port(to) {
-                        sockets::end_stream(&port.socket);
+                        sockets::shutdown_write(&port.socket);
                     }
                     None
                 }
@@ -210,10 +210,10 @@ impl Sessions {
                     return;
                 }
             };
-            turn = if matches!(event, Some(Event::Filled { .. })) {
+            budget = if matches!(event, Some(Event::Filled { .. })) {
                 0
             } else {
-                turn.saturating_sub(1)
+                budget.saturating_sub(1)
             };
             let Some(record) = self.records.get_mut(key) else {
                 return;
@@ -225,10 +225,10 @@ impl Sessions {
                         .port(from)
                         .is_some_and(|port| port.ready.any(Ready::READABLE) || port.ready.any(Ready::AT_END))
                 {
-                    self.wait_for_turn(key);
+                    self.yield_session(key);
                 }
                 if let Op::Send { to: Side::Client } | Op::Drain { to: Side::Client } = op {
-                    self.watch_room(key);
+                    self.watch_writable(key);
                 }
                 continue;
             };
@@ -244,18 +244,18 @@ impl Sessions {
     }
 
     /// Adds a session to the run queue.
-    fn wait_for_turn(&mut self, key: Key) {
+    fn yield_session(&mut self, key: Key) {
         if let Some(record) = self.records.get_mut(key)
             && !record.queued
         {
             record.queued = true;
-            self.waiting.push_back(key);
+            self.run_queue.push_back(key);
         }
     }
 
-    pub(super) fn tell_if(&mut self, key: Key, event: Option<Event>) {
+    pub(super) fn handle_event_if_any(&mut self, key: Key, event: Option<Event>) {
         if let Some(event) = event {
-            self.tell(key, event);
+            self.handle_event(key, event);
         }
     }
 
@@ -263,12 +263,12 @@ impl Sessions {
         if !reset && self.records.get_mut(key).is_some_and(|record| record.lingers(reason)) {
             return;
         }
-        self.listing().tell_closed(key, reason);
+        self.listing().publish_closed(key, reason);
         self.timers.disarm(&mut self.records, key);
         let Some(record) = self.records.remove(key) else { return };
-        if let Some(held) = record.unrouted() {
-            self.shared.buffers.give(held);
-            self.ledger.unrouted(&record.account);
+        if let Some(buffered) = record.unrouted() {
+            self.shared.buffers.release(buffered);
+            self.stats.unrouted(&record.stats);
         }
         let sockets = record.sockets();
         if reset {
@@ -277,19 +277,19 @@ impl Sessions {
                 sockets::reset_on_close(endpoint);
             }
         }
-        self.ledger.close(&record.account, reason, sockets);
+        self.stats.close(&record.stats, reason, sockets);
         if record.endpoint.is_some() {
-            self.dialed -= 1;
-            self.ledger.port_freed(&record.account);
+            self.endpoint_sockets -= 1;
+            self.stats.port_freed(&record.stats);
         }
-        for flight in record.flights {
-            self.transfer.abandon(flight);
+        for pending in record.pending {
+            self.transfer.abandon(pending);
         }
-        self.gone();
+        self.release_capacity();
     }
 
-    pub(super) fn gone(&self) {
-        self.shared.session_over();
+    pub(super) fn release_capacity(&self) {
+        self.shared.release_session();
     }
 
     /// Registers the endpoint socket for all events, and the client socket for at least `client`. Closes the session on
@@ -298,19 +298,19 @@ impl Sessions {
         let Some(record) = self.records.get_mut(key) else {
             return;
         };
-        for (side, wanted) in [(Side::Client, client), (Side::Endpoint, Interest::Room)] {
+        for (side, wanted) in [(Side::Client, client), (Side::Endpoint, Interest::ReadWrite)] {
             if let Some(port) = record.port(side)
                 && port.watch(&self.epoll, Token::Session(key, side), wanted).is_err()
             {
-                return self.tell(key, Event::Killed(CloseReason::Overload));
+                return self.handle_event(key, Event::Killed(CloseReason::Overload));
             }
         }
     }
 
     /// Adds write interest on the client socket. This is done lazily, because every session would otherwise start with
     /// a useless writable event.
-    pub(super) fn watch_room(&mut self, key: Key) {
-        self.watch(key, Interest::Room);
+    pub(super) fn watch_writable(&mut self, key: Key) {
+        self.watch(key, Interest::ReadWrite);
     }
 
     /// The next deadline for [`Sessions::expire`].
@@ -333,7 +333,7 @@ impl Sessions {
         Listing {
             records: &self.records,
             shared: &self.shared,
-            seat: self.seat,
+            worker_index: self.worker_index,
             now: self.clock.now(),
         }
     }
@@ -341,30 +341,30 @@ impl Sessions {
     /// Handles every session whose timer may have expired.
     pub(crate) fn expire(&mut self) {
         while let Some(key) = self.timers.take_due(&mut self.records) {
-            self.look(key);
+            self.on_timer(key);
         }
     }
 
     #[inline(never)]
-    fn look(&mut self, key: Key) {
+    fn on_timer(&mut self, key: Key) {
         let now = self.clock.now();
         let Some(record) = self.records.get_mut(key) else {
             return;
         };
-        if record.carried.is_some() && !record.receives_both() {
-            self.streams.depart(&mut self.records, key, None);
+        if record.uring.is_some() && !record.receives_both() {
+            self.streams.demote(&mut self.records, key, None);
             return self.timers.rearm(&mut self.records, key, now);
         }
         if record.is_stalled(now) {
-            return self.tell(key, Event::Killed(CloseReason::WriteStall));
+            return self.handle_event(key, Event::Killed(CloseReason::WriteStall));
         }
         let expiry = record
             .machine
-            .expiry(&record.terms.timeouts, &record.account.moments(), now);
+            .expiry(&record.session_settings.timeouts, &record.stats.moments(), now);
         match expiry {
             Expiry::Later(deadline) => {
-                record.listen(now);
-                self.ledger.looked_at(&mut record.account);
+                record.sample_segments(now);
+                self.stats.check_progress(&mut record.stats);
                 let deadline = record
                     .stall
                     .as_ref()
@@ -373,21 +373,23 @@ impl Sessions {
             }
             Expiry::Greeting => {
                 let event = self.preread(key, |preread| preread.expire());
-                self.tell_if(key, event);
+                self.handle_event_if_any(key, event);
             }
             Expiry::Idle => {
                 if record.hears_keepalive() {
-                    self.ledger.idle_but_alive(&record.account);
-                    let listener = &record.account.listener.names.listener;
-                    self.shared.idle_warnings.warn(listener, record.terms.timeouts.idle);
+                    self.stats.idle_but_alive(&record.stats);
+                    let listener = &record.stats.listener.names.listener;
+                    self.shared
+                        .idle_warnings
+                        .warn(listener, record.session_settings.timeouts.idle);
                 }
-                self.tell(key, Event::Idle);
+                self.handle_event(key, Event::Idle);
             }
-            Expiry::FirstByte => self.tell(key, Event::Killed(CloseReason::FirstByteTimeout)),
-            Expiry::Duration => self.tell(key, Event::Killed(CloseReason::MaxDuration)),
+            Expiry::FirstByte => self.handle_event(key, Event::Killed(CloseReason::FirstByteTimeout)),
+            Expiry::Duration => self.handle_event(key, Event::Killed(CloseReason::MaxDuration)),
             Expiry::Connect => {
                 if let Some(event) = self.dial_timed_out(key) {
-                    self.tell(key, event);
+                    self.handle_event(key, event);
                 }
             }
         }

@@ -8,7 +8,7 @@ use crate::core::postgres::{self, Negotiation, Step};
 use crate::core::session::{Event, Side};
 use crate::tcp::preread::refused;
 use crate::tcp::record::{Port, Record};
-use crate::tcp::transfer::{Pulled, pull, push};
+use crate::tcp::transfer::{RecvResult, push, recv};
 use crate::tcp::upstream::{CLOSED, Handshake, Upstream};
 
 const DECLINED: &str = "the endpoint declined PostgreSQL's SSLRequest; set ssl = on there";
@@ -84,7 +84,7 @@ impl Record {
 
     /// Whether the endpoint must get an SSLRequest now: TLS is passed through to it, or a BackendTLSPolicy applies.
     pub(super) fn owes_ssl_request(&self) -> bool {
-        self.ssl_request() == SslRequest::Due && (!self.is_sealed(Side::Client) || self.endpoint_tls().is_some())
+        self.ssl_request() == SslRequest::Due && (!self.terminates_tls(Side::Client) || self.endpoint_tls().is_some())
     }
 }
 
@@ -102,8 +102,8 @@ impl Upstream<'_> {
     pub(super) fn send_ssl_request(&mut self) -> Option<Handshake> {
         let tls = self.record.tls.as_mut()?;
         (tls.ssl_request, tls.since) = (SslRequest::Sent, self.now);
-        if !self.lead_handshake() || !send(self.record.endpoint.as_mut()?, &postgres::SSL_REQUEST) {
-            return self.secure_failed(Outcome::Closed, CLOSED);
+        if !self.send_proxy_header() || !send(self.record.endpoint.as_mut()?, &postgres::SSL_REQUEST) {
+            return self.fail_handshake(Outcome::Closed, CLOSED);
         }
         self.read_ssl_response()
     }
@@ -112,16 +112,16 @@ impl Upstream<'_> {
     pub(super) fn read_ssl_response(&mut self) -> Option<Handshake> {
         // One byte more than the response, so that plaintext behind it is noticed.
         let mut response = [0; 2];
-        match pull(self.record.endpoint.as_mut()?, &mut response) {
-            Pulled::Nothing => None,
-            Pulled::End | Pulled::Lost => self.secure_failed(Outcome::Closed, CLOSED),
-            Pulled::Bytes(length) => match &response[..length] {
+        match recv(self.record.endpoint.as_mut()?, &mut response) {
+            RecvResult::Nothing => None,
+            RecvResult::End | RecvResult::Lost => self.fail_handshake(Outcome::Closed, CLOSED),
+            RecvResult::Bytes(length) => match &response[..length] {
                 postgres::ACCEPTED => {
                     self.record.tls.as_mut()?.ssl_request = SslRequest::Accepted;
-                    self.reached()
+                    self.on_tcp_connected()
                 }
-                postgres::DECLINED => self.secure_failed(Outcome::Incompatible, DECLINED),
-                _ => self.secure_failed(Outcome::Protocol, NOT_POSTGRES),
+                postgres::DECLINED => self.fail_handshake(Outcome::Incompatible, DECLINED),
+                _ => self.fail_handshake(Outcome::Protocol, NOT_POSTGRES),
             },
         }
     }

@@ -35,7 +35,7 @@ use crate::telemetry::{Counters, EndpointCounters};
 /// How often counters and log lines are flushed.
 const FLUSH_INTERVAL: Duration = Duration::from_millis(250);
 /// An endpoint that closes within this time of a PROXY header probably does not expect one.
-const AT_ONCE: Duration = Duration::from_millis(10);
+const REJECTION_WINDOW: Duration = Duration::from_millis(10);
 
 /// The statistics of one session.
 #[derive(Debug)]
@@ -56,14 +56,14 @@ pub(crate) struct SessionStats {
     /// Why the session goes to its endpoint.
     pub(super) why: Option<Why>,
     /// The table row and generation of the first endpoint selection; meaningless before that.
-    pub(super) place: TablePlace,
+    pub(super) table_position: TablePlace,
     pub(super) connect_errno: Option<NonZeroU16>,
     /// Observations for diagnosis.
     pub(super) marks: Marks,
     /// The time from the last byte to the first FIN, in tenths of a second; at most 109 minutes.
     quiet_ds: Option<NonZeroU16>,
     /// When the endpoint got a PROXY header, in [`Micros`].
-    pub(super) led: Option<NonZeroU64>,
+    pub(super) header_sent: Option<NonZeroU64>,
 }
 
 impl SessionStats {
@@ -77,22 +77,24 @@ impl SessionStats {
     }
 
     /// Inspects received bytes for diagnosis. Call before counting them.
-    pub(super) fn look(&mut self, from: Side, bytes: &[u8]) {
+    pub(super) fn inspect(&mut self, from: Side, bytes: &[u8]) {
         let is_first = self.bytes[from.index()] == 0;
         self.marks.look(from, is_first, bytes);
     }
 
     /// Whether a close at `now` suggests that the endpoint rejected the PROXY header: it is immediate, and no data
     /// came.
-    fn resents_header(&self, now: Micros) -> bool {
-        let at_once = self.led.is_some_and(|led| now.since(Micros(led.get())) <= AT_ONCE);
+    fn rejected_header(&self, now: Micros) -> bool {
+        let at_once = self
+            .header_sent
+            .is_some_and(|header_sent| now.since(Micros(header_sent.get())) <= REJECTION_WINDOW);
         at_once && self.bytes[Side::Endpoint.index()] == 0
     }
 
     /// A summary of the session for failure classification.
     fn course(&self, reason: Option<CloseReason>, now: Micros) -> Course {
         let mut marks = self.marks;
-        if reason == Some(CloseReason::BackendRst) && self.resents_header(now) {
+        if reason == Some(CloseReason::BackendRst) && self.rejected_header(now) {
             marks.set(Marks::HEADER_REFUSED);
         }
         let quiet = self
@@ -152,7 +154,7 @@ pub(crate) struct TcpStats {
     clock: CachedClock,
     /// The generation of the worker's plan.
     pub(crate) generation: u32,
-    tallies: Counters,
+    counters: Counters,
     log: Option<Batch>,
     open_lines: bool,
     /// The default address of listeners.
@@ -169,7 +171,7 @@ impl TcpStats {
         TcpStats {
             clock,
             generation: 0,
-            tallies: shared.accounting.counters(&shared.guards.fair_share),
+            counters: shared.accounting.counters(&shared.guards.fair_share),
             log: shared.accounting.log_batch(),
             open_lines: shared.config.access_log.open_lines,
             data_address: shared.config.data_address,
@@ -180,34 +182,34 @@ impl TcpStats {
     }
 
     pub(super) fn open(&mut self, listener: &Rc<ListenerCounters>, client: SocketAddr) -> SessionStats {
-        self.tallies.accepted(listener);
-        self.account(listener, client)
+        self.counters.accepted(listener);
+        self.new_session(listener, client)
     }
 
     /// Counts a connection whose listener is not known yet.
     pub(super) fn await_listener(&mut self, port: &Rc<ListenerCounters>, client: SocketAddr) -> SessionStats {
-        self.tallies.awaited(port);
-        self.account(port, client)
+        self.counters.awaited(port);
+        self.new_session(port, client)
     }
 
     /// Moves a connection to the listener that its SNI selected.
-    pub(super) fn routed(&mut self, account: &mut SessionStats, listener: &Rc<ListenerCounters>) {
-        self.tallies.routed(&account.listener, listener);
-        account.listener = Rc::clone(listener);
+    pub(super) fn routed(&mut self, session: &mut SessionStats, listener: &Rc<ListenerCounters>) {
+        self.counters.routed(&session.listener, listener);
+        session.listener = Rc::clone(listener);
     }
 
     /// Counts a connection that closes before routing.
-    pub(super) fn unrouted(&mut self, account: &SessionStats) {
-        self.tallies.unrouted(&account.listener);
+    pub(super) fn unrouted(&mut self, session: &SessionStats) {
+        self.counters.unrouted(&session.listener);
     }
 
     /// Counts a finished TLS handshake that began at `since`.
-    pub(super) fn handshaken(&mut self, account: &SessionStats, side: Side, outcome: Outcome, since: Micros) {
+    pub(super) fn handshake_finished(&mut self, session: &SessionStats, side: Side, outcome: Outcome, since: Micros) {
         let took = self.clock.now().since(since);
-        self.tallies.handshaken(&account.listener, side, outcome, took);
+        self.counters.handshake_finished(&session.listener, side, outcome, took);
     }
 
-    fn account(&self, listener: &Rc<ListenerCounters>, client: SocketAddr) -> SessionStats {
+    fn new_session(&self, listener: &Rc<ListenerCounters>, client: SocketAddr) -> SessionStats {
         SessionStats {
             listener: Rc::clone(listener),
             endpoint: None,
@@ -219,172 +221,174 @@ impl TcpStats {
             bytes: [0; 2],
             tries: 0,
             why: None,
-            place: TablePlace { row: 0, generation: 0 },
+            table_position: TablePlace { row: 0, generation: 0 },
             connect_errno: None,
             marks: Marks::default(),
             quiet_ds: None,
-            led: None,
+            header_sent: None,
         }
     }
 
-    pub(super) fn dialing(&mut self, account: &mut SessionStats, endpoint: Rc<EndpointCounters>, attempt: Attempt) {
-        if attempt.number > account.tries.max(1) {
-            self.tallies.redispatched(&account.listener);
-            if let Some(previous) = &account.endpoint {
-                self.tallies.redispatched_from(previous);
+    pub(super) fn dialing(&mut self, session: &mut SessionStats, endpoint: Rc<EndpointCounters>, attempt: Attempt) {
+        if attempt.number > session.tries.max(1) {
+            self.counters.redispatched(&session.listener);
+            if let Some(previous) = &session.endpoint {
+                self.counters.redispatched_from(previous);
             }
         }
-        self.tallies.attempted(&endpoint);
-        self.tallies.of(&account.listener, Basis::Attempts);
-        account.tries = attempt.number;
-        account.why = Some(attempt.why);
-        account.dialed = self.clock.now();
-        account.endpoint = Some(endpoint);
+        self.counters.attempted(&endpoint);
+        self.counters.count_basis(&session.listener, Basis::Attempts);
+        session.tries = attempt.number;
+        session.why = Some(attempt.why);
+        session.dialed = self.clock.now();
+        session.endpoint = Some(endpoint);
     }
 
     /// Counts an ephemeral port as in use.
-    pub(super) fn port_taken(&mut self, account: &SessionStats) {
-        if let Some(endpoint) = &account.endpoint {
-            self.tallies.port_taken(endpoint);
+    pub(super) fn port_taken(&mut self, session: &SessionStats) {
+        if let Some(endpoint) = &session.endpoint {
+            self.counters.port_taken(endpoint);
         }
     }
 
-    pub(super) fn port_freed(&mut self, account: &SessionStats) {
-        if let Some(endpoint) = &account.endpoint {
-            self.tallies.port_freed(endpoint);
+    pub(super) fn port_freed(&mut self, session: &SessionStats) {
+        if let Some(endpoint) = &session.endpoint {
+            self.counters.port_freed(endpoint);
         }
     }
 
     /// Counts a failed attempt; `errno` is set if the kernel reported the failure.
-    pub(super) fn dial_failed(&mut self, account: &mut SessionStats, failure: ConnectFailure, errno: Option<Errno>) {
-        account.connect_errno = errno
+    pub(super) fn dial_failed(&mut self, session: &mut SessionStats, failure: ConnectFailure, errno: Option<Errno>) {
+        session.connect_errno = errno
             .and_then(|errno| u16::try_from(errno.raw_os_error()).ok())
             .and_then(NonZeroU16::new);
-        if let Some(endpoint) = &account.endpoint {
-            self.tallies.connect_failed(endpoint, failure);
-            self.tallies.attempt_failed(&account.listener);
-            let session = (account.client, account.opened);
-            self.failed_attempts.entry(session).or_default().push(endpoint.address);
+        if let Some(endpoint) = &session.endpoint {
+            self.counters.connect_failed(endpoint, failure);
+            self.counters.attempt_failed(&session.listener);
+            let key = (session.client, session.opened);
+            self.failed_attempts.entry(key).or_default().push(endpoint.address);
             if failure.is_of_endpoint() {
-                self.met(account, Event::NotAccepted);
+                self.report_outcome(session, Event::NotAccepted);
             }
             if let Some(cause) = failure_patterns::of_failure(failure) {
-                self.tallies.saw(&account.listener, cause, Some(endpoint.address));
+                self.counters
+                    .count_cause(&session.listener, cause, Some(endpoint.address));
             }
         }
     }
 
     /// The endpoint accepted.
-    pub(super) fn connected(&mut self, account: &mut SessionStats, sockets: Sockets<'_>) {
-        account.touched = self.clock.now();
-        account.asked = self.clock.now();
-        account.marks.set(Marks::CONNECTED);
-        self.tallies.served(&account.listener, 1);
-        self.tallies
-            .connected(&account.listener, self.clock.now().since(account.opened));
-        if let Some(endpoint) = &account.endpoint {
-            let took = self.clock.now().since(account.dialed);
-            self.tallies.attempt_succeeded(&account.listener, endpoint, took);
+    pub(super) fn connected(&mut self, session: &mut SessionStats, sockets: Sockets<'_>) {
+        session.touched = self.clock.now();
+        session.asked = self.clock.now();
+        session.marks.set(Marks::CONNECTED);
+        self.counters.served(&session.listener, 1);
+        self.counters
+            .connected(&session.listener, self.clock.now().since(session.opened));
+        if let Some(endpoint) = &session.endpoint {
+            let took = self.clock.now().since(session.dialed);
+            self.counters.attempt_succeeded(&session.listener, endpoint, took);
         }
-        self.met(account, Event::Accepted);
+        self.report_outcome(session, Event::Accepted);
         if self.open_lines {
-            self.write(account, sockets, None);
+            self.write(session, sockets, None);
         }
     }
 
     /// Counts an inbound PROXY header, or the absence of an optional one.
-    pub(super) fn header_read(&mut self, account: &SessionStats, kind: HeaderKind) {
-        self.tallies.header_read(&account.listener, kind);
+    pub(super) fn header_read(&mut self, session: &SessionStats, kind: HeaderKind) {
+        self.counters.header_read(&session.listener, kind);
     }
 
     /// Counts bytes received from one side.
-    pub(super) fn relayed(&mut self, account: &mut SessionStats, from: Side, bytes: usize) {
+    pub(super) fn relayed(&mut self, session: &mut SessionStats, from: Side, bytes: usize) {
         let bytes = bytes as u64;
-        if from == Side::Client && account.bytes[from.index()] == 0 {
-            account.asked = self.clock.now();
+        if from == Side::Client && session.bytes[from.index()] == 0 {
+            session.asked = self.clock.now();
         }
-        if from == Side::Endpoint && account.bytes[from.index()] == 0 {
-            self.met(account, Event::Answered);
+        if from == Side::Endpoint && session.bytes[from.index()] == 0 {
+            self.report_outcome(session, Event::Answered);
             // The endpoint was counted as silent, and has now responded.
-            if account.marks.any(Marks::COUNTED) {
-                account.marks.clear(Marks::COUNTED);
-                self.tallies.take_back(&account.listener, Cause::EndpointSilent);
+            if session.marks.any(Marks::COUNTED) {
+                session.marks.clear(Marks::COUNTED);
+                self.counters.retract_cause(&session.listener, Cause::EndpointSilent);
             }
         }
         // The client is still sending, so the first FIN was the endpoint's.
-        if from == Side::Client && account.quiet_ds.is_some() {
-            account.marks.set(Marks::TOO_LATE);
+        if from == Side::Client && session.quiet_ds.is_some() {
+            session.marks.set(Marks::TOO_LATE);
         }
-        account.bytes[from.index()] += bytes;
-        account.touched = self.clock.now();
-        self.tallies.relayed(&account.listener, from, bytes);
-        if let Some(endpoint) = &account.endpoint {
-            self.tallies.relayed_at(endpoint, from, bytes);
+        session.bytes[from.index()] += bytes;
+        session.touched = self.clock.now();
+        self.counters.relayed(&session.listener, from, bytes);
+        if let Some(endpoint) = &session.endpoint {
+            self.counters.relayed_at(endpoint, from, bytes);
         }
     }
 
     /// The idle timeout ends a session whose client sends keepalive probes.
-    pub(super) fn idle_but_alive(&mut self, account: &SessionStats) {
-        self.tallies.idle_but_alive(&account.listener);
-        self.tallies.saw(&account.listener, Cause::IdleTimeoutTooShort, None);
+    pub(super) fn idle_but_alive(&mut self, session: &SessionStats) {
+        self.counters.idle_but_alive(&session.listener);
+        self.counters
+            .count_cause(&session.listener, Cause::IdleTimeoutTooShort, None);
     }
 
     /// A side has ended its stream.
-    pub(super) fn ended(&mut self, account: &mut SessionStats, side: Side) {
-        if account.quiet_ds.is_none() {
-            if side == Side::Endpoint && account.resents_header(self.clock.now()) {
-                account.marks.set(Marks::HEADER_REFUSED);
+    pub(super) fn ended(&mut self, session: &mut SessionStats, side: Side) {
+        if session.quiet_ds.is_none() {
+            if side == Side::Endpoint && session.rejected_header(self.clock.now()) {
+                session.marks.set(Marks::HEADER_REFUSED);
             }
-            let quiet = self.clock.now().since(account.touched).as_millis() / 100;
-            account.quiet_ds = NonZeroU16::new(u16::try_from(quiet).unwrap_or(u16::MAX).max(1));
+            let quiet = self.clock.now().since(session.touched).as_millis() / 100;
+            session.quiet_ds = NonZeroU16::new(u16::try_from(quiet).unwrap_or(u16::MAX).max(1));
         }
     }
 
     /// Called from the session's timer, so that a silent endpoint is counted before the session closes.
-    pub(super) fn looked_at(&mut self, account: &mut SessionStats) {
-        if let Some(cause) = failure_patterns::of_course(&account.course(None, self.clock.now())) {
-            self.saw(account, cause);
-            account.marks.set(Marks::COUNTED);
+    pub(super) fn check_progress(&mut self, session: &mut SessionStats) {
+        if let Some(cause) = failure_patterns::of_course(&session.course(None, self.clock.now())) {
+            self.count_cause(session, cause);
+            session.marks.set(Marks::COUNTED);
         }
     }
 
-    fn saw(&mut self, account: &SessionStats, cause: Cause) {
-        let endpoint = account.endpoint.as_ref().map(|endpoint| endpoint.address);
-        self.tallies.saw(&account.listener, cause, endpoint);
+    fn count_cause(&mut self, session: &SessionStats, cause: Cause) {
+        let endpoint = session.endpoint.as_ref().map(|endpoint| endpoint.address);
+        self.counters.count_cause(&session.listener, cause, endpoint);
     }
 
     /// Counts and logs a closed session. Its sockets must still be open.
-    pub(crate) fn close(&mut self, account: &SessionStats, reason: CloseReason, sockets: Sockets<'_>) {
-        let lasted = self.clock.now().since(account.opened);
-        self.tallies.closed(&account.listener, reason, lasted);
-        self.record(account, reason, sockets);
-        self.tallies.of(&account.listener, Basis::Sessions);
-        if account.marks.any(Marks::CONNECTED) {
-            self.tallies.served(&account.listener, -1);
+    pub(crate) fn close(&mut self, session: &SessionStats, reason: CloseReason, sockets: Sockets<'_>) {
+        let duration = self.clock.now().since(session.opened);
+        self.counters.closed(&session.listener, reason, duration);
+        self.record(session, reason, sockets);
+        self.counters.count_basis(&session.listener, Basis::Sessions);
+        if session.marks.any(Marks::CONNECTED) {
+            self.counters.served(&session.listener, -1);
         }
-        let course = account.course(Some(reason), self.clock.now());
+        let course = session.course(Some(reason), self.clock.now());
         if let Some(cause) = failure_patterns::of_course(&course) {
-            self.saw(account, cause);
+            self.count_cause(session, cause);
         }
-        if let Some(endpoint) = &account.endpoint
+        if let Some(endpoint) = &session.endpoint
             && course.marks.any(Marks::HEADER_REFUSED)
         {
-            self.tallies.header_rejected(endpoint);
+            self.counters.header_rejected(endpoint);
         }
-        let is_silent = account.bytes[Side::Endpoint.index()] == 0;
-        if is_silent && reason == CloseReason::BackendRst && account.marks.any(Marks::CONNECTED) {
-            self.met(account, Event::Reset);
+        let is_silent = session.bytes[Side::Endpoint.index()] == 0;
+        if is_silent && reason == CloseReason::BackendRst && session.marks.any(Marks::CONNECTED) {
+            self.report_outcome(session, Event::Reset);
         }
         if self.log.is_some() {
-            let [to_endpoint, to_client] = account.bytes;
+            let [to_endpoint, to_client] = session.bytes;
             self.write(
-                account,
+                session,
                 sockets,
                 Some(Closing {
                     to_endpoint,
                     to_client: Some(to_client),
                     datagrams: None,
-                    lasted,
+                    duration,
                     reason,
                 }),
             );
@@ -392,59 +396,63 @@ impl TcpStats {
     }
 
     /// Adds a session to the recently closed ones.
-    fn record(&mut self, account: &SessionStats, reason: CloseReason, sockets: Sockets<'_>) {
-        let failed_attempts = self.failed_attempts.remove(&(account.client, account.opened));
+    fn record(&mut self, session: &SessionStats, reason: CloseReason, sockets: Sockets<'_>) {
+        let failed_attempts = self.failed_attempts.remove(&(session.client, session.opened));
         let record = ClosedRecord {
-            endpoint: account.endpoint.as_ref().map(|endpoint| endpoint.address),
-            connected: account.marks.any(Marks::CONNECTED),
+            endpoint: session.endpoint.as_ref().map(|endpoint| endpoint.address),
+            connected: session.marks.any(Marks::CONNECTED),
             failed_attempts: failed_attempts.unwrap_or_default(),
-            tries: account.tries,
-            connect_errno: account.connect_errno.map(NonZeroU16::get),
+            tries: session.tries,
+            connect_errno: session.connect_errno.map(NonZeroU16::get),
             sni: sockets.hello.and_then(|hello| hello.name.clone()),
-            bytes_from_client: account.bytes[Side::Client.index()],
-            bytes_from_endpoint: Some(account.bytes[Side::Endpoint.index()]),
-            duration: self.clock.now().since(account.opened),
-            ..ClosedRecord::new(Protocol::Tcp, account.client, reason)
+            bytes_from_client: session.bytes[Side::Client.index()],
+            bytes_from_endpoint: Some(session.bytes[Side::Endpoint.index()]),
+            duration: self.clock.now().since(session.opened),
+            ..ClosedRecord::new(Protocol::Tcp, session.client, reason)
         };
-        self.tallies
-            .record(&account.listener, account.endpoint.as_ref(), record);
+        self.counters
+            .record(&session.listener, session.endpoint.as_ref(), record);
     }
 
     /// Reports an outcome to the endpoint's passive health check.
-    fn met(&self, account: &SessionStats, event: Event) {
-        if let Some(conduct) = account.endpoint.as_ref().and_then(|endpoint| endpoint.conduct.as_ref()) {
-            self.ejections.tell(conduct, event, self.clock.now());
+    fn report_outcome(&self, session: &SessionStats, event: Event) {
+        if let Some(passive_check) = session
+            .endpoint
+            .as_ref()
+            .and_then(|endpoint| endpoint.passive_check.as_ref())
+        {
+            self.ejections.record(passive_check, event, self.clock.now());
         }
     }
 
     /// When [`TcpStats::flush`] is due; `None` if there is nothing to flush.
     pub(crate) fn flush_deadline(&self) -> Option<Micros> {
-        let waiting = self.tallies.is_dirty() || self.log.as_ref().is_some_and(|log| !log.is_empty());
+        let waiting = self.counters.is_dirty() || self.log.as_ref().is_some_and(|log| !log.is_empty());
         waiting.then(|| self.flushed.after(FLUSH_INTERVAL))
     }
 
     /// Flushes counters and log lines.
     pub(crate) fn flush(&mut self) {
         self.flushed = self.clock.now();
-        self.tallies.flush();
+        self.counters.flush();
         if let Some(log) = &mut self.log {
             log.flush();
         }
     }
 
-    fn write(&mut self, account: &SessionStats, sockets: Sockets<'_>, closing: Option<Closing>) {
+    fn write(&mut self, session: &SessionStats, sockets: Sockets<'_>, closing: Option<Closing>) {
         let Some(log) = &mut self.log else { return };
         log.push(Line {
             time: SystemTime::now(),
             protocol: Protocol::Tcp,
-            names: Arc::clone(&account.listener.names),
-            client: account.client,
+            names: Arc::clone(&session.listener.names),
+            client: session.client,
             peer: sockets.peer,
-            local: account.local_address(self.data_address, sockets.client),
+            local: session.local_address(self.data_address, sockets.client),
             source: sockets.endpoint.map(sockets::local_address),
-            endpoint: account.endpoint.as_ref().map(|endpoint| endpoint.address),
-            tries: account.tries,
-            connect_errno: account.connect_errno.map(NonZeroU16::get),
+            endpoint: session.endpoint.as_ref().map(|endpoint| endpoint.address),
+            tries: session.tries,
+            connect_errno: session.connect_errno.map(NonZeroU16::get),
             hello: sockets.hello.map(|hello| TlsInfo {
                 name: hello.name.clone(),
                 protocols: hello.protocols.clone(),

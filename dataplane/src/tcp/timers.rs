@@ -11,10 +11,10 @@ use crate::core::time::Micros;
 use crate::core::wheel::Wheel;
 use crate::io::clock::CachedClock;
 use crate::io::sockets::tcp_info;
-use crate::tcp::record::{Heard, Record};
+use crate::tcp::record::{Record, SegmentSample};
 
 /// How long a session stays in the ring in a state in which a reset would go unnoticed.
-const STAY: Duration = Duration::from_millis(50);
+const DEMOTE_AFTER: Duration = Duration::from_millis(50);
 
 /// One timer for each of a worker's TCP sessions.
 #[derive(Debug)]
@@ -51,27 +51,27 @@ impl Timers {
     }
 
     /// Arms the preread timeout.
-    pub(super) fn time_greeting(&mut self, records: &mut Slab<Record>, key: Key) {
+    pub(super) fn arm_preread(&mut self, records: &mut Slab<Record>, key: Key) {
         self.time(records, key, Phase::Greeting);
     }
 
     /// Arms the connect timeout, or the maximum duration if that is earlier.
-    pub(super) fn time_dial(&mut self, records: &mut Slab<Record>, key: Key) {
+    pub(super) fn arm_connect(&mut self, records: &mut Slab<Record>, key: Key) {
         self.time(records, key, Phase::Dialing);
     }
 
     /// The timer of a session whose endpoint has accepted.
-    pub(super) fn time_relay(&mut self, records: &mut Slab<Record>, key: Key) {
+    pub(super) fn arm_relay(&mut self, records: &mut Slab<Record>, key: Key) {
         let now = self.clock.now();
         let Some(record) = records.get_mut(key) else {
             return;
         };
-        let timeouts = &record.terms.timeouts;
-        let armed = record.account.dialed.after(timeouts.connect);
+        let timeouts = &record.session_settings.timeouts;
+        let armed = record.stats.dialed.after(timeouts.connect);
         record.stall = timeouts
             .write_stall
-            .map(|patience| Box::new(StallWatch::new(patience, now)));
-        let deadline = record.look_at(Phase::Relaying, now);
+            .map(|timeout| Box::new(StallWatch::new(timeout, now)));
+        let deadline = record.first_deadline(Phase::Relaying, now);
         // The timer may fire early but never late, and it is still armed for the connect timeout.
         if deadline < armed {
             self.rearm(records, key, deadline);
@@ -79,11 +79,11 @@ impl Timers {
     }
 
     /// Arms the timer that demotes a connecting or half-closed session from the ring.
-    pub(super) fn time_stay(&mut self, records: &mut Slab<Record>, key: Key) {
+    pub(super) fn arm_demotion(&mut self, records: &mut Slab<Record>, key: Key) {
         let now = self.clock.now();
         let Some(record) = records.get(key) else { return };
-        let deadline = record.look_at(record.machine.phase(), now);
-        self.rearm(records, key, deadline.min(now.after(STAY)));
+        let deadline = record.first_deadline(record.machine.phase(), now);
+        self.rearm(records, key, deadline.min(now.after(DEMOTE_AFTER)));
     }
 
     fn time(&mut self, records: &mut Slab<Record>, key: Key, phase: Phase) {
@@ -91,7 +91,7 @@ impl Timers {
         let Some(record) = records.get_mut(key) else {
             return;
         };
-        let deadline = record.look_at(phase, now);
+        let deadline = record.first_deadline(phase, now);
         self.rearm(records, key, deadline);
     }
 
@@ -103,25 +103,25 @@ impl Timers {
 
 impl Record {
     /// The first deadline in a phase.
-    fn look_at(&self, phase: Phase, now: Micros) -> Micros {
-        let deadline = match self.terms.timeouts.expiry(phase, &self.account.moments(), now) {
+    fn first_deadline(&self, phase: Phase, now: Micros) -> Micros {
+        let deadline = match self.session_settings.timeouts.expiry(phase, &self.stats.moments(), now) {
             Expiry::Later(deadline) => deadline,
             Expiry::Greeting | Expiry::Connect | Expiry::FirstByte | Expiry::Idle | Expiry::Duration => now,
         };
         let stall = self.stall.as_ref().map(|watch| watch.next_look());
-        stall.map_or(deadline, |look| look.min(deadline))
+        stall.map_or(deadline, |check| check.min(deadline))
     }
 
     /// Whether the write stall timeout has expired for either side.
     pub(super) fn is_stalled(&mut self, now: Micros) -> bool {
-        let Some(patience) = self.terms.timeouts.write_stall else {
+        let Some(timeout) = self.session_settings.timeouts.write_stall else {
             return false;
         };
         if self.stall.as_ref().is_none_or(|watch| now < watch.next_look()) {
             return false;
         }
         let queues = [self.queue(Side::Client), self.queue(Side::Endpoint)];
-        let stalled = self.stall.as_mut().and_then(|watch| watch.look(patience, queues, now));
+        let stalled = self.stall.as_mut().and_then(|watch| watch.look(timeout, queues, now));
         stalled.is_some()
     }
 
@@ -133,41 +133,45 @@ impl Record {
             Side::Endpoint => self.endpoint.as_ref(),
         };
         Queue {
-            offered: self.account.bytes[from],
-            waiting: self.flights[from].waiting() + port.map_or(0, |port| tcp_info::unacknowledged(&port.socket)),
+            offered: self.stats.bytes[from],
+            waiting: self.pending[from].waiting() + port.map_or(0, |port| tcp_info::unacknowledged(&port.socket)),
         }
     }
 
     /// Samples the client's segment count halfway to the idle timeout. If it then grows without data, the client is
     /// sending keepalive probes.
-    pub(super) fn listen(&mut self, now: Micros) {
-        let moments = self.account.moments();
-        let silence = silence(moments.touched);
+    pub(super) fn sample_segments(&mut self, now: Micros) {
+        let moments = self.stats.moments();
+        let idle_period = idle_period(moments.touched);
         let due = self.endpoint.is_some()
             && self
-                .terms
+                .session_settings
                 .timeouts
                 .listens_from(&moments)
                 .is_some_and(|from| now >= from);
-        if due && self.heard.is_none_or(|heard| heard.silence != silence) {
+        if due
+            && self
+                .segment_sample
+                .is_none_or(|segment_sample| segment_sample.idle_period != idle_period)
+        {
             let segments = tcp_info::segments_received(&self.client.socket).and_then(NonZeroU32::new);
-            self.heard = segments.map(|segments| Heard { silence, segments });
+            self.segment_sample = segments.map(|segments| SegmentSample { idle_period, segments });
         }
     }
 
     /// Whether the client has sent segments without data in this idle period.
     pub(super) fn hears_keepalive(&self) -> bool {
-        let silence = silence(self.account.touched);
-        self.heard
-            .filter(|heard| heard.silence == silence)
-            .is_some_and(|heard| {
-                tcp_info::segments_received(&self.client.socket).is_some_and(|now| now != heard.segments.get())
+        let idle_period = idle_period(self.stats.touched);
+        self.segment_sample
+            .filter(|segment_sample| segment_sample.idle_period == idle_period)
+            .is_some_and(|segment_sample| {
+                tcp_info::segments_received(&self.client.socket).is_some_and(|now| now != segment_sample.segments.get())
             })
     }
 }
 
 /// Identifies the idle period that began at `touched`. The low bits are unique within 71 minutes.
 #[expect(clippy::cast_possible_truncation, reason = "32 bits distinguish idle periods")]
-fn silence(touched: Micros) -> u32 {
+fn idle_period(touched: Micros) -> u32 {
     touched.0 as u32
 }

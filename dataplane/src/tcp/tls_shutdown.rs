@@ -10,8 +10,8 @@ use crate::tcp::tls_transfer::{self, Flushed, flush};
 
 impl Record {
     /// Flushes TLS output to a writable side. Returns the close reason if the session was only lingering for that.
-    pub(super) fn send_last_words(&mut self, side: Side) -> Option<CloseReason> {
-        let (stream, port) = self.sealed(side)?;
+    pub(super) fn flush_shutdown(&mut self, side: Side) -> Option<CloseReason> {
+        let (stream, port) = self.tls_stream(side)?;
         if flush(stream, port) == Flushed::Some {
             return None;
         }
@@ -19,9 +19,9 @@ impl Record {
             && std::mem::take(due)
             && let Some(port) = self.port(side)
         {
-            sockets::end_stream(&port.socket);
+            sockets::shutdown_write(&port.socket);
         }
-        self.leaving()
+        self.linger_reason()
     }
 
     /// Starts a graceful shutdown; returns whether the session must linger to send close_notify.
@@ -34,7 +34,7 @@ impl Record {
             return false;
         }
         if let Some(tls) = &mut self.tls {
-            tls.leaving = Some(reason);
+            tls.linger_reason = Some(reason);
         }
         true
     }
@@ -42,12 +42,12 @@ impl Record {
 
 /// Shuts down the write direction of a side; returns `false` if that would block.
 fn end(record: &mut Record, side: Side) -> bool {
-    if record.is_sealed(side) {
+    if record.terminates_tls(side) {
         let lost = record.port(side).is_none_or(|port| port.ready.any(Ready::BROKEN));
         return lost || tls_transfer::end(record, side);
     }
     if let Some(port) = record.port(side) {
-        sockets::end_stream(&port.socket);
+        sockets::shutdown_write(&port.socket);
     }
     true
 }

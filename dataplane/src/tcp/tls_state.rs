@@ -34,7 +34,7 @@ pub(super) struct Tls {
     /// When the current handshake began.
     pub(super) since: Micros,
     /// The close reason, while the session lingers to send close_notify.
-    pub(super) leaving: Option<CloseReason>,
+    pub(super) linger_reason: Option<CloseReason>,
 }
 
 #[derive(Debug)]
@@ -50,9 +50,9 @@ pub(super) enum Stage {
 }
 
 impl Tls {
-    pub(super) fn new(door: &Rc<SniRouter>, now: Micros) -> Tls {
-        let mut tls = Tls::at(Stage::Hello(Rc::clone(door), Box::default()), now);
-        if door.has_start_tls {
+    pub(super) fn new(router: &Rc<SniRouter>, now: Micros) -> Tls {
+        let mut tls = Tls::at(Stage::Hello(Rc::clone(router), Box::default()), now);
+        if router.has_start_tls {
             tls.client_start = ClientStart::Negotiating(Negotiation::default());
         }
         tls
@@ -68,14 +68,14 @@ impl Tls {
             streams: [None, None],
             fin_due: [false; 2],
             since: now,
-            leaving: None,
+            linger_reason: None,
         }
     }
 }
 
 impl Record {
     /// A side's TLS stream and socket, if its TLS is terminated here.
-    pub(super) fn sealed(&mut self, side: Side) -> Option<(&mut Stream, &mut Port)> {
+    pub(super) fn tls_stream(&mut self, side: Side) -> Option<(&mut Stream, &mut Port)> {
         let stream = self.tls.as_mut()?.streams[side.index()].as_mut()?;
         let port = match side {
             Side::Client => &mut self.client,
@@ -89,23 +89,23 @@ impl Record {
     pub(super) fn endpoint_tls(&self) -> Option<&BackendTls> {
         let is_plaintext = (self.tls.as_ref()).is_none_or(|tls| matches!(tls.stage, Stage::Dialing));
         let dial = self.dial.as_ref().filter(|_| is_plaintext)?;
-        dial.lane.upstream_tls(dial.attempt)
+        dial.listener_state.upstream_tls(dial.attempt)
     }
 
     /// Whether a side's TLS is terminated here.
-    pub(super) fn is_sealed(&self, side: Side) -> bool {
+    pub(super) fn terminates_tls(&self, side: Side) -> bool {
         let tls = self.tls.as_ref();
         tls.is_some_and(|tls| tls.streams[side.index()].is_some())
     }
 
     /// Whether bytes can be spliced without decryption.
     pub(super) fn is_spliceable(&self) -> bool {
-        Side::BOTH.into_iter().all(|side| !self.is_sealed(side))
+        Side::BOTH.into_iter().all(|side| !self.terminates_tls(side))
     }
 
     /// The close reason of a lingering session.
-    pub(super) fn leaving(&self) -> Option<CloseReason> {
-        self.tls.as_ref()?.leaving
+    pub(super) fn linger_reason(&self) -> Option<CloseReason> {
+        self.tls.as_ref()?.linger_reason
     }
 
     /// The buffered size of the ClientHello, if the session has not been routed yet.

@@ -12,11 +12,11 @@ use crate::core::session::{Event, Side};
 use crate::io::sockets;
 use crate::tcp::record::{Pending, Port, Ready, Record};
 use crate::tcp::stats::TcpStats;
-use crate::tcp::transfer::{Pulled, SCARCE_BYTES, SCRATCH_BYTES, Transfer, pull, retry};
+use crate::tcp::transfer::{LOW_MEMORY_READ_BYTES, RecvResult, SCRATCH_BYTES, Transfer, recv, retry};
 use crate::tls::stream::Stream;
 
 /// Ciphertext taken from a socket at once.
-const SEALED_BYTES: usize = 64 << 10;
+const CIPHERTEXT_BYTES: usize = 64 << 10;
 /// Receives without a complete record before the session yields.
 const ROUNDS: usize = 8;
 
@@ -31,45 +31,45 @@ pub(super) enum Flushed {
 
 impl Transfer {
     /// Receives from a side and decrypts into the scratch buffer.
-    pub(super) fn receive_sealed(&mut self, record: &mut Record, from: Side, ledger: &mut TcpStats) -> Option<Event> {
+    pub(super) fn receive_tls(&mut self, record: &mut Record, from: Side, stats: &mut TcpStats) -> Option<Event> {
         let limit = if self.shared.buffers.is_spent() {
-            SCARCE_BYTES
+            LOW_MEMORY_READ_BYTES
         } else {
-            SEALED_BYTES
+            CIPHERTEXT_BYTES
         };
         // The send that follows finds the plaintext at the beginning.
         let (plaintext, ciphertext) = self.scratch.split_at_mut(SCRATCH_BYTES / 2);
-        let (stream, port) = record.sealed(from)?;
+        let (stream, port) = record.tls_stream(from)?;
         let mut length = stream.read(&mut plaintext[..limit]);
         for round in 0..=ROUNDS {
             if length > 0 {
-                record.account.look(from, &plaintext[..length]);
-                ledger.relayed(&mut record.account, from, length);
-                record.flights[from.index()] = Pending::Scratch(length);
+                record.stats.inspect(from, &plaintext[..length]);
+                stats.relayed(&mut record.stats, from, length);
+                record.pending[from.index()] = Pending::Scratch(length);
                 return Some(Event::Received { from, bulk: false });
             }
             if stream.has_peer_ended() {
-                ledger.ended(&mut record.account, from);
+                stats.ended(&mut record.stats, from);
                 return Some(Event::Ended { side: from });
             }
             if round == ROUNDS {
                 break;
             }
-            match pull(port, &mut ciphertext[..limit]) {
-                Pulled::Bytes(bytes) => match stream.open(&ciphertext[..bytes], plaintext) {
+            match recv(port, &mut ciphertext[..limit]) {
+                RecvResult::Bytes(bytes) => match stream.open(&ciphertext[..bytes], plaintext) {
                     Ok(opened) => length = opened,
                     Err(error) => {
                         let side = if from == Side::Client { "client" } else { "endpoint" };
                         tracing::debug!(%error, side, "TLS session failed");
                         flush(stream, port);
                         if let (Side::Endpoint, rustls::Error::AlertReceived(alert)) = (from, &error) {
-                            record.account.marks.note_alert(u8::from(*alert));
+                            record.stats.marks.note_alert(u8::from(*alert));
                         }
                         return Some(Event::Reset { side: from });
                     }
                 },
-                Pulled::Nothing => return None,
-                Pulled::End | Pulled::Lost => return Some(Event::Reset { side: from }),
+                RecvResult::Nothing => return None,
+                RecvResult::End | RecvResult::Lost => return Some(Event::Reset { side: from }),
             }
             // Send TLS control messages. Any remainder goes out with the next write.
             flush(stream, port);
@@ -78,36 +78,36 @@ impl Transfer {
     }
 
     /// Encrypts and sends the other side's pending bytes.
-    pub(super) fn send_sealed(&mut self, record: &mut Record, to: Side) -> Option<Event> {
+    pub(super) fn send_tls(&mut self, record: &mut Record, to: Side) -> Option<Event> {
         let half = to.other().index();
-        let flight = std::mem::take(&mut record.flights[half]);
-        let (stream, port) = record.sealed(to)?;
-        let (length, waited) = match flight {
-            Pending::Scratch(length) => match stream.seal(&self.scratch[..length]) {
+        let pending = std::mem::take(&mut record.pending[half]);
+        let (stream, port) = record.tls_stream(to)?;
+        let (length, waited) = match pending {
+            Pending::Scratch(length) => match stream.encrypt(&self.scratch[..length]) {
                 Ok(()) => (length, 0),
                 Err(_) => return Some(Event::Reset { side: to }),
             },
-            Pending::Sealed(length) => (length, length),
+            Pending::Encrypted(length) => (length, length),
             // Read before the endpoint was connected, such as together with a PROXY header.
-            Pending::Kept(kept) => {
-                if stream.seal(&kept.bytes).is_err() {
-                    self.abandon(Pending::Kept(kept));
+            Pending::Buffered(buffered) => {
+                if stream.encrypt(&buffered.bytes).is_err() {
+                    self.abandon(Pending::Buffered(buffered));
                     return Some(Event::Reset { side: to });
                 }
-                (kept.bytes.len(), kept.bytes.len())
+                (buffered.bytes.len(), buffered.bytes.len())
             }
-            flight @ (Pending::Empty | Pending::Piped(..)) => {
-                self.abandon(flight);
+            pending @ (Pending::Empty | Pending::Piped(..)) => {
+                self.abandon(pending);
                 return Some(Event::Reset { side: to });
             }
         };
         let flushed = flush(stream, port);
         if flushed == Flushed::Some {
             self.shared.buffers.take(length - waited);
-            record.flights[half] = Pending::Sealed(length);
+            record.pending[half] = Pending::Encrypted(length);
             return None;
         }
-        self.shared.buffers.give(waited);
+        self.shared.buffers.release(waited);
         match flushed {
             Flushed::All => Some(Event::Sent { to }),
             Flushed::Some | Flushed::Lost => Some(Event::Reset { side: to }),
@@ -125,7 +125,7 @@ pub(super) fn flush(stream: &mut Stream, port: &mut Port) -> Flushed {
     }
     // Sets TCP_NODELAY toward an endpoint, once. Otherwise the first record would wait for the delayed ACK of Finished.
     port.before_send(0, false);
-    match stream.flush(&mut Outlet(port)) {
+    match stream.flush(&mut SocketWriter(port)) {
         Ok(()) => Flushed::All,
         Err(error) if error.kind() == io::ErrorKind::WouldBlock => Flushed::Some,
         Err(_) => Flushed::Lost,
@@ -134,24 +134,24 @@ pub(super) fn flush(stream: &mut Stream, port: &mut Port) -> Flushed {
 
 /// Shuts down the write direction of a side; returns `false` if that would block.
 pub(super) fn end(record: &mut Record, to: Side) -> bool {
-    let Some((stream, port)) = record.sealed(to) else {
+    let Some((stream, port)) = record.tls_stream(to) else {
         return true;
     };
     stream.end();
-    let waits = flush(stream, port) == Flushed::Some;
-    if !waits {
-        sockets::end_stream(&port.socket);
+    let is_waiting = flush(stream, port) == Flushed::Some;
+    if !is_waiting {
+        sockets::shutdown_write(&port.socket);
     }
     if let Some(due) = record.fin_due(to) {
-        *due = waits;
+        *due = is_waiting;
     }
-    !waits
+    !is_waiting
 }
 
 /// Adapts a socket to `Write`.
-struct Outlet<'a>(&'a mut Port);
+struct SocketWriter<'a>(&'a mut Port);
 
-impl Write for Outlet<'_> {
+impl Write for SocketWriter<'_> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         self.write_vectored(&[IoSlice::new(bytes)])
     }

@@ -21,7 +21,7 @@ use crate::tcp::stats::TcpStats;
 /// The scratch buffer of a thread, and so the most that one receive takes.
 pub(super) const SCRATCH_BYTES: usize = 256 << 10;
 /// The receive size once the buffer budget is exhausted.
-pub(super) const SCARCE_BYTES: usize = 4 << 10;
+pub(super) const LOW_MEMORY_READ_BYTES: usize = 4 << 10;
 
 const SPLICE: SpliceFlags = SpliceFlags::MOVE.union(SpliceFlags::NONBLOCK);
 
@@ -43,75 +43,75 @@ impl Transfer {
     }
 
     /// Receives from a side into the scratch buffer. The send that follows must be the next operation.
-    pub(super) fn receive(&mut self, record: &mut Record, from: Side, ledger: &mut TcpStats) -> Option<Event> {
-        if record.is_sealed(from) {
-            return self.receive_sealed(record, from, ledger);
+    pub(super) fn receive(&mut self, record: &mut Record, from: Side, stats: &mut TcpStats) -> Option<Event> {
+        if record.terminates_tls(from) {
+            return self.receive_tls(record, from, stats);
         }
         let limit = if self.shared.buffers.is_spent() {
-            SCARCE_BYTES
+            LOW_MEMORY_READ_BYTES
         } else {
             SCRATCH_BYTES
         };
-        match pull(record.port(from)?, &mut self.scratch[..limit]) {
-            Pulled::Bytes(bytes) => {
-                record.account.look(from, &self.scratch[..bytes]);
-                ledger.relayed(&mut record.account, from, bytes);
-                record.flights[from.index()] = Pending::Scratch(bytes);
+        match recv(record.port(from)?, &mut self.scratch[..limit]) {
+            RecvResult::Bytes(bytes) => {
+                record.stats.inspect(from, &self.scratch[..bytes]);
+                stats.relayed(&mut record.stats, from, bytes);
+                record.pending[from.index()] = Pending::Scratch(bytes);
                 Some(Event::Received {
                     from,
                     bulk: splicing::begins(bytes) && record.is_spliceable(),
                 })
             }
-            Pulled::Nothing => None,
-            Pulled::End => {
-                ledger.ended(&mut record.account, from);
+            RecvResult::Nothing => None,
+            RecvResult::End => {
+                stats.ended(&mut record.stats, from);
                 Some(Event::Ended { side: from })
             }
-            Pulled::Lost => Some(Event::Reset { side: from }),
+            RecvResult::Lost => Some(Event::Reset { side: from }),
         }
     }
 
     /// Sends the other side's pending bytes, and buffers what the socket does not accept.
     pub(super) fn send(&mut self, record: &mut Record, to: Side) -> Option<Event> {
-        if record.is_sealed(to) {
-            return self.send_sealed(record, to);
+        if record.terminates_tls(to) {
+            return self.send_tls(record, to);
         }
         let half = to.other().index();
-        let flight = std::mem::take(&mut record.flights[half]);
-        let received = record.account.bytes[half];
+        let pending = std::mem::take(&mut record.pending[half]);
+        let received = record.stats.bytes[half];
         let port = record.port(to)?;
-        let (kept, outcome) = match flight {
+        let (buffered, outcome) = match pending {
             Pending::Scratch(length) => {
                 port.before_send(length, received == length as u64);
                 let outcome = push(port, &self.scratch[..length]);
                 let left = outcome.map_or(0, |sent| length - sent);
-                let kept = (left > 0).then(|| self.keep(length - left, length));
-                (kept, outcome.map(|_| left))
+                let buffered = (left > 0).then(|| self.keep(length - left, length));
+                (buffered, outcome.map(|_| left))
             }
             // These bytes were already sent with the connect.
-            Pending::Kept(kept) if kept.sent == kept.bytes.len() => {
-                self.shared.buffers.give(kept.sent);
+            Pending::Buffered(buffered) if buffered.sent == buffered.bytes.len() => {
+                self.shared.buffers.release(buffered.sent);
                 (None, Ok(0))
             }
-            Pending::Kept(mut kept) => {
+            Pending::Buffered(mut buffered) => {
                 // The buffer may be the connection's first data, including a PROXY header.
-                let first = kept.sent == 0 && received > 0 && received <= kept.bytes.len() as u64;
-                port.before_send(kept.bytes.len(), first);
-                let outcome = push(port, &kept.bytes[kept.sent..]);
-                kept.sent += outcome.unwrap_or(0);
-                let left = kept.bytes.len() - kept.sent;
+                let first = buffered.sent == 0 && received > 0 && received <= buffered.bytes.len() as u64;
+                port.before_send(buffered.bytes.len(), first);
+                let outcome = push(port, &buffered.bytes[buffered.sent..]);
+                buffered.sent += outcome.unwrap_or(0);
+                let left = buffered.bytes.len() - buffered.sent;
                 if outcome.is_err() || left == 0 {
-                    self.shared.buffers.give(kept.bytes.len());
+                    self.shared.buffers.release(buffered.bytes.len());
                     (None, outcome.map(|_| 0))
                 } else {
-                    (Some(Pending::Kept(kept)), outcome.map(|_| left))
+                    (Some(Pending::Buffered(buffered)), outcome.map(|_| left))
                 }
             }
             // Nothing is in flight only when an earlier send failed, and then the socket is marked as broken.
-            Pending::Empty | Pending::Piped(..) | Pending::Sealed(_) => return Some(Event::Reset { side: to }),
+            Pending::Empty | Pending::Piped(..) | Pending::Encrypted(_) => return Some(Event::Reset { side: to }),
         };
-        if let Some(kept) = kept {
-            record.flights[half] = kept;
+        if let Some(buffered) = buffered {
+            record.pending[half] = buffered;
         }
         match outcome {
             Ok(0) => Some(Event::Sent { to }),
@@ -121,13 +121,7 @@ impl Transfer {
     }
 
     /// Splices from a side into a pipe.
-    pub(super) fn fill(
-        &mut self,
-        record: &mut Record,
-        from: Side,
-        ledger: &mut TcpStats,
-        now: Micros,
-    ) -> Option<Event> {
+    pub(super) fn fill(&mut self, record: &mut Record, from: Side, stats: &mut TcpStats, now: Micros) -> Option<Event> {
         let port = record.port(from)?;
         if port.ready.any(Ready::AT_END) {
             return Some(Event::Unspliced { from });
@@ -143,8 +137,8 @@ impl Transfer {
             Ok(Some(bytes)) => {
                 let length = bytes.get() as usize;
                 let bulk = port.short_splices.goes_on_after(length);
-                ledger.relayed(&mut record.account, from, length);
-                record.flights[from.index()] = Pending::Piped(pipe, bytes);
+                stats.relayed(&mut record.stats, from, length);
+                record.pending[from.index()] = Pending::Piped(pipe, bytes);
                 Some(Event::Filled { from, bulk })
             }
             // EOF, a reset or urgent data.
@@ -171,16 +165,16 @@ impl Transfer {
     /// Splices from the pipe to a side.
     pub(super) fn drain(&mut self, record: &mut Record, to: Side) -> Option<Event> {
         let half = to.other().index();
-        let flight = std::mem::take(&mut record.flights[half]);
+        let pending = std::mem::take(&mut record.pending[half]);
         let port = record.port(to)?;
-        let Pending::Piped(pipe, mut left) = flight else {
+        let Pending::Piped(pipe, mut left) = pending else {
             // Its pipe was discarded when a splice into the socket failed.
             return Some(Event::Reset { side: to });
         };
         port.before_send(left.get() as usize, false);
         loop {
             if !port.ready.any(Ready::WRITABLE) {
-                record.flights[half] = Pending::Piped(pipe, left);
+                record.pending[half] = Pending::Piped(pipe, left);
                 return None;
             }
             let wanted = left.get() as usize;
@@ -202,11 +196,11 @@ impl Transfer {
     }
 
     /// Frees what a session that is being closed still had in flight.
-    pub(super) fn abandon(&mut self, flight: Pending) {
-        match flight {
+    pub(super) fn abandon(&mut self, pending: Pending) {
+        match pending {
             Pending::Empty | Pending::Scratch(_) => {}
-            Pending::Kept(kept) => self.shared.buffers.give(kept.bytes.len()),
-            Pending::Sealed(length) => self.shared.buffers.give(length),
+            Pending::Buffered(buffered) => self.shared.buffers.release(buffered.bytes.len()),
+            Pending::Encrypted(length) => self.shared.buffers.release(length),
             Pending::Piped(pipe, _) => self.pipes.discard(pipe),
         }
     }
@@ -224,7 +218,7 @@ impl Transfer {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Pulled {
+pub(super) enum RecvResult {
     Bytes(usize),
     /// The receive would block.
     Nothing,
@@ -235,30 +229,30 @@ pub(super) enum Pulled {
 }
 
 /// Receives into `buffer` and updates the cached readiness.
-pub(super) fn pull(port: &mut Port, buffer: &mut [u8]) -> Pulled {
+pub(super) fn recv(port: &mut Port, buffer: &mut [u8]) -> RecvResult {
     if port.ready.any(Ready::AT_END) {
         return end(port);
     }
     if !port.ready.any(Ready::READABLE) {
-        return Pulled::Nothing;
+        return RecvResult::Nothing;
     }
     match retry(|| rustix::net::recv(&port.socket, &mut *buffer, RecvFlags::empty())) {
         Ok((_, 0)) => end(port),
         Ok((_, bytes)) => {
-            if bytes < buffer.len() && !port.ready.any(Ready::DOUBTFUL) {
+            if bytes < buffer.len() && !port.ready.any(Ready::MAY_READ_SHORT) {
                 // A short read has drained the socket. If a FIN was seen, EOF is next.
                 port.ready.clear(Ready::READABLE);
                 if port.ready.any(Ready::HUNG_UP) {
                     port.ready.set(Ready::AT_END);
                 }
             }
-            Pulled::Bytes(bytes)
+            RecvResult::Bytes(bytes)
         }
         Err(Errno::AGAIN) if !port.ready.any(Ready::BROKEN) => {
             port.ready.clear(Ready::READABLE);
-            Pulled::Nothing
+            RecvResult::Nothing
         }
-        Err(_) => Pulled::Lost,
+        Err(_) => RecvResult::Lost,
     }
 }
 
@@ -283,10 +277,10 @@ pub(super) fn push(port: &mut Port, bytes: &[u8]) -> Result<usize, Errno> {
 }
 
 /// Classifies a zero-length read: EOF, unless an error is pending or a send has failed.
-fn end(port: &Port) -> Pulled {
+fn end(port: &Port) -> RecvResult {
     let lost =
-        port.ready.any(Ready::BROKEN) || (port.ready.any(Ready::FAULT) && sockets::take_error(&port.socket).is_some());
-    if lost { Pulled::Lost } else { Pulled::End }
+        port.ready.any(Ready::BROKEN) || (port.ready.any(Ready::ERROR) && sockets::take_error(&port.socket).is_some());
+    if lost { RecvResult::Lost } else { RecvResult::End }
 }
 
 /// Repeats a call that a signal interrupted.

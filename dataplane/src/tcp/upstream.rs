@@ -13,7 +13,7 @@ use crate::tcp::start_tls::SslRequest;
 use crate::tcp::stats::TcpStats;
 use crate::tcp::tls_state::{Stage, Tls};
 use crate::tcp::tls_transfer::{Flushed, flush};
-use crate::tcp::transfer::{Pulled, Transfer, pull};
+use crate::tcp::transfer::{RecvResult, Transfer, recv};
 use crate::tls::credentials::Trust;
 use crate::tls::outcome::classify_error;
 use crate::tls::stream::Stream;
@@ -24,9 +24,9 @@ pub(super) const CLOSED: &str = "the endpoint closed the connection";
 pub(super) struct Upstream<'a> {
     pub(super) record: &'a mut Record,
     pub(super) transfer: &'a mut Transfer,
-    pub(super) ledger: &'a mut TcpStats,
+    pub(super) stats: &'a mut TcpStats,
     pub(super) shared: &'a Shared,
-    pub(super) seat: usize,
+    pub(super) worker_index: usize,
     pub(super) key: Key,
     pub(super) now: Micros,
 }
@@ -39,7 +39,7 @@ pub(super) enum Handshake {
 
 impl Upstream<'_> {
     /// Starts the SSLRequest or TLS handshake with a connected endpoint, if either is needed.
-    pub(super) fn reached(&mut self) -> Option<Handshake> {
+    pub(super) fn on_tcp_connected(&mut self) -> Option<Handshake> {
         if self.record.owes_ssl_request() {
             return self.send_ssl_request();
         }
@@ -47,65 +47,66 @@ impl Upstream<'_> {
         let Some(upstream) = record.endpoint_tls() else {
             return Some(Handshake::Done);
         };
-        let trust = record.dial.as_ref()?.lane.trust(upstream);
+        let trust = record.dial.as_ref()?.listener_state.trust(upstream);
         let now = self.now;
         let tls = record.tls.get_or_insert_with(|| Box::new(Tls::at(Stage::Dialing, now)));
         tls.since = now;
         // The endpoint is offered the protocol that the client has agreed on, since it gets that client's bytes.
         let client = tls.streams[Side::Client.index()].as_ref();
         let protocols = client.and_then(|client| client.protocol()).map(<[u8]>::to_vec);
-        let led = record.terms.proxy.is_some() && tls.ssl_request != SslRequest::Accepted;
+        let header_sent = record.session_settings.proxy.is_some() && tls.ssl_request != SslRequest::Accepted;
         let connection = trust.and_then(|Trust { name, config }| {
             ClientConnection::new_with_alpn(config, name, Vec::from_iter(protocols)).ok()
         });
         let Some(connection) = connection else {
-            return self.secure_failed(
+            return self.fail_handshake(
                 Outcome::Certificate,
                 "the hostname in the BackendTLSPolicy is not a valid DNS name",
             );
         };
-        if led && !self.lead_handshake() {
-            return self.secure_failed(Outcome::Closed, CLOSED);
+        if header_sent && !self.send_proxy_header() {
+            return self.fail_handshake(Outcome::Closed, CLOSED);
         }
         let tls = self.record.tls.as_mut()?;
         tls.streams[Side::Endpoint.index()] = Some(Box::new(Stream::new(connection)));
-        self.secure()
+        self.advance_handshake()
     }
 
     /// Advances the TLS handshake with the endpoint.
-    pub(super) fn secure(&mut self) -> Option<Handshake> {
+    pub(super) fn advance_handshake(&mut self) -> Option<Handshake> {
         loop {
             let record = &mut *self.record;
-            let (stream, port) = record.sealed(Side::Endpoint)?;
+            let (stream, port) = record.tls_stream(Side::Endpoint)?;
             if flush(stream, port) == Flushed::Lost {
-                return self.secure_failed(Outcome::Closed, CLOSED);
+                return self.fail_handshake(Outcome::Closed, CLOSED);
             }
             if !stream.is_handshaking() {
                 let since = record.tls.as_ref()?.since;
-                self.ledger
-                    .handshaken(&record.account, Side::Endpoint, Outcome::Ok, since);
+                self.stats
+                    .handshake_finished(&record.stats, Side::Endpoint, Outcome::Ok, since);
                 return Some(Handshake::Done);
             }
             let scratch = &mut self.transfer.scratch[..Stream::TAKEN];
-            match pull(port, scratch) {
-                Pulled::Bytes(bytes) => {
+            match recv(port, scratch) {
+                RecvResult::Bytes(bytes) => {
                     if let Err(error) = stream.take(&scratch[..bytes]) {
                         tracing::debug!(%error, "TLS handshake with an endpoint failed");
                         flush(stream, port);
-                        return self.secure_failed(classify_error(&error), explained(&error));
+                        return self.fail_handshake(classify_error(&error), explained(&error));
                     }
                 }
-                Pulled::Nothing => return None,
-                Pulled::End | Pulled::Lost => return self.secure_failed(Outcome::Closed, CLOSED),
+                RecvResult::Nothing => return None,
+                RecvResult::End | RecvResult::Lost => return self.fail_handshake(Outcome::Closed, CLOSED),
             }
         }
     }
 
-    pub(super) fn secure_failed(&mut self, outcome: Outcome, error: &'static str) -> Option<Handshake> {
+    pub(super) fn fail_handshake(&mut self, outcome: Outcome, error: &'static str) -> Option<Handshake> {
         let record = &mut *self.record;
-        record.account.listener.tls_failed(Side::Endpoint, error);
+        record.stats.listener.tls_failed(Side::Endpoint, error);
         let since = record.tls.as_ref()?.since;
-        self.ledger.handshaken(&record.account, Side::Endpoint, outcome, since);
+        self.stats
+            .handshake_finished(&record.stats, Side::Endpoint, outcome, since);
         Some(Handshake::Failed)
     }
 }

@@ -29,7 +29,7 @@ use crate::tcp::record::{Port, Ready, Record};
 use crate::tcp::sessions::Sessions;
 
 /// The number of events in a round at which batching pays off. A single message is cheaper by system calls.
-const CROWD: usize = 4;
+const BURST_EVENTS: usize = 4;
 /// Consecutive full buffers that indicate a bulk transfer.
 const BULK_RUN: u8 = 2;
 
@@ -39,31 +39,31 @@ pub(crate) struct Streams {
     /// Messages before a session is promoted; `None` without a ring.
     threshold: Option<u8>,
     /// This round has enough events for batching.
-    crowded: bool,
+    is_busy: bool,
     /// The connections being accepted are part of a burst.
-    pub(super) rushed: bool,
+    pub(super) is_in_burst: bool,
     /// How many burst connections must still bypass the ring.
-    passed_over: u16,
+    bypasses: u16,
     /// Counts the worker's waits.
     round: u32,
     /// The sends queued since the last wait.
     sends: Vec<Sending>,
     /// Messages deferred behind another send in the same direction, oldest first.
-    early: VecDeque<Message>,
+    deferred: VecDeque<Message>,
     /// EOFs that wait for earlier messages to be sent.
-    ends: VecDeque<(Key, Side)>,
+    pending_eofs: VecDeque<(Key, Side)>,
     /// Promotion candidates, oldest first.
-    newcomers: VecDeque<Key>,
+    candidates: VecDeque<Key>,
     /// Sessions being demoted to epoll.
-    departing: Vec<Key>,
+    demoting: Vec<Key>,
     /// Receives that ran out of buffers.
     starved: Vec<(Key, Side)>,
     /// Buffers that are ready to be recycled.
     spent: Vec<u16>,
-    /// Sessions in the ring; `shown` is the count last added to the gauge.
+    /// Sessions in the ring; `reported` is the count last added to the gauge.
     count: u32,
-    shown: u32,
-    carried: Gauge,
+    reported: u32,
+    gauge: Gauge,
 }
 
 /// Bytes that were received.
@@ -87,7 +87,7 @@ pub(crate) struct UringSession {
     busy: [u32; 2],
     /// Receives in a row that filled their buffers.
     full: [u8; 2],
-    departing: Option<Demotion>,
+    demoting: Option<Demotion>,
 }
 
 /// The state of the promotion heuristic.
@@ -96,31 +96,31 @@ pub(crate) struct Promotion {
     /// Consecutive small messages.
     messages: u8,
     /// The number of demotions, which is the backoff exponent.
-    reluctance: u8,
+    backoff: u8,
     /// The session is in the candidate queue.
-    asked: bool,
+    is_candidate: bool,
     /// The session started in the ring and was never demoted.
-    is_native: bool,
+    started_in_ring: bool,
 }
 
 impl Streams {
-    pub(crate) fn new(threshold: Option<u8>, carried: Gauge) -> Streams {
+    pub(crate) fn new(threshold: Option<u8>, gauge: Gauge) -> Streams {
         Streams {
             threshold,
-            crowded: false,
-            rushed: false,
-            passed_over: 0,
+            is_busy: false,
+            is_in_burst: false,
+            bypasses: 0,
             round: 0,
             sends: Vec::new(),
-            early: VecDeque::new(),
-            ends: VecDeque::new(),
-            newcomers: VecDeque::new(),
-            departing: Vec::new(),
+            deferred: VecDeque::new(),
+            pending_eofs: VecDeque::new(),
+            candidates: VecDeque::new(),
+            demoting: Vec::new(),
             starved: Vec::new(),
             spent: Vec::new(),
             count: 0,
-            shown: 0,
-            carried,
+            reported: 0,
+            gauge,
         }
     }
 
@@ -129,67 +129,70 @@ impl Streams {
         self.count > 0
     }
 
-    /// Whether [`RingRelay::hand_over`] may have something to do.
-    pub(crate) fn concerns_ring(&self) -> bool {
-        !self.departing.is_empty() || !self.newcomers.is_empty()
+    /// Whether [`RingRelay::queue_submissions`] may have something to do.
+    pub(crate) fn has_ring_work(&self) -> bool {
+        !self.demoting.is_empty() || !self.candidates.is_empty()
     }
 
     /// Starts a round with this many ready sockets.
     pub(crate) fn begin_round(&mut self, events: usize) {
-        self.crowded = self.is_crowd(events);
+        self.is_busy = self.is_burst(events);
     }
 
     /// Whether this many events make a burst.
-    pub(super) fn is_crowd(&self, count: usize) -> bool {
-        self.threshold.is_some() && count >= CROWD || self.is_all_for_ring()
+    pub(super) fn is_burst(&self, count: usize) -> bool {
+        self.threshold.is_some() && count >= BURST_EVENTS || self.always_uses_ring()
     }
 
     /// Whether the ring is used even without a burst.
-    pub(super) fn is_all_for_ring(&self) -> bool {
+    pub(super) fn always_uses_ring(&self) -> bool {
         self.threshold == Some(0)
     }
 
     /// Recycles consumed buffers.
-    pub(crate) fn give_back_spent(&mut self, ring: &mut Ring) {
-        ring.give_back_streams(&mut self.spent);
+    pub(crate) fn recycle_buffers(&mut self, ring: &mut Ring) {
+        ring.recycle_streams(&mut self.spent);
     }
 
     /// Makes a new session a candidate if it should start in the ring.
     pub(super) fn begins_in_ring(&mut self, records: &mut Slab<Record>, key: Key, shared: &Shared) -> bool {
-        if !self.rushed {
+        if !self.is_in_burst {
             return false;
         }
-        if self.passed_over > 0 && !self.is_all_for_ring() {
-            self.passed_over -= 1;
+        if self.bypasses > 0 && !self.always_uses_ring() {
+            self.bypasses -= 1;
             shared.metrics.ring_clients_passed_over.increment(1);
             return false;
         }
         if let Some(record) = records.get_mut(key) {
             // A client that queued during a burst has probably sent data already.
             record.client.ready.set(Ready::READABLE);
-            record.inclination.is_native = true;
+            record.promotion.started_in_ring = true;
         }
-        self.enlist(records, key);
+        self.add_candidate(records, key);
         true
     }
 
     /// Adds a session to the candidates.
-    pub(super) fn enlist(&mut self, records: &mut Slab<Record>, key: Key) {
+    pub(super) fn add_candidate(&mut self, records: &mut Slab<Record>, key: Key) {
         if let Some(record) = records.get_mut(key)
-            && !std::mem::replace(&mut record.inclination.asked, true)
+            && !std::mem::replace(&mut record.promotion.is_candidate, true)
         {
-            self.newcomers.push_back(key);
+            self.candidates.push_back(key);
         }
     }
 
     /// Whether work is pending, so that the worker must not block.
     pub(super) fn has_waiting(&self, records: &Slab<Record>) -> bool {
-        let is_back = |key: &Key| {
-            let carried = records.get(*key).and_then(|record| record.carried.as_ref());
-            carried.is_none_or(|carried| carried.armed == [false, false])
+        let is_drained = |key: &Key| {
+            let uring = records.get(*key).and_then(|record| record.uring.as_ref());
+            uring.is_none_or(|uring| uring.armed == [false, false])
         };
-        !(self.early.is_empty() && self.ends.is_empty() && self.starved.is_empty() && self.newcomers.is_empty())
-            || self.departing.iter().any(is_back)
+        !(self.deferred.is_empty()
+            && self.pending_eofs.is_empty()
+            && self.starved.is_empty()
+            && self.candidates.is_empty())
+            || self.demoting.iter().any(is_drained)
     }
 
     /// Considers a session for promotion after a message or a connect.
@@ -197,21 +200,21 @@ impl Streams {
         let Some(threshold) = self.threshold else {
             return;
         };
-        if !self.crowded {
+        if !self.is_busy {
             return;
         }
         let Some(record) = records.get_mut(key) else {
             return;
         };
-        let inclination = &mut record.inclination;
+        let promotion = &mut record.promotion;
         if bytes >= Ring::MESSAGE_BYTES as usize {
-            inclination.messages = 0;
+            promotion.messages = 0;
             return;
         }
-        inclination.messages = inclination.messages.saturating_add(1);
-        let wanted = threshold.saturating_mul(1 << inclination.reluctance);
-        if inclination.messages >= wanted {
-            self.enlist(records, key);
+        promotion.messages = promotion.messages.saturating_add(1);
+        let wanted = threshold.saturating_mul(1 << promotion.backoff);
+        if promotion.messages >= wanted {
+            self.add_candidate(records, key);
         }
     }
 
@@ -220,14 +223,16 @@ impl Streams {
         let Some(record) = records.get_mut(key) else {
             return;
         };
-        let word = Token::Session(key, side).encode();
-        let Some(carried) = record.carried.as_deref().filter(|carried| carried.departing.is_none()) else {
+        let user_data = Token::Session(key, side).encode();
+        let Some(uring) = record.uring.as_deref().filter(|uring| uring.demoting.is_none()) else {
             return;
         };
-        debug_assert!(!carried.armed[side.index()], "one receive at a time");
-        let asked = record.port(side).map(|port| ring.receive_stream(&port.socket, word));
-        match (asked, &mut record.carried) {
-            (Some(Ok(())), Some(carried)) => carried.armed[side.index()] = true,
+        debug_assert!(!uring.armed[side.index()], "one receive at a time");
+        let queued = record
+            .port(side)
+            .map(|port| ring.receive_stream(&port.socket, user_data));
+        match (queued, &mut record.uring) {
+            (Some(Ok(())), Some(uring)) => uring.armed[side.index()] = true,
             _ => self.starved.push((key, side)),
         }
     }
@@ -235,7 +240,7 @@ impl Streams {
     /// Marks a session as in the ring, with operations outstanding on the `armed` sides.
     fn enter<'a>(&mut self, record: &'a mut Record, armed: [bool; 2]) -> &'a mut UringSession {
         self.count += 1;
-        record.carried.insert(Box::new(UringSession {
+        record.uring.insert(Box::new(UringSession {
             armed,
             busy: [self.round.wrapping_sub(1); 2],
             ..UringSession::default()
@@ -243,10 +248,10 @@ impl Streams {
     }
 
     /// Brings the gauge up to date, which all workers share.
-    fn show(&mut self) {
-        if self.count != self.shown {
-            self.carried.increment(f64::from(self.count) - f64::from(self.shown));
-            self.shown = self.count;
+    fn update_gauge(&mut self) {
+        if self.count != self.reported {
+            self.gauge.increment(f64::from(self.count) - f64::from(self.reported));
+            self.reported = self.count;
         }
     }
 }
@@ -260,99 +265,99 @@ pub(crate) struct RingRelay<'a> {
 impl RingRelay<'_> {
     /// Queues this round's promotions and cancellations. The next wait must be in the ring.
     #[inline(never)]
-    pub(crate) fn hand_over(&mut self) {
-        while let Some(key) = self.sessions.streams.newcomers.pop_front() {
-            self.take_up(key);
+    pub(crate) fn queue_submissions(&mut self) {
+        while let Some(key) = self.sessions.streams.candidates.pop_front() {
+            self.promote(key);
         }
-        self.sessions.streams.show();
-        for place in 0..self.sessions.streams.departing.len() {
-            let Some(key) = self.sessions.streams.departing.get(place).copied() else {
+        self.sessions.streams.update_gauge();
+        for index in 0..self.sessions.streams.demoting.len() {
+            let Some(key) = self.sessions.streams.demoting.get(index).copied() else {
                 return;
             };
-            let Some(carried) = self
+            let Some(uring) = self
                 .sessions
                 .records
                 .get_mut(key)
-                .and_then(|record| record.carried.as_mut())
+                .and_then(|record| record.uring.as_mut())
             else {
                 continue;
             };
-            let Some(departure) = &mut carried.departing else {
+            let Some(demotion) = &mut uring.demoting else {
                 continue;
             };
-            if departure.cancelled {
+            if demotion.cancelled {
                 continue;
             }
             // Cancel promptly: the session's buffered data grows until then.
             self.ring.make_room(2);
-            let armed = Side::BOTH.into_iter().filter(|side| carried.armed[side.index()]);
-            departure.cancelled = armed
+            let armed = Side::BOTH.into_iter().filter(|side| uring.armed[side.index()]);
+            demotion.cancelled = armed
                 .map(|side| self.ring.cancel(Token::Session(key, side).encode()))
-                .all(|asked| asked.is_ok());
+                .all(|queued| queued.is_ok());
         }
     }
 
     /// Handles TCP completions after a wait, by which time all earlier sends have finished.
     #[inline(never)]
-    pub(crate) fn carry(&mut self, completions: &mut Vec<Completion>) {
+    pub(crate) fn handle_completions(&mut self, completions: &mut Vec<Completion>) {
         self.sessions.streams.round = self.sessions.streams.round.wrapping_add(1);
         for completion in &*completions {
-            if let Token::Relayed(number) = Token::decode(completion.word) {
-                self.not_sent(number, completion.result);
+            if let Token::Relayed(number) = Token::decode(completion.user_data) {
+                self.on_short_send(number, completion.result);
             }
         }
         let Streams { sends, spent, .. } = &mut self.sessions.streams;
         spent.extend(sends.drain(..).map(|sending| sending.buffer));
-        self.sessions.streams.give_back_spent(self.ring);
+        self.sessions.streams.recycle_buffers(self.ring);
         for (key, side) in std::mem::take(&mut self.sessions.streams.starved) {
             self.sessions
                 .streams
                 .receive_on(&mut self.sessions.records, key, side, self.ring);
         }
-        for _ in 0..self.sessions.streams.early.len() {
-            if let Some(message) = self.sessions.streams.early.pop_front() {
-                self.pass_on(message);
+        for _ in 0..self.sessions.streams.deferred.len() {
+            if let Some(message) = self.sessions.streams.deferred.pop_front() {
+                self.relay_message(message);
             }
         }
         for completion in completions.drain(..) {
-            if let Token::Session(key, side) = Token::decode(completion.word) {
+            if let Token::Session(key, side) = Token::decode(completion.user_data) {
                 self.received(key, side, completion);
             }
         }
-        for _ in 0..self.sessions.streams.ends.len() {
-            if let Some((key, side)) = self.sessions.streams.ends.pop_front() {
-                self.pass_end(key, side);
+        for _ in 0..self.sessions.streams.pending_eofs.len() {
+            if let Some((key, side)) = self.sessions.streams.pending_eofs.pop_front() {
+                self.relay_eof(key, side);
             }
         }
-        self.let_go();
-        self.sessions.streams.show();
+        self.finish_demotions();
+        self.sessions.streams.update_gauge();
     }
 
     /// Promotes a candidate if it is still eligible.
-    fn take_up(&mut self, key: Key) {
+    fn promote(&mut self, key: Key) {
         let Some(record) = self.sessions.records.get_mut(key) else {
             return;
         };
-        debug_assert!(record.carried.is_none(), "a candidate is not in the ring");
-        record.inclination.asked = false;
-        record.inclination.messages = 0;
-        if record.is_to_be_dialed() {
+        debug_assert!(record.uring.is_none(), "a candidate is not in the ring");
+        record.promotion.is_candidate = false;
+        record.promotion.messages = 0;
+        if record.needs_connect() {
             let event = self.dial(key);
-            return self.sessions.tell_if(key, event);
+            return self.sessions.handle_event_if_any(key, event);
         }
         // Multishot receives have no backpressure, so they need buffer budget.
-        let carries = record.is_plain() && self.ring.room() >= 2 && !self.sessions.shared.buffers.is_spent();
-        let (true, Some(endpoint)) = (carries, &mut record.endpoint) else {
-            return self.sessions.watch(key, Interest::Arrivals);
+        let is_eligible = record.is_plain() && self.ring.room() >= 2 && !self.sessions.shared.buffers.is_spent();
+        let (true, Some(endpoint)) = (is_eligible, &mut record.endpoint) else {
+            return self.sessions.watch(key, Interest::Read);
         };
         let mut armed = [false; 2];
         for (side, port) in [(Side::Client, &mut record.client), (Side::Endpoint, endpoint)] {
             // Epoll events would only cause spurious wake-ups.
             let deleted = port.unwatch(&self.sessions.epoll);
-            let asked = self
+            let queued = self
                 .ring
                 .receive_stream(&port.socket, Token::Session(key, side).encode());
-            armed[side.index()] = deleted.is_ok() && asked.is_ok();
+            armed[side.index()] = deleted.is_ok() && queued.is_ok();
         }
         debug_assert_eq!(armed, [true, true], "there is room, and the sockets are open");
         self.sessions.streams.enter(record, armed);
@@ -362,7 +367,7 @@ impl RingRelay<'_> {
     fn received(&mut self, key: Key, from: Side, completion: Completion) {
         if let Some(buffer) = completion.buffer {
             let length = completion.result.unwrap_or(0);
-            self.pass_on(Message {
+            self.relay_message(Message {
                 key,
                 from,
                 buffer,
@@ -372,21 +377,21 @@ impl RingRelay<'_> {
         let Some(record) = self.sessions.records.get_mut(key) else {
             return;
         };
-        let Some(carried) = &mut record.carried else { return };
-        if let Some(connecting) = carried.connecting.take() {
+        let Some(uring) = &mut record.uring else { return };
+        if let Some(connecting) = uring.connecting.take() {
             self.ring.end_connect(connecting);
             return self.dialed_in_ring(key, completion);
         }
         if completion.more {
-            let full = &mut carried.full[from.index()];
+            let full = &mut uring.full[from.index()];
             let fills = completion.result.is_ok_and(|length| length >= Ring::MESSAGE_BYTES);
             *full = if fills { full.saturating_add(1) } else { 0 };
             if *full >= BULK_RUN {
-                self.sessions.streams.depart(&mut self.sessions.records, key, None);
+                self.sessions.streams.demote(&mut self.sessions.records, key, None);
             }
             return;
         }
-        carried.armed[from.index()] = false;
+        uring.armed[from.index()] = false;
         match completion.result {
             Err(Errno::NOBUFS) => {
                 self.sessions.shared.metrics.ring_buffers_exhausted.increment(1);
@@ -395,19 +400,19 @@ impl RingRelay<'_> {
             // The multishot receive stopped after a message, so resubmit it.
             Ok(1..) => self.sessions.streams.starved.push((key, from)),
             Err(Errno::CANCELED) => {}
-            Ok(0) => self.sessions.streams.ends.push_back((key, from)),
+            Ok(0) => self.sessions.streams.pending_eofs.push_back((key, from)),
             // Remember the error, because another receive would not report it.
             Err(_) => {
                 if let Some(port) = record.port(from) {
                     port.ready.set(Ready::BROKEN);
                 }
-                self.sessions.streams.depart(&mut self.sessions.records, key, None);
+                self.sessions.streams.demote(&mut self.sessions.records, key, None);
             }
         }
     }
 
     /// Queues a message for the other side, or defers it.
-    fn pass_on(&mut self, message: Message) {
+    fn relay_message(&mut self, message: Message) {
         let Message {
             key,
             from,
@@ -419,57 +424,57 @@ impl RingRelay<'_> {
             .sessions
             .records
             .get_mut(key)
-            .filter(|record| record.carried.is_some());
+            .filter(|record| record.uring.is_some());
         let Some(record) = record else {
             self.sessions.streams.spent.push(buffer);
             return;
         };
-        let Some(carried) = &mut record.carried else { return };
-        let is_next = carried.busy[from.index()] != round;
-        if let Some(departure) = &mut carried.departing
+        let Some(uring) = &mut record.uring else { return };
+        let is_next = uring.busy[from.index()] != round;
+        if let Some(demotion) = &mut uring.demoting
             && is_next
         {
-            record.account.look(from, self.ring.stream(buffer, length));
-            self.sessions.ledger.relayed(&mut record.account, from, length as usize);
-            departure.held[from.index()].extend_from_slice(self.ring.stream(buffer, length));
+            record.stats.inspect(from, self.ring.stream(buffer, length));
+            self.sessions.stats.relayed(&mut record.stats, from, length as usize);
+            demotion.buffered[from.index()].extend_from_slice(self.ring.stream(buffer, length));
             self.sessions.streams.spent.push(buffer);
             return;
         }
-        carried.busy[from.index()] = round;
+        uring.busy[from.index()] = round;
         let number = u32::try_from(self.sessions.streams.sends.len()).unwrap_or(u32::MAX);
-        let word = Token::Relayed(number).encode();
-        let is_first = record.account.bytes[from.index()] == 0 && record.account.led.is_none();
+        let user_data = Token::Relayed(number).encode();
+        let is_first = record.stats.bytes[from.index()] == 0 && record.stats.header_sent.is_none();
         let sent = record.port(from.other()).filter(|_| is_next).map(|port| {
             port.before_send(length as usize, is_first);
-            self.ring.send_stream(&port.socket, buffer, length, word)
+            self.ring.send_stream(&port.socket, buffer, length, user_data)
         });
         match sent {
             Some(Ok(())) => {
-                record.account.look(from, self.ring.stream(buffer, length));
-                self.sessions.ledger.relayed(&mut record.account, from, length as usize);
+                record.stats.inspect(from, self.ring.stream(buffer, length));
+                self.sessions.stats.relayed(&mut record.stats, from, length as usize);
                 self.sessions.streams.sends.push(message);
             }
-            Some(Err(_)) | None => self.sessions.streams.early.push_back(message),
+            Some(Err(_)) | None => self.sessions.streams.deferred.push_back(message),
         }
     }
 
     /// Relays an EOF once earlier messages are sent. A demoted session reads the EOF again by itself.
-    fn pass_end(&mut self, key: Key, side: Side) {
+    fn relay_eof(&mut self, key: Key, side: Side) {
         let Some(record) = self.sessions.records.get_mut(key) else {
             return;
         };
-        let Some(carried) = record.carried.as_ref().filter(|carried| carried.departing.is_none()) else {
+        let Some(uring) = record.uring.as_ref().filter(|uring| uring.demoting.is_none()) else {
             return;
         };
-        if carried.busy[side.index()] == self.sessions.streams.round {
-            return self.sessions.streams.ends.push_back((key, side));
+        if uring.busy[side.index()] == self.sessions.streams.round {
+            return self.sessions.streams.pending_eofs.push_back((key, side));
         }
-        self.sessions.ledger.ended(&mut record.account, side);
+        self.sessions.stats.ended(&mut record.stats, side);
         let ops = record.machine.on(Event::Ended { side });
         if record.machine.state() == State::Closed {
             self.sessions.streams.leave(&mut self.sessions.records, key);
         } else {
-            self.sessions.timers.time_stay(&mut self.sessions.records, key);
+            self.sessions.timers.arm_demotion(&mut self.sessions.records, key);
         }
         self.sessions.run(key, ops);
     }

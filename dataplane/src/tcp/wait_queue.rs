@@ -22,7 +22,7 @@ pub(super) struct WaitQueue {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum SlotState {
     /// The session has a slot or needs none.
-    Placed,
+    Acquired,
     Waiting,
     /// The wait queue is full.
     Refused,
@@ -30,7 +30,7 @@ pub(super) enum SlotState {
 
 impl WaitQueue {
     /// Acquires an endpoint slot for a session, or queues it.
-    pub(super) fn place(
+    pub(super) fn acquire(
         &mut self,
         records: &mut Slab<Record>,
         key: Key,
@@ -40,18 +40,18 @@ impl WaitQueue {
         let Some(record) = records.get_mut(key) else {
             return SlotState::Refused;
         };
-        let has = |place: &EndpointSlot| place.is_for(limit) && !place.waits();
-        if record.place.as_deref().is_some_and(has) {
-            return SlotState::Placed;
+        let has = |slot: &EndpointSlot| slot.is_for(limit) && !slot.is_waiting();
+        if record.slot.as_deref().is_some_and(has) {
+            return SlotState::Acquired;
         }
-        record.place = None;
-        let Some(limit) = limit else { return SlotState::Placed };
+        record.slot = None;
+        let Some(limit) = limit else { return SlotState::Acquired };
         match EndpointSlot::take(shared, limit) {
-            Ok(place) => {
-                let waits = place.waits();
-                record.place = Some(place);
-                if !waits {
-                    return SlotState::Placed;
+            Ok(slot) => {
+                let is_waiting = slot.is_waiting();
+                record.slot = Some(slot);
+                if !is_waiting {
+                    return SlotState::Acquired;
                 }
                 self.queue(records, key);
                 SlotState::Waiting
@@ -67,8 +67,8 @@ impl WaitQueue {
     /// Looks at the first session of the queue; returns it if it has got a slot, and otherwise moves it to the end.
     pub(super) fn try_next(&mut self, records: &mut Slab<Record>) -> Option<Key> {
         let key = self.keys.pop_front()?;
-        let place = records.get_mut(key)?.place.as_mut().filter(|place| place.waits())?;
-        if place.seat() {
+        let slot = records.get_mut(key)?.slot.as_mut().filter(|slot| slot.is_waiting())?;
+        if slot.try_acquire() {
             return Some(key);
         }
         self.keys.push_back(key);
@@ -77,11 +77,11 @@ impl WaitQueue {
 
     fn queue(&mut self, records: &Slab<Record>, key: Key) {
         if self.keys.len() >= self.pruned_at {
-            let waits = |key: &Key| {
-                let place = records.get(*key).and_then(|record| record.place.as_ref());
-                place.is_some_and(|place| place.waits())
+            let is_waiting = |key: &Key| {
+                let slot = records.get(*key).and_then(|record| record.slot.as_ref());
+                slot.is_some_and(|slot| slot.is_waiting())
             };
-            self.keys.retain(waits);
+            self.keys.retain(is_waiting);
             self.pruned_at = 64 + 2 * self.keys.len();
         }
         self.keys.push_back(key);

@@ -19,19 +19,19 @@ use crate::telemetry::metrics as list;
 #[derive(Debug, Default)]
 pub(crate) struct Ejections {
     /// The checks that a worker refers to or that still have back-off state.
-    known: Mutex<BTreeMap<(PoolId, SocketAddr), Arc<Conduct>>>,
+    known: Mutex<BTreeMap<(PoolId, SocketAddr), Arc<PassiveCheck>>>,
     /// Serializes ejections, so that two cannot both pass the maximum ejection percentage.
     deciding: Mutex<()>,
     /// Read for each new session.
-    out: ArcSwap<Out>,
+    ejected_set: ArcSwap<Ejected>,
 }
 
 /// Ejected endpoints, with cause and end time.
-type Out = BTreeMap<PoolId, BTreeMap<SocketAddr, (EjectionCause, Micros)>>;
+type Ejected = BTreeMap<PoolId, BTreeMap<SocketAddr, (EjectionCause, Micros)>>;
 
 /// The passive health check of one endpoint in one pool, shared by the workers.
 #[derive(Debug)]
-pub(crate) struct Conduct {
+pub(crate) struct PassiveCheck {
     pool: PoolId,
     /// `namespace/name` of the route.
     route: Arc<str>,
@@ -49,16 +49,16 @@ struct Record {
 
 impl Ejections {
     /// Finds or creates the check of an endpoint, and updates its settings.
-    pub(crate) fn conduct(
+    pub(crate) fn passive_check(
         &self,
         route: &Arc<str>,
         pool: &Arc<Pool>,
         endpoint: SocketAddr,
         passive: &Arc<Passive>,
-    ) -> Arc<Conduct> {
+    ) -> Arc<PassiveCheck> {
         let mut known = self.known();
-        let conduct = known.entry((pool.id.clone(), endpoint)).or_insert_with(|| {
-            Arc::new(Conduct {
+        let passive_check = known.entry((pool.id.clone(), endpoint)).or_insert_with(|| {
+            Arc::new(PassiveCheck {
                 pool: pool.id.clone(),
                 route: Arc::clone(route),
                 endpoint,
@@ -69,36 +69,36 @@ impl Ejections {
                 }),
             })
         });
-        let mut record = conduct.record();
+        let mut record = passive_check.record();
         record.passive = Arc::clone(passive);
         record.peers = Arc::downgrade(pool);
         drop(record);
-        Arc::clone(conduct)
+        Arc::clone(passive_check)
     }
 
     /// Records an outcome. Ejects the endpoint if it reaches a threshold and enough others remain.
-    pub(crate) fn tell(&self, conduct: &Conduct, event: Event, now: Micros) {
-        let mut record = conduct.record();
+    pub(crate) fn record(&self, passive_check: &PassiveCheck, event: Event, now: Micros) {
+        let mut record = passive_check.record();
         let passive = Arc::clone(&record.passive);
         let Some(cause) = record.machine.on(event, &passive, now) else {
             return;
         };
         let Some(pool) = record.peers.upgrade() else { return };
         let deciding = self.deciding.lock().unwrap_or_else(PoisonError::into_inner);
-        if !self.leaves_enough(&pool, conduct.endpoint, passive.most_percent, now) {
+        if !self.leaves_enough(&pool, passive_check.endpoint, passive.most_percent, now) {
             record.machine.spare();
             metrics::counter!(list::EJECTIONS_SPARED.name).increment(1);
             return;
         }
         let until = record.machine.eject(&passive, now);
-        self.out.rcu(|out| {
-            let mut out = Out::clone(out);
-            let of_pool = out.entry(conduct.pool.clone()).or_default();
-            of_pool.insert(conduct.endpoint, (cause, until));
-            out
+        self.ejected_set.rcu(|ejected_set| {
+            let mut ejected_set = Ejected::clone(ejected_set);
+            let of_pool = ejected_set.entry(passive_check.pool.clone()).or_default();
+            of_pool.insert(passive_check.endpoint, (cause, until));
+            ejected_set
         });
         drop(deciding);
-        let (endpoint, route, cause) = (conduct.endpoint, &*conduct.route, cause.word());
+        let (endpoint, route, cause) = (passive_check.endpoint, &*passive_check.route, cause.word());
         let labels = [
             ("route", route.to_owned()),
             ("endpoint", endpoint.to_string()),
@@ -111,7 +111,7 @@ impl Ejections {
 
     /// Whether ejecting this endpoint keeps its backendRef within the maximum ejection percentage.
     fn leaves_enough(&self, pool: &Pool, endpoint: SocketAddr, most_percent: u8, now: Micros) -> bool {
-        let out = self.of(&pool.id, now);
+        let ejected_set = self.of(&pool.id, now);
         let own = pool.entries.iter().find_map(|entry| match entry {
             Entry::Endpoint { address, origin, .. } if *address == endpoint => Some(origin),
             Entry::Endpoint { .. } | Entry::Reject { .. } => None,
@@ -129,7 +129,7 @@ impl Ejections {
             };
             let counts =
                 matches!(standing, Standing::Ready | Standing::Down | Standing::Standby) && Some(origin) == own;
-            let is_gone = *address == endpoint || *standing == Standing::Down || out.has(*address);
+            let is_gone = *address == endpoint || *standing == Standing::Down || ejected_set.has(*address);
             all += usize::from(counts);
             gone += usize::from(counts && is_gone);
         }
@@ -137,20 +137,20 @@ impl Ejections {
     }
 
     /// The ejected endpoints of a pool.
-    pub(crate) fn of(&self, pool: &PoolId, now: Micros) -> OutOfPool {
-        let out = self.out.load();
-        if out.is_empty() {
-            return OutOfPool(Vec::new());
+    pub(crate) fn of(&self, pool: &PoolId, now: Micros) -> PoolEjections {
+        let ejected_set = self.ejected_set.load();
+        if ejected_set.is_empty() {
+            return PoolEjections(Vec::new());
         }
-        let own = out.get(pool).into_iter().flatten();
+        let own = ejected_set.get(pool).into_iter().flatten();
         let own = own.filter(|(_, (_, until))| *until > now);
-        OutOfPool(own.map(|(endpoint, _)| *endpoint).collect())
+        PoolEjections(own.map(|(endpoint, _)| *endpoint).collect())
     }
 
     /// All current ejections.
     pub(crate) fn all(&self, now: Micros) -> Vec<Ejection> {
         let mut all = Vec::new();
-        for (pool, own) in self.out.load().iter() {
+        for (pool, own) in self.ejected_set.load().iter() {
             for (endpoint, (cause, until)) in own.iter().filter(|(_, (_, until))| *until > now) {
                 all.push(Ejection {
                     pool: pool.clone(),
@@ -166,35 +166,36 @@ impl Ejections {
     /// Ends expired ejections and drops unused checks.
     pub(crate) fn tick(&self, now: Micros) {
         let mut known = self.known();
-        known.retain(|_, conduct| {
-            let record = conduct.record();
-            Arc::strong_count(conduct) > 1 || !record.machine.is_forgotten(&record.passive, now)
+        known.retain(|_, passive_check| {
+            let record = passive_check.record();
+            Arc::strong_count(passive_check) > 1 || !record.machine.is_forgotten(&record.passive, now)
         });
         let is_over =
             |own: &BTreeMap<SocketAddr, (EjectionCause, Micros)>| own.values().any(|(_, until)| *until <= now);
-        if self.out.load().values().any(is_over) {
-            self.out.rcu(|out| {
-                let mut out = Out::clone(out);
-                out.values_mut()
+        if self.ejected_set.load().values().any(is_over) {
+            self.ejected_set.rcu(|ejected_set| {
+                let mut ejected_set = Ejected::clone(ejected_set);
+                ejected_set
+                    .values_mut()
                     .for_each(|own| own.retain(|_, (_, until)| *until > now));
-                out.retain(|_, own| !own.is_empty());
-                out
+                ejected_set.retain(|_, own| !own.is_empty());
+                ejected_set
             });
         }
-        let ejected: usize = self.out.load().values().map(BTreeMap::len).sum();
+        let ejected: usize = self.ejected_set.load().values().map(BTreeMap::len).sum();
         metrics::gauge!(list::ENDPOINTS_EJECTED.name).set(u32::try_from(ejected).unwrap_or(u32::MAX));
     }
 
-    fn known(&self) -> MutexGuard<'_, BTreeMap<(PoolId, SocketAddr), Arc<Conduct>>> {
+    fn known(&self) -> MutexGuard<'_, BTreeMap<(PoolId, SocketAddr), Arc<PassiveCheck>>> {
         self.known.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 /// The ejected endpoints of one pool, sorted.
 #[derive(Debug)]
-pub(crate) struct OutOfPool(Vec<SocketAddr>);
+pub(crate) struct PoolEjections(Vec<SocketAddr>);
 
-impl OutOfPool {
+impl PoolEjections {
     pub(crate) fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
@@ -213,7 +214,7 @@ impl OutOfPool {
     }
 }
 
-impl Conduct {
+impl PassiveCheck {
     fn record(&self) -> MutexGuard<'_, Record> {
         self.record.lock().unwrap_or_else(PoisonError::into_inner)
     }

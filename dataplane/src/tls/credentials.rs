@@ -21,7 +21,7 @@ use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::version::{TLS12, TLS13};
 use rustls::{ClientConfig, RootCertStore};
 
-use crate::tls::resolver::{Resolver, Served};
+use crate::tls::resolver::{LoadedCertificate, Resolver};
 use crate::tls::server::{Server, ServerSettings};
 use crate::tls::tickets::Ticketer;
 
@@ -41,7 +41,7 @@ pub(crate) struct Credentials {
     provider: Arc<CryptoProvider>,
     /// Goes into the ticket keys.
     seed: Seed,
-    certificates: BTreeMap<CertificateKey, Option<Arc<Served>>>,
+    certificates: BTreeMap<CertificateKey, Option<Arc<LoadedCertificate>>>,
     servers: BTreeMap<ServerKey, Option<Arc<Server>>>,
     clients: BTreeMap<ClientKey, Option<Trust>>,
     /// The system's CAs, loaded on first use.
@@ -59,7 +59,7 @@ pub(crate) struct Trust {
 
 /// Why a certificate cannot be served.
 #[derive(Debug, thiserror::Error)]
-enum Unfit {
+enum LoadError {
     #[error("the certificate chain is empty")]
     NoChain,
     #[error("the private key is not a PEM-encoded PKCS#8, PKCS#1 or SEC1 key: {0}")]
@@ -140,7 +140,8 @@ impl Credentials {
             return;
         };
         let key: ServerKey = (keys(certificates), ServerSettings::of(&listener.settings));
-        let served: Vec<Arc<Served>> = certificates.iter().filter_map(|one| self.load(one, previous)).collect();
+        let served: Vec<Arc<LoadedCertificate>> =
+            certificates.iter().filter_map(|one| self.load(one, previous)).collect();
         let known = previous.servers.get(&key).filter(|_| previous.seed == self.seed);
         let server = known.or_else(|| self.servers.get(&key)).cloned().unwrap_or_else(|| {
             let tickets = Ticketer::new(self.seed, certificates.iter().map(|one| one.key.as_slice()));
@@ -152,7 +153,7 @@ impl Credentials {
         }
     }
 
-    fn load(&mut self, certificate: &Certificate, previous: &Credentials) -> Option<Arc<Served>> {
+    fn load(&mut self, certificate: &Certificate, previous: &Credentials) -> Option<Arc<LoadedCertificate>> {
         let key = certificate_key(certificate);
         let known = self.certificates.get(&key).or_else(|| previous.certificates.get(&key));
         let known = known.cloned().unwrap_or_else(|| self.parsed(certificate));
@@ -160,7 +161,7 @@ impl Credentials {
         known
     }
 
-    fn parsed(&self, certificate: &Certificate) -> Option<Arc<Served>> {
+    fn parsed(&self, certificate: &Certificate) -> Option<Arc<LoadedCertificate>> {
         match parse(certificate, &self.provider) {
             Ok(served) => Some(Arc::new(served)),
             Err(error) => {
@@ -194,7 +195,7 @@ impl Credentials {
         }
     }
 
-    fn client_config(&mut self, tls: &BackendTls, own: Option<&Served>) -> Option<Trust> {
+    fn client_config(&mut self, tls: &BackendTls, own: Option<&LoadedCertificate>) -> Option<Trust> {
         let Ok(name) = ServerName::try_from(tls.hostname.clone()) else {
             tracing::warn!(
                 hostname = tls.hostname,
@@ -250,16 +251,16 @@ fn client_key(tls: &BackendTls, listener: &ClientSettings) -> ClientKey {
     )
 }
 
-fn parse(certificate: &Certificate, provider: &CryptoProvider) -> Result<Served, Unfit> {
-    let leaf = certificate.chain.first().ok_or(Unfit::NoChain)?;
-    let public = guideway_x509::public_key(leaf).ok_or(Unfit::Certificate)?;
-    let key = PrivateKeyDer::from_pem_slice(&certificate.key).map_err(Unfit::NoKey)?;
-    let key = provider.key_provider.load_private_key(key).map_err(Unfit::Key)?;
+fn parse(certificate: &Certificate, provider: &CryptoProvider) -> Result<LoadedCertificate, LoadError> {
+    let leaf = certificate.chain.first().ok_or(LoadError::NoChain)?;
+    let public = guideway_x509::public_key(leaf).ok_or(LoadError::Certificate)?;
+    let key = PrivateKeyDer::from_pem_slice(&certificate.key).map_err(LoadError::NoKey)?;
+    let key = provider.key_provider.load_private_key(key).map_err(LoadError::Key)?;
     if key.public_key() != Some(public) {
-        return Err(Unfit::Mismatch);
+        return Err(LoadError::Mismatch);
     }
     let chain = certificate.chain.iter().cloned().map(CertificateDer::from).collect();
-    Ok(Served {
+    Ok(LoadedCertificate {
         key: Arc::new(CertifiedKey::new(chain, key)),
         names: guideway_x509::dns_names(leaf),
     })

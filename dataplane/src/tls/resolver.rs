@@ -9,7 +9,7 @@ use rustls::sign::CertifiedKey;
 
 /// A usable certificate and its DNS names.
 #[derive(Debug)]
-pub(super) struct Served {
+pub(super) struct LoadedCertificate {
     pub(super) key: Arc<CertifiedKey>,
     /// Lower case; a wildcard begins with `*.`.
     pub(super) names: Vec<String>,
@@ -25,7 +25,7 @@ pub(super) struct Resolver {
 
 impl Resolver {
     /// `None` without certificates.
-    pub(super) fn new(certificates: &[Arc<Served>]) -> Option<Resolver> {
+    pub(super) fn new(certificates: &[Arc<LoadedCertificate>]) -> Option<Resolver> {
         let default = Arc::clone(&certificates.first()?.key);
         let mut named: BTreeMap<String, Vec<Arc<CertifiedKey>>> = BTreeMap::new();
         // A single certificate is the choice for every name.
@@ -76,11 +76,11 @@ mod tests {
 
     use super::*;
 
-    fn served(algorithm: &'static rcgen::SignatureAlgorithm, names: &[&str]) -> Arc<Served> {
+    fn served(algorithm: &'static rcgen::SignatureAlgorithm, names: &[&str]) -> Arc<LoadedCertificate> {
         let key = rcgen::KeyPair::generate_for(algorithm).expect("key");
         let key = PrivateKeyDer::try_from(key.serialize_der()).expect("DER");
         let key = rustls::crypto::aws_lc_rs::sign::any_supported_type(&key).expect("kind");
-        Arc::new(Served {
+        Arc::new(LoadedCertificate {
             key: Arc::new(CertifiedKey::new(Vec::new(), key)),
             names: names.iter().map(|name| (*name).to_owned()).collect(),
         })
@@ -88,7 +88,7 @@ mod tests {
 
     #[test]
     fn prefers_exact_then_wildcard_then_default() {
-        let all: Vec<Arc<Served>> = [
+        let all: Vec<Arc<LoadedCertificate>> = [
             served(&PKCS_ECDSA_P256_SHA256, &["first.test"]),
             served(&PKCS_ECDSA_P256_SHA256, &["*.shop.test"]),
             served(&PKCS_ECDSA_P256_SHA256, &["pay.shop.test"]),
@@ -108,9 +108,9 @@ mod tests {
             (Some("pay.shop.test"), nistp, 2),
             (Some("pay.shop.test"), edwards, 3),
         ];
-        for (name, schemes, place) in cases {
+        for (name, schemes, index) in cases {
             let chosen = resolver.choose(name, schemes);
-            assert!(Arc::ptr_eq(&chosen, &all[place].key), "{name:?}");
+            assert!(Arc::ptr_eq(&chosen, &all[index].key), "{name:?}");
         }
         assert!(Resolver::new(&[]).is_none());
     }

@@ -95,7 +95,7 @@ impl Stream {
     }
 
     /// Encrypts plaintext into the send buffer.
-    pub(crate) fn seal(&mut self, plaintext: &[u8]) -> io::Result<()> {
+    pub(crate) fn encrypt(&mut self, plaintext: &[u8]) -> io::Result<()> {
         self.connection.writer().write_all(plaintext)
     }
 
@@ -110,9 +110,9 @@ impl Stream {
     }
 
     /// Writes ciphertext until done or blocked.
-    pub(crate) fn flush(&mut self, outlet: &mut dyn Write) -> io::Result<()> {
+    pub(crate) fn flush(&mut self, writer: &mut dyn Write) -> io::Result<()> {
         while self.connection.wants_write() {
-            self.connection.write_tls(outlet)?;
+            self.connection.write_tls(writer)?;
         }
         Ok(())
     }

@@ -18,11 +18,11 @@ use rustix::io::Errno;
 
 use crate::core::session::Side;
 use crate::core::slab::Key;
-use crate::io::send_batch::{Envelope, Messages, Report, SendBatch};
+use crate::io::send_batch::{Addressing, Messages, Report, SendBatch};
 use crate::io::token::Token;
 use crate::io::udp_socket::is_icmp;
 use crate::io::uring::reactor::Reactor;
-use crate::io::uring::{Completion, Datagrams, Sent, Telling};
+use crate::io::uring::{Completion, Datagrams, Metadata, Sent};
 use crate::state::Shared;
 use crate::state::flows::ports::Lease;
 use crate::udp::record::Record;
@@ -30,9 +30,9 @@ use crate::udp::state::UdpState;
 use crate::udp::stats::drop_reason;
 
 /// A round that has used this many buffers recycles them before the worker waits.
-const MANY: usize = 64;
+const RECYCLE_THRESHOLD: usize = 64;
 /// The polling interval while waiting for a cancelled receive.
-pub(super) const SOON: Duration = Duration::from_millis(10);
+pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// A worker's UDP I/O state.
 pub(super) struct Driver {
@@ -42,17 +42,17 @@ pub(super) struct Driver {
     /// Multishot receives that have ended and must be resubmitted.
     pub(super) ended: Vec<Token>,
     /// Closed flows whose receive is still being cancelled, by its user data.
-    leaving: BTreeMap<u64, Leaving>,
+    closing: BTreeMap<u64, ClosingSocket>,
     /// Closed flows without a receive, kept until queued sends are submitted.
-    left: Vec<Leaving>,
+    unarmed: Vec<ClosingSocket>,
     /// Scratch space for resends.
-    post: Messages,
-    dispatch: SendBatch,
+    batch: Messages,
+    send_batch: SendBatch,
 }
 
 /// The socket and port of a closed flow.
 #[derive(Debug)]
-struct Leaving {
+struct ClosingSocket {
     socket: OwnedFd,
     endpoint: SocketAddr,
     lease: Lease,
@@ -64,10 +64,10 @@ impl Driver {
             epoll,
             spent: Vec::new(),
             ended: Vec::new(),
-            leaving: BTreeMap::new(),
-            left: Vec::new(),
-            post: Messages::default(),
-            dispatch: SendBatch::new(),
+            closing: BTreeMap::new(),
+            unarmed: Vec::new(),
+            batch: Messages::default(),
+            send_batch: SendBatch::new(),
         }
     }
 
@@ -76,17 +76,17 @@ impl Driver {
         &mut self,
         state: &mut UdpState,
         ring: &mut Option<Reactor>,
-        door: Key,
+        listener: Key,
         address: SocketAddr,
     ) {
         if ring.is_some() {
-            return self.arm_door(state, ring, door);
+            return self.arm_listener(state, ring, listener);
         }
-        let token = EventData::new_u64(Token::UdpListener(door.index).encode());
+        let token = EventData::new_u64(Token::UdpListener(listener.index).encode());
         let watched = state
-            .doors
-            .get(door)
-            .map(|door| epoll::add(&*self.epoll, &door.socket, token, EventFlags::IN));
+            .listeners
+            .get(listener)
+            .map(|listener| epoll::add(&*self.epoll, &listener.socket, token, EventFlags::IN));
         if let Some(Err(errno)) = watched {
             tracing::error!(%errno, %address, "failed to poll a UDP listener socket; its share of clients is not served");
         }
@@ -98,9 +98,9 @@ impl Driver {
     }
 
     /// Closes the socket of a closed flow after the last completion of its receive.
-    pub(super) fn finish_close(&mut self, word: u64, shared: &Shared) {
-        if let Some(leaving) = self.leaving.remove(&word) {
-            leaving.close(shared);
+    pub(super) fn finish_close(&mut self, user_data: u64, shared: &Shared) {
+        if let Some(closing) = self.closing.remove(&user_data) {
+            closing.close(shared);
         }
     }
 
@@ -109,7 +109,7 @@ impl Driver {
         !self.ended.is_empty()
     }
 
-    pub(super) fn listen_to(&mut self, state: &mut UdpState, ring: &mut Option<Reactor>, key: Key) {
+    pub(super) fn register_flow(&mut self, state: &mut UdpState, ring: &mut Option<Reactor>, key: Key) {
         if ring.is_some() {
             self.arm_flow(state, ring, key);
         } else if let Some(record) = state.records.get(key) {
@@ -121,42 +121,46 @@ impl Driver {
     }
 
     /// Submits early if ports are waiting to be released or buffers are running low.
-    pub(super) fn settle_rest(&mut self, state: &mut UdpState, ring: &mut Option<Reactor>) {
-        if !self.left.is_empty() || self.spent.len() >= MANY {
-            self.settle(state, ring, true);
+    pub(super) fn submit_if_needed(&mut self, state: &mut UdpState, ring: &mut Option<Reactor>) {
+        if !self.unarmed.is_empty() || self.spent.len() >= RECYCLE_THRESHOLD {
+            self.submit(state, ring, true);
         }
     }
 
     /// Starts a multishot receive on a listener socket.
-    fn arm_door(&mut self, state: &mut UdpState, ring: &mut Option<Reactor>, door: Key) {
-        if let (Some(reactor), Some(found)) = (ring.as_mut(), state.doors.get(door)) {
-            reactor.receive(&found.socket, Telling::Sender, Token::UdpListener(door.index).encode());
+    fn arm_listener(&mut self, state: &mut UdpState, ring: &mut Option<Reactor>, listener: Key) {
+        if let (Some(reactor), Some(found)) = (ring.as_mut(), state.listeners.get(listener)) {
+            reactor.receive(
+                &found.socket,
+                Metadata::Sender,
+                Token::UdpListener(listener.index).encode(),
+            );
         }
     }
 
     /// Cancels a listener socket's receive. Unhandled datagrams are lost, as on any socket that is closed.
-    pub(super) fn disarm_door(&mut self, state: &mut UdpState, ring: &mut Option<Reactor>, door: Key) {
-        self.settle(state, ring, false);
+    pub(super) fn disarm_listener(&mut self, state: &mut UdpState, ring: &mut Option<Reactor>, listener: Key) {
+        self.submit(state, ring, false);
         let Some(reactor) = ring.as_mut() else { return };
-        let word = Token::UdpListener(door.index).encode();
-        let mut ended = self.ended.extract_if(.., |token| token.encode() == word).count() > 0;
+        let user_data = Token::UdpListener(listener.index).encode();
+        let mut ended = self.ended.extract_if(.., |token| token.encode() == user_data).count() > 0;
         if !ended {
-            reactor.cancel(word);
+            reactor.cancel(user_data);
             reactor.enter();
         }
         while !ended {
             let spent = &mut self.spent;
-            let is_its = |completion: &mut Completion| {
-                let its = completion.word == word;
-                if its {
+            let is_own = |completion: &mut Completion| {
+                let matches = completion.user_data == user_data;
+                if matches {
                     spent.extend(completion.buffer);
                     ended |= !completion.more;
                 }
-                its
+                matches
             };
-            reactor.pending.extract_if(.., is_its).for_each(drop);
+            reactor.pending.extract_if(.., is_own).for_each(drop);
             if !ended {
-                reactor.enter_for(SOON);
+                reactor.enter_for(POLL_INTERVAL);
             }
         }
     }
@@ -164,86 +168,86 @@ impl Driver {
     /// Starts a multishot receive on a flow's socket.
     fn arm_flow(&mut self, state: &mut UdpState, ring: &mut Option<Reactor>, key: Key) {
         if let (Some(reactor), Some(record)) = (ring.as_mut(), state.records.get_mut(key)) {
-            reactor.receive(&record.socket, Telling::Control, Token::Flow(key).encode());
+            reactor.receive(&record.socket, Metadata::Control, Token::Flow(key).encode());
             record.armed = true;
         }
     }
 
     /// Closes a flow's socket and releases its port, as soon as the ring no longer uses them.
-    pub(super) fn part(&mut self, state: &mut UdpState, ring: &mut Option<Reactor>, key: Key, record: Record) {
+    pub(super) fn close_socket(&mut self, state: &mut UdpState, ring: &mut Option<Reactor>, key: Key, record: Record) {
         // Releases the client's affinity entry.
-        drop(record.held);
-        let leaving = Leaving {
+        drop(record.affinity_ref);
+        let closing = ClosingSocket {
             socket: record.socket,
             endpoint: record.endpoint.target(),
             lease: record.lease,
         };
         match ring.as_mut() {
-            None => leaving.close(&state.shared),
+            None => closing.close(&state.shared),
             Some(reactor) if record.armed => {
-                let word = Token::Flow(key).encode();
-                reactor.cancel(word);
-                self.leaving.insert(word, leaving);
+                let user_data = Token::Flow(key).encode();
+                reactor.cancel(user_data);
+                self.closing.insert(user_data, closing);
             }
-            Some(_) => self.left.push(leaving),
+            Some(_) => self.unarmed.push(closing),
         }
     }
 
     /// Cancels the listeners' receives and drops the ring, at shutdown.
-    pub(super) fn part_all(&mut self, state: &mut UdpState, ring: &mut Option<Reactor>) {
-        for index in 0..state.doors.slots() {
-            if let Some(door) = state.doors.key(index) {
-                self.disarm_door(state, ring, door);
+    pub(super) fn shut_down(&mut self, state: &mut UdpState, ring: &mut Option<Reactor>) {
+        for index in 0..state.listeners.slots() {
+            if let Some(listener) = state.listeners.key(index) {
+                self.disarm_listener(state, ring, listener);
             }
         }
-        self.settle(state, ring, true);
+        self.submit(state, ring, true);
         let _closing = ring.take();
-        let leaving = std::mem::take(&mut self.leaving);
-        for leaving in leaving.into_values().chain(std::mem::take(&mut self.left)) {
-            leaving.close(&state.shared);
+        let closing = std::mem::take(&mut self.closing);
+        for closing in closing.into_values().chain(std::mem::take(&mut self.unarmed)) {
+            closing.close(&state.shared);
         }
     }
 
-    /// Queues messages in the ring: replies on `door`, or else datagrams to the flow's endpoint. The bytes are in the
-    /// ring's buffers.
-    pub(super) fn post_to_ring(
+    /// Queues messages in the ring: replies on `listener`, or else datagrams to the flow's endpoint. The bytes are in
+    /// the ring's buffers.
+    pub(super) fn queue_sends(
         &mut self,
         state: &mut UdpState,
         ring: &mut Option<Reactor>,
-        post: &Messages,
-        door: Option<Key>,
+        batch: &Messages,
+        listener: Option<Key>,
         flow_of: impl Fn(usize) -> Option<Key>,
     ) {
-        for number in 0..post.len() {
-            let Some((tag, outline)) = post.message(number) else {
+        for number in 0..batch.len() {
+            let Some((tag, view)) = batch.message(number) else {
                 return;
             };
             let Some(flow) = flow_of(tag) else { continue };
             let sent = Sent {
                 flow,
-                door,
-                to: outline.to,
-                from: outline.from,
-                segment: outline.segment,
-                datagrams: Datagrams::of(outline.datagrams),
+                listener,
+                to: view.to,
+                from: view.from,
+                segment: view.segment,
+                datagrams: Datagrams::of(view.datagrams),
             };
             // If the submission queue is full, submit and try once more.
             for _ in 0..2 {
-                let socket = match door {
-                    Some(door) => state.doors.get(door).map(|door| &door.socket),
+                let socket = match listener {
+                    Some(listener) => state.listeners.get(listener).map(|listener| &listener.socket),
                     None => state.records.get(flow).map(|record| &record.socket),
                 };
                 let (Some(reactor), Some(socket)) = (ring.as_mut(), socket) else {
                     break;
                 };
-                let word = |number| Token::Sent(number).encode();
-                if reactor.ring.send(socket, &sent, word).is_ok() {
+                let user_data = |number| Token::Sent(number).encode();
+                if reactor.ring.send(socket, &sent, user_data).is_ok() {
                     break;
                 }
-                self.settle(state, ring, false);
+                self.submit(state, ring, false);
             }
             if let Some(segment) = sent.segment
-                && number + 1 < post.len()
+                && number + 1 < batch.len()
             {
                 self.verify_gso(state, ring, &sent, segment);
             }
@@ -253,35 +257,35 @@ impl Driver {
     /// Submits a queued GSO send at once, unless its segment size is known to work for the flow. If the kernel rejects
     /// it, its datagrams are resent individually, and later sends of the same submission would have overtaken them.
     fn verify_gso(&mut self, state: &mut UdpState, ring: &mut Option<Reactor>, sent: &Sent, segment: u16) {
-        let side = sent.door.map_or(Side::Endpoint, |_| Side::Client).index();
+        let side = sent.listener.map_or(Side::Endpoint, |_| Side::Client).index();
         let record = state.records.get(sent.flow);
         if record.is_some_and(|record| segment <= record.gso_verified[side]) {
             return;
         }
-        self.settle(state, ring, false);
+        self.submit(state, ring, false);
         if let Some(record) = state.records.get_mut(sent.flow)
-            && !record.singly[side]
+            && !record.no_gso[side]
         {
             record.gso_verified[side] = segment;
         }
     }
 
     /// Submits queued operations. Set `recycle` only if every received buffer has been consumed.
-    pub(super) fn settle(&mut self, state: &mut UdpState, ring: &mut Option<Reactor>, recycle: bool) {
+    pub(super) fn submit(&mut self, state: &mut UdpState, ring: &mut Option<Reactor>, recycle: bool) {
         if let Some(reactor) = ring.as_mut() {
             reactor.enter();
-            self.settled(state, ring, recycle);
+            self.after_submit(state, ring, recycle);
         }
     }
 
     /// After a submission: resends failures and closes sockets. With `recycle`, also returns buffers and restarts
     /// receives.
-    pub(super) fn settled(&mut self, state: &mut UdpState, ring: &mut Option<Reactor>, recycle: bool) {
-        self.send_again(state, ring);
+    pub(super) fn after_submit(&mut self, state: &mut UdpState, ring: &mut Option<Reactor>, recycle: bool) {
+        self.resend_failed(state, ring);
         let Some(reactor) = ring.as_mut() else { return };
         reactor.ring.clear();
-        for leaving in std::mem::take(&mut self.left) {
-            leaving.close(&state.shared);
+        for closing in std::mem::take(&mut self.unarmed) {
+            closing.close(&state.shared);
         }
         if !recycle {
             return;
@@ -295,9 +299,9 @@ impl Driver {
         }
         for token in std::mem::take(&mut self.ended) {
             match token {
-                Token::UdpListener(place) => {
-                    if let Some(key) = state.doors.key(place) {
-                        self.arm_door(state, ring, key);
+                Token::UdpListener(index) => {
+                    if let Some(key) = state.listeners.key(index) {
+                        self.arm_listener(state, ring, key);
                     }
                 }
                 Token::Flow(key) => self.arm_flow(state, ring, key),
@@ -307,52 +311,52 @@ impl Driver {
     }
 
     /// Resends failed messages by system call. A send also fails, once, for an earlier datagram's ICMP error.
-    fn send_again(&mut self, state: &mut UdpState, ring: &mut Option<Reactor>) {
+    fn resend_failed(&mut self, state: &mut UdpState, ring: &mut Option<Reactor>) {
         let Some(reactor) = ring.as_mut() else { return };
         for (number, errno) in std::mem::take(&mut reactor.failed) {
             let Some(sent) = reactor.ring.sent(number) else {
                 continue;
             };
-            let (socket, lane) = match sent.door {
-                Some(door) => match state.doors.get(door) {
-                    Some(door) => (&door.socket, &door.lane),
+            let (socket, listener_state) = match sent.listener {
+                Some(listener) => match state.listeners.get(listener) {
+                    Some(listener) => (&listener.socket, &listener.listener_state),
                     None => continue,
                 },
                 None => match state.records.get(sent.flow) {
-                    Some(record) => (&record.socket, &record.lane),
+                    Some(record) => (&record.socket, &record.listener_state),
                     None => continue,
                 },
             };
             let mut reports = Vec::new();
             if errno == Errno::AGAIN {
-                reports.push(Report::Failed(errno, sent.datagrams.places().len()));
+                reports.push(Report::Failed(errno, sent.datagrams.ranges().len()));
             } else {
                 reports.extend(is_icmp(errno).then_some(Report::Icmp));
-                let envelope = Envelope {
+                let addressing = Addressing {
                     to: sent.to,
                     from: sent.from,
-                    singly: sent.segment.is_none(),
+                    no_gso: sent.segment.is_none(),
                 };
-                self.post.clear();
-                self.post.push(0, envelope, sent.datagrams.places().iter().cloned());
+                self.batch.clear();
+                self.batch.push(0, addressing, sent.datagrams.ranges().iter().cloned());
                 let bytes = reactor.ring.bytes();
-                self.dispatch
-                    .send(socket, bytes, &self.post, |_, report| reports.push(report));
+                self.send_batch
+                    .send(socket, bytes, &self.batch, |_, report| reports.push(report));
             }
-            if sent.door.is_some() {
+            if sent.listener.is_some() {
                 for report in &reports {
                     if let Report::Failed(errno, count) = *report {
-                        state.ledger.dropped(lane, drop_reason(errno), count);
+                        state.stats.dropped(listener_state, drop_reason(errno), count);
                     }
                 }
             }
             let Some(record) = state.records.get_mut(sent.flow) else {
                 continue;
             };
-            if sent.door.is_some() {
-                record.singly[Side::Client.index()] |= reports.contains(&Report::Singly);
+            if sent.listener.is_some() {
+                record.no_gso[Side::Client.index()] |= reports.contains(&Report::GsoRejected);
             } else {
-                record.handle_reports(&reports, &mut state.ledger);
+                record.handle_reports(&reports, &mut state.stats);
                 state.retries.schedule(record);
             }
         }
@@ -360,11 +364,11 @@ impl Driver {
 
     /// The number of sockets that closed flows still hold.
     pub(super) fn sockets(&self) -> usize {
-        self.leaving.len() + self.left.len()
+        self.closing.len() + self.unarmed.len()
     }
 }
 
-impl Leaving {
+impl ClosingSocket {
     /// Closes the socket before releasing its port, so that the next flow can bind it.
     fn close(self, shared: &Shared) {
         drop(self.socket);

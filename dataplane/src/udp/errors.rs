@@ -16,7 +16,7 @@ const ERRORS_AT_ONCE: usize = 512;
 
 impl Record {
     /// Empties the error queue.
-    pub(super) fn read_errors(&mut self, ledger: &mut UdpStats) {
+    pub(super) fn read_errors(&mut self, stats: &mut UdpStats) {
         for _ in 0..ERRORS_AT_ONCE {
             let Some(error) = error_queue::pop(&self.socket) else {
                 return;
@@ -24,15 +24,15 @@ impl Record {
             match error {
                 QueuedError::Unreachable => {
                     if !self.retries_refused() {
-                        ledger.dropped(&self.lane, DropReason::Refused, 1);
+                        stats.dropped(&self.listener_state, DropReason::Refused, 1);
                     }
-                    ledger.icmp_error(&self.endpoint);
-                    ledger.refused(&self.lane, &self.endpoint, &mut self.flow);
+                    stats.icmp_error(&self.endpoint);
+                    stats.refused(&self.listener_state, &self.endpoint, &mut self.flow);
                 }
                 // The endpoint is fine, so the flow stays.
                 QueuedError::PacketTooBig => {
-                    ledger.icmp_error(&self.endpoint);
-                    ledger.dropped(&self.lane, DropReason::TooLong, 1);
+                    stats.icmp_error(&self.endpoint);
+                    stats.dropped(&self.listener_state, DropReason::TooLong, 1);
                 }
                 QueuedError::Local => {}
             }
@@ -40,23 +40,23 @@ impl Record {
     }
 
     /// Handles the errors of a send to the endpoint.
-    pub(super) fn handle_reports(&mut self, reports: &[Report], ledger: &mut UdpStats) {
+    pub(super) fn handle_reports(&mut self, reports: &[Report], stats: &mut UdpStats) {
         if reports.is_empty() {
             return;
         }
         for report in reports {
             match *report {
                 Report::Icmp => {}
-                Report::Singly => self.singly[Side::Endpoint.index()] = true,
+                Report::GsoRejected => self.no_gso[Side::Endpoint.index()] = true,
                 Report::Failed(errno, count) => {
-                    ledger.dropped(&self.lane, drop_reason(errno), count);
+                    stats.dropped(&self.listener_state, drop_reason(errno), count);
                     // This node has lost its route, for which there is no ICMP error.
                     if is_unreachable(errno) {
-                        ledger.refused(&self.lane, &self.endpoint, &mut self.flow);
+                        stats.refused(&self.listener_state, &self.endpoint, &mut self.flow);
                     }
                 }
             }
         }
-        self.read_errors(ledger);
+        self.read_errors(stats);
     }
 }

@@ -25,7 +25,7 @@ use crate::core::time::Micros;
 use crate::core::wheel::Link;
 use crate::io::sockets;
 use crate::io::uring::reactor::Reactor;
-use crate::listener::First;
+use crate::listener::Selection;
 use crate::state::Admission;
 use crate::state::flows::directory::Owner;
 use crate::state::flows::handover::Handed;
@@ -35,7 +35,7 @@ use crate::udp::listener_socket::UdpListenerState;
 use crate::udp::record::{Pin, Record};
 
 /// The result of a successful connect.
-struct Dialed {
+struct Connected {
     attempt: Attempt,
     endpoint: Rc<EndpointCounters>,
     socket: OwnedFd,
@@ -46,7 +46,7 @@ struct Dialed {
 struct Chosen {
     /// The hash used for the selection.
     hash: u64,
-    first: First,
+    first: Selection,
 }
 
 impl Record {
@@ -63,15 +63,15 @@ impl Record {
 
 impl Flows {
     /// Finds or opens the flow of an arrival; `None` if its datagrams were dropped, handed over or split.
-    pub(super) fn meet(&mut self, ring: &mut Option<Reactor>, arrival: &mut Arrival) -> Option<Key> {
+    pub(super) fn find_or_open(&mut self, ring: &mut Option<Reactor>, arrival: &mut Arrival) -> Option<Key> {
         let hash = arrival.id.hash(self.state.shared.udp.seed);
         let Some(key) = self.state.records.find(arrival.id, hash) else {
-            return self.meet_new(ring, arrival, hash, None);
+            return self.open_or_hand_over(ring, arrival, hash, None);
         };
         let record = self.state.records.get(key)?;
-        let current = record.door == arrival.door && self.state.is_current(record);
-        if !current && !self.refresh(ring, key, arrival.door) {
-            return self.meet_new(ring, arrival, hash, None);
+        let current = record.listener == arrival.listener && self.state.is_current(record);
+        if !current && !self.refresh(ring, key, arrival.listener) {
+            return self.open_or_hand_over(ring, arrival, hash, None);
         }
         let now = self.state.clock.now();
         let record = self.state.records.get_mut(key)?;
@@ -79,76 +79,84 @@ impl Flows {
             record.retire_and_unpin_if_stale(&self.state.shared, now);
         }
         // A retry has already passed the rate limit.
-        if !arrival.returned && !record.holds(arrival, &mut self.state.ledger, self.state.clock.now()) {
+        if !arrival.is_retry && !record.apply_rate_limit(arrival, &mut self.state.stats, self.state.clock.now()) {
             return None;
         }
         match record.flow.on(Event::Datagrams(arrival.datagrams()), now) {
-            Step::Choose(choice) => self.choose_anew(ring, arrival, key, choice),
+            Step::Choose(choice) => self.reselect(ring, arrival, key, choice),
             Step::Nothing | Step::Forward | Step::Deliver | Step::DeliverLast | Step::Close(_) => {
-                self.take(arrival, key)
+                self.account_arrival(arrival, key)
             }
         }
     }
 
     /// Counts admitted datagrams for their flow.
-    fn take(&mut self, arrival: &Arrival, key: Key) -> Option<Key> {
+    fn account_arrival(&mut self, arrival: &Arrival, key: Key) -> Option<Key> {
         let record = self.state.records.get_mut(key)?;
         record.pin_serial = self.state.shared.pin_serial.load(Ordering::Acquire);
-        record.bytes[Side::Client.index()] += arrival.place.len() as u64;
+        record.bytes[Side::Client.index()] += arrival.range.len() as u64;
         self.state
-            .ledger
-            .relayed_at(&record.endpoint, Side::Client, arrival.place.len());
+            .stats
+            .relayed_at(&record.endpoint, Side::Client, arrival.range.len());
         self.state
-            .ledger
-            .asked(&record.lane, !record.flow.is_unanswered(), arrival);
-        record.pin_proven(&self.state.shared, self.state.clock.now());
+            .stats
+            .count_requests(&record.listener_state, !record.flow.is_unanswered(), arrival);
+        record.pin_if_proven(&self.state.shared, self.state.clock.now());
         Some(key)
     }
 
     pub(crate) fn close(&mut self, ring: &mut Option<Reactor>, key: Key, reason: CloseReason) {
-        self.listing().tell_closed(key, reason);
+        self.listing().publish_closed(key, reason);
 
         let Some(record) = self.state.records.remove(key) else {
             return;
         };
 
-        self.state.ledger.closed(&record, reason);
+        self.state.stats.closed(&record, reason);
         // After a shutdown the flow continues through another node, which needs the pin.
         if reason != CloseReason::NodeShutdown {
             record.unpin(&self.state.shared);
         }
         self.forget(&record);
-        self.driver.part(&mut self.state, ring, key, record);
+        self.driver.close_socket(&mut self.state, ring, key, record);
     }
 
     /// Opens a flow that this worker does not know, unless another worker owns it.
-    fn meet_new(
+    fn open_or_hand_over(
         &mut self,
         ring: &mut Option<Reactor>,
         arrival: &mut Arrival,
         hash: u64,
         chosen: Option<Chosen>,
     ) -> Option<Key> {
-        let lane = Rc::clone(&self.state.doors.get(arrival.door)?.lane);
-        if arrival.guard.is_none() && !lane.serves(arrival, &mut self.state) {
+        let listener_state = Rc::clone(&self.state.listeners.get(arrival.listener)?.listener_state);
+        if arrival.guard.is_none() && !listener_state.serves(arrival, &mut self.state) {
             return None;
         }
-        if lane.lane.is_per_datagram() && !arrival.id.is_split() {
-            self.split(ring, arrival, &lane);
+        if listener_state.base.is_per_datagram() && !arrival.id.is_split() {
+            self.split(ring, arrival, &listener_state);
             return None;
         }
-        match self.state.shared.udp.directory.claim(arrival.id, hash, self.state.seat) {
-            Owner::Asker => {}
-            Owner::Other(seat) => {
-                self.hand_over(ring, arrival, &lane, seat);
+        match self
+            .state
+            .shared
+            .udp
+            .directory
+            .claim(arrival.id, hash, self.state.worker_index)
+        {
+            Owner::Caller => {}
+            Owner::Other(worker_index) => {
+                self.hand_over(ring, arrival, &listener_state, worker_index);
                 return None;
             }
         }
-        let opened = self.admit(arrival, &lane).and_then(|guard| {
-            let opened = self.open(ring, arrival, Rc::clone(&lane), hash, chosen, guard);
+        let opened = self.admit(arrival, &listener_state).and_then(|guard| {
+            let opened = self.open(ring, arrival, Rc::clone(&listener_state), hash, chosen, guard);
             if opened.is_err() {
-                lane.census.leave(arrival.id.client().ip(), lane.limits.client);
-                self.state.shared.flow_over();
+                listener_state
+                    .flow_counts
+                    .leave(arrival.id.client().ip(), listener_state.limits.client);
+                self.state.shared.release_flow();
             }
             opened
         });
@@ -157,43 +165,51 @@ impl Flows {
             Err(reason) => {
                 self.state.shared.udp.directory.release(arrival.id, hash);
                 let datagrams = arrival.datagrams() as usize;
-                self.state.ledger.dropped(&lane, DropReason::refused(reason), datagrams);
-                self.state.ledger.rejected(&lane, arrival.id, reason);
+                self.state
+                    .stats
+                    .dropped(&listener_state, DropReason::refused(reason), datagrams);
+                self.state.stats.rejected(&listener_state, arrival.id, reason);
                 None
             }
         }
     }
 
     /// Passes datagrams to the worker that owns their flow.
-    fn hand_over(&mut self, ring: &mut Option<Reactor>, arrival: &Arrival, lane: &UdpListenerState, seat: usize) {
+    fn hand_over(
+        &mut self,
+        ring: &mut Option<Reactor>,
+        arrival: &Arrival,
+        listener_state: &UdpListenerState,
+        worker_index: usize,
+    ) {
         let datagrams = arrival.datagrams();
         // Hand over only once, so that datagrams cannot loop between two workers.
         if arrival.handed {
             self.state
-                .ledger
-                .dropped(lane, DropReason::HandoverLost, datagrams as usize);
+                .stats
+                .dropped(listener_state, DropReason::HandoverLost, datagrams as usize);
             return;
         }
         let received = ring
             .as_ref()
-            .map_or(self.intake.bytes(), |reactor| reactor.ring.bytes());
-        let listener = self.state.doors.get(arrival.door).map(|door| door.listener);
+            .map_or(self.recv_batch.bytes(), |reactor| reactor.ring.bytes());
+        let listener = self.state.listeners.get(arrival.listener).map(|listener| listener.key);
         let handed = listener.map(|listener| Handed {
             listener,
             id: arrival.id,
-            bytes: received[arrival.place.clone()].into(),
+            bytes: received[arrival.range.clone()].into(),
             segment: arrival.segment,
         });
-        let ring = self.state.shared.udp.rings.get(seat);
-        if let (Some(handed), Some(ring)) = (handed, ring)
-            && ring.push(handed)
+        let queue = self.state.shared.udp.handover_queues.get(worker_index);
+        if let (Some(handed), Some(queue)) = (handed, queue)
+            && queue.push(handed)
         {
-            self.state.shared.seats[seat].rouse();
-            self.state.ledger.handed_over(lane, datagrams);
+            self.state.shared.workers[worker_index].wake();
+            self.state.stats.handed_over(listener_state, datagrams);
         } else {
             self.state
-                .ledger
-                .dropped(lane, DropReason::HandoverFull, datagrams as usize);
+                .stats
+                .dropped(listener_state, DropReason::HandoverFull, datagrams as usize);
         }
     }
 
@@ -201,17 +217,20 @@ impl Flows {
     fn admit(
         &mut self,
         arrival: &mut Arrival,
-        lane: &Rc<UdpListenerState>,
+        listener_state: &Rc<UdpListenerState>,
     ) -> Result<Option<Box<FlowGuard>>, CloseReason> {
         if self.quiescing {
             return Err(CloseReason::NodeShutdown);
         }
-        let guard = lane.admit(arrival, &mut self.state)?;
-        if self.state.shared.flow_begins() != Admission::Granted {
+        let guard = listener_state.admit(arrival, &mut self.state)?;
+        if self.state.shared.reserve_flow() != Admission::Granted {
             return Err(CloseReason::Overload);
         }
-        if !lane.census.admit(arrival.id.client().ip(), lane.limits) {
-            self.state.shared.flow_over();
+        if !listener_state
+            .flow_counts
+            .admit(arrival.id.client().ip(), listener_state.limits)
+        {
+            self.state.shared.release_flow();
             return Err(CloseReason::FlowLimit);
         }
         Ok(guard)
@@ -221,7 +240,7 @@ impl Flows {
         &mut self,
         ring: &mut Option<Reactor>,
         arrival: &Arrival,
-        lane: Rc<UdpListenerState>,
+        listener_state: Rc<UdpListenerState>,
         hash: u64,
         chosen: Option<Chosen>,
         guard: Option<Box<FlowGuard>>,
@@ -230,51 +249,62 @@ impl Flows {
         let chosen = match chosen {
             Some(chosen) => chosen,
             None => {
-                let (hash, first) = lane.lane.choose_again(arrival.id.client(), &self.state.shared, now);
+                let (hash, first) = listener_state
+                    .base
+                    .select_endpoint(arrival.id.client(), &self.state.shared, now);
                 Chosen { hash, first: first? }
             }
         };
-        let place = lane.lane.place(chosen.hash, self.state.ledger.generation);
-        let First { attempt, mut held, .. } = chosen.first;
-        let dialed = match self.dial(&lane, chosen.hash, hash, attempt) {
-            Ok(dialed) => dialed,
+        let table_position = listener_state
+            .base
+            .table_position(chosen.hash, self.state.stats.generation);
+        let Selection {
+            attempt,
+            mut affinity_ref,
+            ..
+        } = chosen.first;
+        let connected = match self.connect(&listener_state, chosen.hash, hash, attempt) {
+            Ok(connected) => connected,
             Err((tries, reason)) => {
-                self.state.ledger.failed(&lane, arrival.id, tries, reason);
+                self.state.stats.failed(&listener_state, arrival.id, tries, reason);
                 return Err(reason);
             }
         };
-        if let Some(held) = &mut held {
-            held.settle(dialed.endpoint.address, dialed.attempt.number > 1, now);
+        if let Some(affinity_ref) = &mut affinity_ref {
+            affinity_ref.confirm(connected.endpoint.address, connected.attempt.number > 1, now);
         }
-        let mut flow = Flow::open(lane.terms(dialed.attempt.entry, &self.state.shared), now);
+        let mut flow = Flow::open(
+            listener_state.flow_settings(connected.attempt.entry, &self.state.shared),
+            now,
+        );
         flow.on(Event::Datagrams(arrival.datagrams()), now);
 
-        self.state.ledger.asked(&lane, false, arrival);
+        self.state.stats.count_requests(&listener_state, false, arrival);
         let record = Record {
             id: arrival.id,
-            counted: lane.limits.client,
+            client_prefix: listener_state.limits.client,
             hash,
             flow,
-            door: arrival.door,
-            lane,
-            attempt: dialed.attempt,
-            place,
-            endpoint: dialed.endpoint,
-            socket: dialed.socket,
-            lease: dialed.lease,
+            listener: arrival.listener,
+            listener_state,
+            attempt: connected.attempt,
+            table_position,
+            endpoint: connected.endpoint,
+            socket: connected.socket,
+            lease: connected.lease,
             link: Link::default(),
             opened: now,
-            bytes: [arrival.place.len() as u64, 0],
-            singly: [false; 2],
+            bytes: [arrival.range.len() as u64, 0],
+            no_gso: [false; 2],
             gso_verified: [0; 2],
-            together: false,
+            has_gro: false,
             round: self.round.wrapping_sub(2),
             armed: false,
             pin: Pin::None,
             pin_serial: self.state.shared.pin_serial.load(Ordering::Acquire),
-            held,
-            kept: Last::default(),
-            heading: None,
+            affinity_ref,
+            saved: Last::default(),
+            proxy_header: None,
             guard,
         };
         Ok(self.insert(ring, record))
@@ -282,37 +312,37 @@ impl Flows {
 
     /// Stores a new flow, reports it, and starts receiving its replies.
     fn insert(&mut self, ring: &mut Option<Reactor>, record: Record) -> Key {
-        self.state.ledger.opened(&record);
+        self.state.stats.opened(&record);
         let key = self.state.records.insert(record, None);
         if let Some(record) = self.state.records.get_mut(key) {
-            record.prepare_proxy_header(&self.state.shared, self.state.seat, key);
+            record.prepare_proxy_header(&self.state.shared, self.state.worker_index, key);
             if let Some(deadline) = record.pin_opened(&self.state.shared, self.state.clock.now()) {
                 self.state.records.rearm(key, deadline);
             }
         }
-        self.listing().tell_opened(key);
-        self.driver.listen_to(&mut self.state, ring, key);
+        self.listing().publish_opened(key);
+        self.driver.register_flow(&mut self.state, ring, key);
         key
     }
 
     /// Connects to an endpoint, redispatching on failure. The error includes the number of tries.
-    fn dial(
+    fn connect(
         &mut self,
-        lane: &UdpListenerState,
+        listener_state: &UdpListenerState,
         choice: u64,
         hash: u64,
         first: Attempt,
-    ) -> Result<Dialed, (u8, CloseReason)> {
+    ) -> Result<Connected, (u8, CloseReason)> {
         let sources = &self.state.shared.sources;
         let mut attempt = first;
         loop {
-            let endpoint = lane.lane.endpoint(attempt, &self.state.shared);
-            let endpoint = endpoint.ok_or((0, CloseReason::NoEndpoint))?.tally;
+            let endpoint = listener_state.base.endpoint(attempt, &self.state.shared);
+            let endpoint = endpoint.ok_or((0, CloseReason::NoEndpoint))?.counters;
             let source = sources.choose(endpoint.address, choice, attempt.sources_tried);
-            self.state.ledger.attempted(lane, &endpoint, attempt.number);
+            self.state.stats.attempted(listener_state, &endpoint, attempt.number);
             let errno = match self.state.shared.udp.ports.connect(endpoint.target(), source, hash) {
                 Ok((socket, lease)) => {
-                    return Ok(Dialed {
+                    return Ok(Connected {
                         attempt,
                         endpoint,
                         socket,
@@ -322,13 +352,13 @@ impl Flows {
                 Err(errno) => errno,
             };
             let failure = sockets::connect_failure(errno, endpoint.address);
-            self.state.ledger.connect_failed(lane, &endpoint, failure);
-            if let Some(suspect) = lane.lane.suspect(attempt, failure) {
+            self.state.stats.connect_failed(listener_state, &endpoint, failure);
+            if let Some(suspect) = listener_state.base.suspect(attempt, failure) {
                 self.state.shared.suspect(suspect);
             }
             let limits = self.state.shared.config.try_limits().from(first);
-            match lane
-                .lane
+            match listener_state
+                .base
                 .next(choice, attempt, (failure, false), &self.state.shared, limits)
             {
                 Some(next) => attempt = next,
@@ -344,31 +374,26 @@ impl Flows {
     }
 
     /// Replaces a flow that has lost its endpoint, on the client's next datagram.
-    fn choose_anew(
-        &mut self,
-        ring: &mut Option<Reactor>,
-        arrival: &mut Arrival,
-        key: Key,
-        choice: Choice,
-    ) -> Option<Key> {
+    fn reselect(&mut self, ring: &mut Option<Reactor>, arrival: &mut Arrival, key: Key, choice: Choice) -> Option<Key> {
         let record = self.state.records.get(key)?;
-        let (lane, hash) = (&record.lane.lane, record.hash);
-        let (choice_hash, first) = lane.rechoose(arrival.id.client(), &self.state.shared, self.state.clock.now());
+        let (listener_state, hash) = (&record.listener_state.base, record.hash);
+        let (choice_hash, first) =
+            listener_state.rechoose(arrival.id.client(), &self.state.shared, self.state.clock.now());
         let is_refused = matches!(choice, Choice::Next);
         let next = match choice {
             Choice::Anew => None,
             Choice::Next => {
                 // ICMP reported the endpoint as unreachable.
-                if let Some(suspect) = lane.suspect(record.attempt, ConnectFailure::Refused) {
+                if let Some(suspect) = listener_state.suspect(record.attempt, ConnectFailure::Refused) {
                     self.state.shared.suspect(suspect);
                 }
-                let limits = if arrival.returned {
+                let limits = if arrival.is_retry {
                     self.state.shared.config.try_limits()
                 } else {
                     TryLimits::NONE
                 };
                 let refused = (ConnectFailure::Refused, false);
-                let next = lane.next(
+                let next = listener_state.next(
                     choice_hash,
                     record.refused_attempt(self.state.clock.now()),
                     refused,
@@ -376,20 +401,23 @@ impl Flows {
                     limits,
                 );
                 // Every endpoint has refused the datagram, so retrying is up to the client.
-                if arrival.returned && next.is_none() {
+                if arrival.is_retry && next.is_none() {
                     let datagrams = arrival.datagrams() as usize;
-                    self.state.ledger.dropped(&record.lane, DropReason::Refused, datagrams);
+                    self.state
+                        .stats
+                        .dropped(&record.listener_state, DropReason::Refused, datagrams);
                     return None;
                 }
                 next
             }
         };
         let chosen = match (first, next) {
-            (Ok(first), Some(attempt)) => Some(First { attempt, ..first }),
-            (Err(_), Some(attempt)) => Some(First::free(attempt)),
+            (Ok(first), Some(attempt)) => Some(Selection { attempt, ..first }),
+            (Err(_), Some(attempt)) => Some(Selection::new(attempt)),
             (first, None) => first.ok(),
         };
-        let address = |attempt: Attempt| -> Option<SocketAddr> { selection::address(lane.pool()?, attempt.entry) };
+        let address =
+            |attempt: Attempt| -> Option<SocketAddr> { selection::address(listener_state.pool()?, attempt.entry) };
         if chosen.as_ref().and_then(|first| address(first.attempt)) == Some(record.endpoint.address) {
             let record = self.state.records.get_mut(key)?;
             record.flow.on(Event::Kept, self.state.clock.now());
@@ -397,12 +425,12 @@ impl Flows {
                 .flow
                 .on(Event::Datagrams(arrival.datagrams()), self.state.clock.now());
             let (pinned, is_unanswered) = (record.pinned(), record.flow.is_unanswered());
-            record.pin_again(pinned, &self.state.shared);
+            record.refresh_pin(pinned, &self.state.shared);
             if is_refused && is_unanswered {
                 // The PROXY header was lost with the first datagram.
-                record.prepare_proxy_header(&self.state.shared, self.state.seat, key);
+                record.prepare_proxy_header(&self.state.shared, self.state.worker_index, key);
             }
-            return self.take(arrival, key);
+            return self.account_arrival(arrival, key);
         }
         arrival.guard = self.state.records.get_mut(key)?.guard.take();
         self.close(ring, key, CloseReason::EndpointGone);
@@ -410,12 +438,15 @@ impl Flows {
             hash: choice_hash,
             first,
         });
-        self.meet_new(ring, arrival, hash, chosen)
+        self.open_or_hand_over(ring, arrival, hash, chosen)
     }
 
     fn forget(&self, record: &Record) {
         self.state.shared.udp.directory.release(record.id, record.hash);
-        record.lane.census.leave(record.id.client().ip(), record.counted);
-        self.state.shared.flow_over();
+        record
+            .listener_state
+            .flow_counts
+            .leave(record.id.client().ip(), record.client_prefix);
+        self.state.shared.release_flow();
     }
 }

@@ -23,11 +23,11 @@ impl UdpListenerState {
     /// unbounded.
     pub(super) fn serves(&self, arrival: &Arrival, state: &mut UdpState) -> bool {
         let client = arrival.id.client().ip();
-        let serves = self.lane.guard(&state.shared).is_none_or(|guard| guard.serves(client));
+        let serves = self.base.guard(&state.shared).is_none_or(|guard| guard.serves(client));
         if !serves {
             let datagrams = arrival.datagrams() as usize;
-            state.ledger.dropped(self, DropReason::AclDenied, datagrams);
-            state.ledger.rejected(self, arrival.id, CloseReason::AclDenied);
+            state.stats.dropped(self, DropReason::AclDenied, datagrams);
+            state.stats.rejected(self, arrival.id, CloseReason::AclDenied);
         }
         serves
     }
@@ -42,14 +42,14 @@ impl UdpListenerState {
             return Ok(Some(guard));
         }
         let client = arrival.id.client();
-        let pass = self.lane.admit(client, None, &state.shared, state.clock.now())?;
-        let Some(guard) = self.lane.guard(&state.shared) else {
+        let permit = self.base.admit(client, None, &state.shared, state.clock.now())?;
+        let Some(guard) = self.base.guard(&state.shared) else {
             return Ok(None);
         };
-        let Some(mut guard) = FlowGuard::of(guard.flows(), pass) else {
+        let Some(mut guard) = FlowGuard::of(guard.flows(), permit) else {
             return Ok(None);
         };
-        if hold(&mut guard, arrival, self, &mut state.ledger, state.clock.now()) {
+        if truncate_to_rate(&mut guard, arrival, self, &mut state.stats, state.clock.now()) {
             Ok(Some(guard))
         } else {
             Err(CloseReason::RateLimited)
@@ -60,24 +60,36 @@ impl UdpListenerState {
 impl Record {
     /// Switches to the listener's current state and limits. Returns `false`, and changes nothing, if the ACL now denies
     /// the client.
-    pub(super) fn take_lane(&mut self, lane: &Rc<UdpListenerState>, shared: &Arc<Shared>, now: Micros) -> bool {
+    pub(super) fn update_listener(
+        &mut self,
+        listener_state: &Rc<UdpListenerState>,
+        shared: &Arc<Shared>,
+        now: Micros,
+    ) -> bool {
         let client = self.id.client().ip();
-        match (self.lane.lane.guard(shared), lane.lane.guard(shared)) {
+        match (
+            self.listener_state.base.guard(shared),
+            listener_state.base.guard(shared),
+        ) {
             (Some(before), Some(guard)) if Rc::ptr_eq(before, guard) => {}
             (_, Some(guard)) if !guard.serves(client) => return false,
             (_, Some(guard)) => self.guard = FlowGuard::renewed(self.guard.take(), guard, client, shared, now),
             (_, None) => self.guard = None,
         }
-        self.lane = Rc::clone(lane);
+        self.listener_state = Rc::clone(listener_state);
         true
     }
 
     /// Truncates an arrival to the rate limit; returns `false` if nothing is left.
-    pub(super) fn holds(&mut self, arrival: &mut Arrival, ledger: &mut UdpStats, now: Micros) -> bool {
+    pub(super) fn apply_rate_limit(&mut self, arrival: &mut Arrival, stats: &mut UdpStats, now: Micros) -> bool {
         match &mut self.guard {
             Some(guard) => {
-                hold(guard, arrival, &self.lane, ledger, now) || {
-                    ledger.dropped(&self.lane, DropReason::RateLimited, arrival.datagrams() as usize);
+                truncate_to_rate(guard, arrival, &self.listener_state, stats, now) || {
+                    stats.dropped(
+                        &self.listener_state,
+                        DropReason::RateLimited,
+                        arrival.datagrams() as usize,
+                    );
                     false
                 }
             }
@@ -86,54 +98,54 @@ impl Record {
     }
 
     /// Truncates a reply to the amplification limit; `None` if nothing is left.
-    pub(super) fn answers(
+    pub(super) fn limit_reply(
         &mut self,
-        place: Range<usize>,
+        range: Range<usize>,
         segment: Option<u16>,
-        ledger: &mut UdpStats,
+        stats: &mut UdpStats,
     ) -> Option<Range<usize>> {
         let Some(guard) = &mut self.guard else {
-            return Some(place);
+            return Some(range);
         };
-        let passed = guard.answer(&place, segment);
-        let kept = passed
+        let passed = guard.answer(&range, segment);
+        let allowed = passed
             .as_ref()
             .map_or(0, |passed| send_batch::count(passed.len(), segment));
-        let lost = send_batch::count(place.len(), segment) - kept;
+        let lost = send_batch::count(range.len(), segment) - allowed;
         if lost > 0 {
-            ledger.dropped(&self.lane, DropReason::Amplification, lost);
+            stats.dropped(&self.listener_state, DropReason::Amplification, lost);
         }
         passed
     }
 
     /// Counts replies from the endpoint.
-    pub(super) fn answered(&mut self, datagrams: u32, bytes: usize, ledger: &mut UdpStats) {
+    pub(super) fn count_replies(&mut self, datagrams: u32, bytes: usize, stats: &mut UdpStats) {
         let [_, replies] = self.flow.datagrams();
         if replies == u64::from(datagrams) {
-            ledger.met(&self.endpoint, Event::Accepted);
+            stats.report_outcome(&self.endpoint, Event::Accepted);
         }
         self.bytes[Side::Endpoint.index()] += bytes as u64;
-        ledger.relayed_at(&self.endpoint, Side::Endpoint, bytes);
-        ledger.taken(&self.lane, Side::Endpoint, datagrams, bytes);
+        stats.relayed_at(&self.endpoint, Side::Endpoint, bytes);
+        stats.received(&self.listener_state, Side::Endpoint, datagrams, bytes);
     }
 }
 
 /// Truncates an arrival to the rate limit and counts the excess. If nothing is left, the caller counts the drop.
-fn hold(
+fn truncate_to_rate(
     guard: &mut FlowGuard,
     arrival: &mut Arrival,
-    lane: &UdpListenerState,
-    ledger: &mut UdpStats,
+    listener_state: &UdpListenerState,
+    stats: &mut UdpStats,
     now: Micros,
 ) -> bool {
     let before = arrival.datagrams();
-    let Some(place) = guard.take(&arrival.place, arrival.segment, now) else {
+    let Some(range) = guard.take(&arrival.range, arrival.segment, now) else {
         return false;
     };
-    arrival.place = place;
+    arrival.range = range;
     let lost = before - arrival.datagrams();
     if lost > 0 {
-        ledger.dropped(lane, DropReason::RateLimited, lost as usize);
+        stats.dropped(listener_state, DropReason::RateLimited, lost as usize);
     }
     true
 }

@@ -19,12 +19,12 @@ use crate::udp::send_queue::SendQueue;
 /// A socket that clients send datagrams to, and that replies leave from.
 #[derive(Debug)]
 pub(super) struct ListenerSocket {
-    pub(super) listener: SocketKey,
+    pub(super) key: SocketKey,
     /// The bound address.
     pub(super) address: SocketAddr,
     pub(super) socket: OwnedFd,
     pub(super) send_queue: SendQueue,
-    pub(super) lane: Rc<UdpListenerState>,
+    pub(super) listener_state: Rc<UdpListenerState>,
 }
 
 impl ListenerSocket {
@@ -37,9 +37,9 @@ impl ListenerSocket {
 /// A UDP listener under one plan.
 #[derive(Debug)]
 pub(super) struct UdpListenerState {
-    pub(super) lane: Rc<ListenerState>,
+    pub(super) base: Rc<ListenerState>,
     pub(super) datagrams: Rc<DatagramCounters>,
-    pub(super) census: Arc<FlowCounts>,
+    pub(super) flow_counts: Arc<FlowCounts>,
     pub(super) limits: Limits,
 }
 
@@ -60,53 +60,53 @@ impl UdpListenerState {
                 .unwrap_or(shared.config.udp_max_flows_per_client),
             client: listener.settings.guard.client,
         };
-        let lane = ListenerState::of(
+        let base = ListenerState::of(
             socket,
             listener,
             seed,
             &shared.timeouts,
-            previous.map(|previous| &previous.lane),
+            previous.map(|previous| &previous.base),
         );
         if let Some(previous) = previous
-            && Rc::ptr_eq(&previous.lane, &lane)
+            && Rc::ptr_eq(&previous.base, &base)
             && previous.limits == limits
         {
             return Rc::clone(previous);
         }
-        let two_way = expects_replies(&lane);
+        let two_way = expects_replies(&base);
         let same_names = previous.filter(|previous| {
-            Rc::ptr_eq(&previous.lane.tally, &lane.tally) && previous.datagrams.is_two_way() == two_way
+            Rc::ptr_eq(&previous.base.counters, &base.counters) && previous.datagrams.is_two_way() == two_way
         });
         Rc::new(UdpListenerState {
             datagrams: match same_names {
                 Some(previous) => Rc::clone(&previous.datagrams),
-                None => Rc::new(DatagramCounters::new(Arc::clone(&lane.tally.names), two_way)),
+                None => Rc::new(DatagramCounters::new(Arc::clone(&base.counters.names), two_way)),
             },
-            census: shared.udp.registry.census(lane.tally.names.listener_socket()),
-            lane,
+            flow_counts: shared.udp.registry.flow_counts(base.counters.names.listener_socket()),
+            base,
             limits,
         })
     }
 
     /// Whether flows of `older` can continue under this state: listener, route and balancing mode are the same.
     pub(super) fn succeeds(&self, older: &UdpListenerState) -> bool {
-        let id = |lane: &UdpListenerState| lane.lane.pool().map(|pool| pool.id.clone());
-        self.lane.is_per_datagram() == older.lane.is_per_datagram()
-            && self.lane.tally.names == older.lane.tally.names
+        let id = |listener_state: &UdpListenerState| listener_state.base.pool().map(|pool| pool.id.clone());
+        self.base.is_per_datagram() == older.base.is_per_datagram()
+            && self.base.counters.names == older.base.counters.names
             && id(self).is_some()
             && id(self) == id(older)
     }
 
     /// The pool entry of an endpoint that may keep its flows; `None` if it has been removed.
     pub(super) fn serving(&self, address: SocketAddr) -> Option<u16> {
-        let pool = self.lane.pool()?;
+        let pool = self.base.pool()?;
         pool.entry(address).filter(|entry| pool.serves(*entry))
     }
 
     /// The idle timeout and reply limit for flows to a pool entry.
-    pub(super) fn terms(&self, entry: u16, shared: &Shared) -> Terms {
+    pub(super) fn flow_settings(&self, entry: u16, shared: &Shared) -> Terms {
         let idle = shared.config.udp_idle_timeout;
-        match self.lane.pool().and_then(|pool| pool.entries.get(usize::from(entry))) {
+        match self.base.pool().and_then(|pool| pool.entries.get(usize::from(entry))) {
             Some(Entry::Endpoint { upstream, .. }) => Terms::new(&upstream.settings.udp, idle),
             Some(Entry::Reject { .. }) | None => Terms {
                 idle,
@@ -118,8 +118,8 @@ impl UdpListenerState {
 }
 
 /// Whether any endpoint is expected to reply.
-fn expects_replies(lane: &ListenerState) -> bool {
-    let entries = lane.pool().map(|pool| pool.entries.iter());
+fn expects_replies(listener_state: &ListenerState) -> bool {
+    let entries = listener_state.pool().map(|pool| pool.entries.iter());
     entries.into_iter().flatten().any(|entry| match entry {
         Entry::Endpoint { upstream, .. } => !upstream.settings.udp.one_way,
         Entry::Reject { .. } => false,

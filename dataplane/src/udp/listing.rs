@@ -33,9 +33,9 @@ impl Listing<'_> {
     /// A flow's row in a session listing.
     pub(crate) fn row(&self, key: Key) -> Option<SessionRow> {
         let record = self.state.records.get(key)?;
-        let names = &record.lane.lane.tally.names;
+        let names = &record.listener_state.base.counters.names;
         Some(SessionRow {
-            id: local_id(Protocol::Udp, self.state.seat, key),
+            id: local_id(Protocol::Udp, self.state.worker_index, key),
             listener: Arc::clone(&names.listener),
             route: Arc::clone(&names.route),
             client: record.id.client(),
@@ -53,12 +53,12 @@ impl Listing<'_> {
     }
 
     /// Publishes an open event to watchers.
-    pub(super) fn tell_opened(&self, key: Key) {
+    pub(super) fn publish_opened(&self, key: Key) {
         self.state.shared.accounting.publish(None, || self.row(key));
     }
 
     /// Publishes a close event to watchers. Call before removing the flow.
-    pub(super) fn tell_closed(&self, key: Key, reason: CloseReason) {
+    pub(super) fn publish_closed(&self, key: Key, reason: CloseReason) {
         self.state.shared.accounting.publish(Some(reason), || self.row(key));
     }
 
@@ -79,7 +79,7 @@ impl Listing<'_> {
             local: Some(record.id.dialled()),
             source: Some(sockets::local_address(&record.socket)),
             tcp: [None; 2],
-            place: Some(record.place),
+            place: Some(record.table_position),
             certificate: None,
             rates: None,
         })

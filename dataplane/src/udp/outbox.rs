@@ -9,11 +9,11 @@ use rustix::net::RecvFlags;
 use crate::core::flow_id::FlowId;
 use crate::core::slab::Key;
 use crate::io::memory;
-use crate::io::recv_batch::{LONGEST, receive_one};
-use crate::io::send_batch::{self, Envelope, Messages};
+use crate::io::recv_batch::{MAX_DATAGRAM, receive_one};
+use crate::io::send_batch::{self, Addressing, Messages};
 
 /// The buffer size. Datagrams are packed, so that a round of small ones stays in the CPU cache.
-const ROOM: usize = 4 * LONGEST;
+const BUFFER_BYTES: usize = 4 * MAX_DATAGRAM;
 /// Maximum replies per batch.
 const REPLIES: usize = 64;
 /// Replies are aligned to cache lines.
@@ -25,7 +25,7 @@ pub(super) struct Outbox {
     bytes: Box<[u8]>,
     used: usize,
     replies: Vec<Reply>,
-    /// The cursor of [`Outbox::next_door`].
+    /// The cursor of [`Outbox::next_listener`].
     next: usize,
 }
 
@@ -33,18 +33,18 @@ pub(super) struct Outbox {
 #[derive(Clone, Debug)]
 pub(super) struct Reply {
     pub(super) flow: Key,
-    pub(super) door: Key,
+    pub(super) listener: Key,
     pub(super) id: FlowId,
-    pub(super) place: Range<usize>,
+    pub(super) range: Range<usize>,
     /// The size of each datagram if there are several.
     pub(super) segment: Option<u16>,
-    pub(super) singly: bool,
+    pub(super) no_gso: bool,
 }
 
 impl Outbox {
     pub(super) fn new() -> Outbox {
         Outbox {
-            bytes: vec![0; ROOM].into_boxed_slice(),
+            bytes: vec![0; BUFFER_BYTES].into_boxed_slice(),
             used: 0,
             replies: Vec::with_capacity(REPLIES),
             next: 0,
@@ -53,17 +53,17 @@ impl Outbox {
 
     /// Whether another reply may not fit.
     pub(super) fn is_full(&self) -> bool {
-        self.replies.len() >= REPLIES || ROOM - self.used < LONGEST
+        self.replies.len() >= REPLIES || BUFFER_BYTES - self.used < MAX_DATAGRAM
     }
 
-    /// Receives one reply, or a GRO batch if `together` is set. Returns its byte range and segment size. The next
+    /// Receives one reply, or a GRO batch if `has_gro` is set. Returns its byte range and segment size. The next
     /// receive overwrites it unless it is pushed.
-    pub(super) fn receive(&mut self, socket: &OwnedFd, together: bool) -> Result<(Range<usize>, Option<u16>), Errno> {
+    pub(super) fn receive(&mut self, socket: &OwnedFd, has_gro: bool) -> Result<(Range<usize>, Option<u16>), Errno> {
         let room = self
             .bytes
-            .get_mut(self.used..self.used + LONGEST)
+            .get_mut(self.used..self.used + MAX_DATAGRAM)
             .ok_or(Errno::NOBUFS)?;
-        let (length, segment) = if together {
+        let (length, segment) = if has_gro {
             receive_one(socket, room)?
         } else {
             (rustix::net::recv(socket, room, RecvFlags::DONTWAIT)?.0, None)
@@ -73,12 +73,12 @@ impl Outbox {
 
     /// Queues the reply that was received last.
     pub(super) fn push(&mut self, reply: Reply) {
-        self.used = reply.place.end.next_multiple_of(LINE);
-        self.keep(reply);
+        self.used = reply.range.end.next_multiple_of(LINE);
+        self.push_external(reply);
     }
 
     /// Queues a reply whose bytes are in the ring's buffers.
-    pub(super) fn keep(&mut self, reply: Reply) {
+    pub(super) fn push_external(&mut self, reply: Reply) {
         self.replies.push(reply);
     }
 
@@ -88,40 +88,42 @@ impl Outbox {
     }
 
     /// The next listener socket that has unsent replies.
-    pub(super) fn next_door(&mut self) -> Option<Key> {
+    pub(super) fn next_listener(&mut self) -> Option<Key> {
         while let Some(reply) = self.replies.get(self.next) {
-            let door = reply.door;
-            let handled = self.replies[..self.next].iter().any(|earlier| earlier.door == door);
+            let listener = reply.listener;
+            let handled = self.replies[..self.next]
+                .iter()
+                .any(|earlier| earlier.listener == listener);
             self.next += 1;
             if !handled {
-                return Some(door);
+                return Some(listener);
             }
         }
         None
     }
 
-    /// Adds all replies of one listener socket to `post`.
-    pub(super) fn fill(&self, door: Key, says_source: bool, post: &mut Messages) {
+    /// Adds all replies of one listener socket to `batch`.
+    pub(super) fn fill(&self, listener: Key, sets_source: bool, batch: &mut Messages) {
         let mut next = 0;
         while let Some(first) = self.replies.get(next) {
             let start = next;
             next += 1;
-            if first.door != door {
+            if first.listener != listener {
                 continue;
             }
             while self.replies.get(next).is_some_and(|reply| reply.flow == first.flow) {
                 next += 1;
             }
             let replies = &self.replies[start..next];
-            let envelope = Envelope {
+            let addressing = Addressing {
                 to: Some(first.id.client()),
-                from: says_source.then(|| first.id.dialled().ip()),
-                singly: first.singly,
+                from: sets_source.then(|| first.id.dialled().ip()),
+                no_gso: first.no_gso,
             };
             let datagrams = replies
                 .iter()
-                .flat_map(|reply| send_batch::datagrams(reply.place.clone(), reply.segment));
-            post.push(start, envelope, datagrams);
+                .flat_map(|reply| send_batch::datagrams(reply.range.clone(), reply.segment));
+            batch.push(start, addressing, datagrams);
         }
     }
 

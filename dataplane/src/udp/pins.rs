@@ -20,7 +20,7 @@ impl Record {
         let pin = self.pin_needed(Some(why), shared)?;
         if why == Why::Redispatch || (why == Why::Standby && self.attempt.number > 1) {
             self.pin = Pin::Later;
-            return Some(self.next_look(now));
+            return Some(self.next_deadline(now));
         }
         self.pin = Pin::Needed;
         self.move_pin(pin, [false, true], shared);
@@ -28,7 +28,7 @@ impl Record {
     }
 
     /// Re-evaluates the pin under the flow's current listener state. `before` is the pin that it held until now.
-    pub(super) fn pin_again(&mut self, before: Option<PinKey>, shared: &Shared) {
+    pub(super) fn refresh_pin(&mut self, before: Option<PinKey>, shared: &Shared) {
         let after = self.pin_needed(None, shared);
         self.pin = if after.is_some() { Pin::Needed } else { Pin::None };
         if before != after {
@@ -42,9 +42,9 @@ impl Record {
     }
 
     /// Makes the deferred decision for a redispatched flow once it has lived long enough.
-    pub(super) fn pin_proven(&mut self, shared: &Shared, now: Micros) {
+    pub(super) fn pin_if_proven(&mut self, shared: &Shared, now: Micros) {
         if self.pin == Pin::Later && is_proven(self.opened, self.flow.touched(), now) {
-            self.pin_again(None, shared);
+            self.refresh_pin(None, shared);
         }
     }
 
@@ -55,7 +55,7 @@ impl Record {
     }
 
     fn move_pin(&self, key: PinKey, [from, to]: [bool; 2], shared: &Shared) {
-        shared.need(Move {
+        shared.update_pin(Move {
             key,
             from: from.then_some(self.endpoint.address),
             to: to.then_some(self.endpoint.address),
@@ -65,13 +65,13 @@ impl Record {
     /// The pin that the flow currently holds.
     pub(super) fn pinned(&self) -> Option<PinKey> {
         match self.pin {
-            Pin::Needed => self.lane.lane.pin_key(self.id.client()),
+            Pin::Needed => self.listener_state.base.pin_key(self.id.client()),
             Pin::None | Pin::Later => None,
         }
     }
 
     /// The next timer deadline: the idle timeout, or an earlier deferred pin decision.
-    pub(super) fn next_look(&self, now: Micros) -> Micros {
+    pub(super) fn next_deadline(&self, now: Micros) -> Micros {
         let idle = self.flow.deadline();
         let proven = self.opened.after(PROVEN);
         match self.pin {
@@ -85,7 +85,7 @@ impl Record {
         if self.flow.state() == State::Removed || self.id.is_split() {
             return None;
         }
-        let lane = &self.lane.lane;
-        lane.pin_needed(self.id.client(), self.endpoint.address, why, shared)
+        let listener_state = &self.listener_state.base;
+        listener_state.pin_needed(self.id.client(), self.endpoint.address, why, shared)
     }
 }

@@ -13,7 +13,7 @@ use crate::core::plan_change::PlanChange;
 use crate::core::slab::Key;
 use crate::io::sockets;
 use crate::io::uring::reactor::Reactor;
-use crate::listener::service::listener;
+use crate::listener::service::opaque_listener;
 use crate::udp::listener_socket::{ListenerSocket, UdpListenerState};
 use crate::udp::send_queue::SendQueue;
 
@@ -25,29 +25,34 @@ impl Flows {
     /// or by an incremental sweep.
     pub(crate) fn adopt(&mut self, ring: &mut Option<Reactor>, change: &PlanChange) {
         let plan = &change.plan;
-        self.state.ledger.generation = u32::try_from(plan.generation).unwrap_or(u32::MAX);
+        self.state.stats.generation = u32::try_from(plan.generation).unwrap_or(u32::MAX);
         let mut changed = false;
-        for index in 0..self.state.doors.slots() {
-            let Some(key) = self.state.doors.key(index) else {
+        for index in 0..self.state.listeners.slots() {
+            let Some(key) = self.state.listeners.key(index) else {
                 continue;
             };
-            let Some(door) = self.state.doors.get_mut(key) else {
+            let Some(listener) = self.state.listeners.get_mut(key) else {
                 continue;
             };
-            if !change.touches(door.listener) {
+            if !change.touches(listener.key) {
                 continue;
             }
-            match listener(plan, door.listener) {
-                Some(listener) => {
-                    let lane =
-                        UdpListenerState::of(&self.state.shared, door.listener, listener, plan.seed, Some(&door.lane));
-                    changed |= !Rc::ptr_eq(&lane, &door.lane);
-                    door.lane = lane;
+            match opaque_listener(plan, listener.key) {
+                Some(spec) => {
+                    let listener_state = UdpListenerState::of(
+                        &self.state.shared,
+                        listener.key,
+                        spec,
+                        plan.seed,
+                        Some(&listener.listener_state),
+                    );
+                    changed |= !Rc::ptr_eq(&listener_state, &listener.listener_state);
+                    listener.listener_state = listener_state;
                 }
                 None => {
                     changed = true;
-                    self.driver.disarm_door(&mut self.state, ring, key);
-                    drop(self.state.doors.remove(key));
+                    self.driver.disarm_listener(&mut self.state, ring, key);
+                    drop(self.state.listeners.remove(key));
                 }
             }
         }
@@ -60,18 +65,18 @@ impl Flows {
     /// Starts receiving on a listener's sockets.
     pub(crate) fn listen(&mut self, ring: &mut Option<Reactor>, key: SocketKey, sockets: Vec<OwnedFd>) {
         let Some(plan) = &self.plan else { return };
-        let Some(listener) = listener(plan, key) else { return };
-        let lane = UdpListenerState::of(&self.state.shared, key, listener, plan.seed, None);
+        let Some(spec) = opaque_listener(plan, key) else { return };
+        let listener_state = UdpListenerState::of(&self.state.shared, key, spec, plan.seed, None);
         for socket in sockets {
             let address = sockets::local_address(&socket);
-            let door = self.state.doors.insert(ListenerSocket {
-                listener: key,
+            let listener = self.state.listeners.insert(ListenerSocket {
+                key,
                 address,
                 send_queue: SendQueue::of(&socket),
                 socket,
-                lane: Rc::clone(&lane),
+                listener_state: Rc::clone(&listener_state),
             });
-            self.driver.register_listener(&mut self.state, ring, door, address);
+            self.driver.register_listener(&mut self.state, ring, listener, address);
         }
     }
 
@@ -88,9 +93,9 @@ impl Flows {
                 self.close(ring, key, CloseReason::NodeShutdown);
             }
         }
-        self.driver.part_all(&mut self.state, ring);
-        self.state.doors = Default::default();
-        self.state.ledger.flush();
+        self.driver.shut_down(&mut self.state, ring);
+        self.state.listeners = Default::default();
+        self.state.stats.flush();
     }
 
     /// Refreshes the next slice of flows after a plan change.
@@ -106,24 +111,25 @@ impl Flows {
                 continue;
             };
             if !self.state.is_current(record) {
-                self.refresh(ring, key, record.door);
+                self.refresh(ring, key, record.listener);
             }
         }
         self.sweep = (end < slots).then_some(end);
     }
 
-    /// Updates a flow to the current state of the listener socket `met`; returns `false` if that closed the flow.
-    pub(super) fn refresh(&mut self, ring: &mut Option<Reactor>, key: Key, met: Key) -> bool {
+    /// Updates a flow to the current state of the listener socket `received_on`; returns `false` if that closed the
+    /// flow.
+    pub(super) fn refresh(&mut self, ring: &mut Option<Reactor>, key: Key, received_on: Key) -> bool {
         let now = self.state.clock.now();
         let Some(record) = self.state.records.get_mut(key) else {
             return false;
         };
-        let door = self.state.doors.get(record.door);
-        let lane = door
-            .filter(|_| record.door == met)
-            .map(|door| &door.lane)
-            .filter(|lane| lane.succeeds(&record.lane));
-        let Some(lane) = lane else {
+        let listener = self.state.listeners.get(record.listener);
+        let listener_state = listener
+            .filter(|_| record.listener == received_on)
+            .map(|listener| &listener.listener_state)
+            .filter(|listener_state| listener_state.succeeds(&record.listener_state));
+        let Some(listener_state) = listener_state else {
             if let Step::Close(reason) = record.flow.on(Event::Unserved, now) {
                 self.close(ring, key, reason);
             }
@@ -132,26 +138,29 @@ impl Flows {
         let pinned = record.pinned();
         // Under both plans: either may be the one in which a drain's deadline has passed.
         record.retire_if_stale(&self.state.shared, now);
-        if !record.take_lane(lane, &self.state.shared, now) {
+        if !record.update_listener(listener_state, &self.state.shared, now) {
             self.close(ring, key, CloseReason::AclDenied);
             return false;
         }
         record.retire_if_stale(&self.state.shared, now);
         let mut deadline = None;
-        match lane.serving(record.endpoint.address) {
+        match listener_state.serving(record.endpoint.address) {
             Some(entry) => {
                 // After a redispatch, the first attempt's index is meaningless in the new pool.
                 record.attempt.first = if record.attempt.number == 1 { entry } else { u16::MAX };
                 record.attempt.entry = entry;
-                if record.flow.set_terms(lane.terms(entry, &self.state.shared)) {
-                    deadline = Some(record.next_look(now));
+                if record
+                    .flow
+                    .set_terms(listener_state.flow_settings(entry, &self.state.shared))
+                {
+                    deadline = Some(record.next_deadline(now));
                 }
             }
             None => {
                 record.flow.on(Event::Removed, now);
             }
         }
-        record.pin_again(pinned, &self.state.shared);
+        record.refresh_pin(pinned, &self.state.shared);
         if let Some(deadline) = deadline {
             self.state.records.rearm(key, deadline);
         }

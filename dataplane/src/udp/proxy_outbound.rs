@@ -16,13 +16,13 @@ use crate::udp::record::Record;
 
 /// A flow's encoded PROXY header.
 #[derive(Debug)]
-pub(super) struct Heading {
+pub(super) struct ProxyHeader {
     header: Box<[u8]>,
     /// Whether every datagram gets it, or only the first.
     pub(super) each: bool,
 }
 
-impl Heading {
+impl ProxyHeader {
     /// Copies `datagrams` from `received` to `out` with the header prepended, and updates their ranges.
     pub(super) fn prepend(&self, received: &[u8], datagrams: &mut [Range<usize>], out: &mut Vec<u8>) {
         out.clear();
@@ -39,16 +39,16 @@ impl Heading {
 
 impl Record {
     /// Encodes the flow's PROXY header, if its endpoint expects one.
-    pub(super) fn prepare_proxy_header(&mut self, shared: &Shared, seat: usize, key: Key) {
-        let reach = self.lane.lane.endpoint(self.attempt, shared);
-        let Some(out) = reach.and_then(|reach| reach.terms.proxy) else {
+    pub(super) fn prepare_proxy_header(&mut self, shared: &Shared, worker_index: usize, key: Key) {
+        let endpoint_state = self.listener_state.base.endpoint(self.attempt, shared);
+        let Some(out) = endpoint_state.and_then(|endpoint_state| endpoint_state.session_settings.proxy) else {
             return;
         };
         // Version 1 has no form for datagrams.
         if out.version == ProxyVersion::V1 {
             return;
         }
-        let name = session_name(shared, local_id(Protocol::Udp, seat, key));
+        let name = session_name(shared, local_id(Protocol::Udp, worker_index, key));
         let message = Message {
             addresses: Addresses::new(self.id.client(), self.id.dialled()),
             transport: Transport::Datagram,
@@ -61,7 +61,7 @@ impl Record {
         };
         let mut header = Vec::new();
         proxy_protocol::encode(Version::V2, &message, &mut header);
-        self.heading = Some(Box::new(Heading {
+        self.proxy_header = Some(Box::new(ProxyHeader {
             header: header.into_boxed_slice(),
             each: out.each_datagram,
         }));

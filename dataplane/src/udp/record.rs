@@ -14,27 +14,27 @@ use crate::core::selection::Attempt;
 use crate::core::slab::{Key, Slab};
 use crate::core::time::Micros;
 use crate::core::wheel::{Link, Links};
-use crate::state::affinity::Held;
+use crate::state::affinity::AffinityRef;
 use crate::state::flows::ports::Lease;
 use crate::telemetry::EndpointCounters;
 use crate::udp::listener_socket::UdpListenerState;
-use crate::udp::proxy_outbound::Heading;
+use crate::udp::proxy_outbound::ProxyHeader;
 
 /// One flow: at most 256 bytes, see the test.
 #[derive(Debug)]
 pub(super) struct Record {
     pub(super) id: FlowId,
     /// The client prefix under which the flow was counted.
-    pub(super) counted: ClientPrefix,
+    pub(super) client_prefix: ClientPrefix,
     pub(super) hash: u64,
     pub(super) flow: Flow,
     /// The flow's listener socket.
-    pub(super) door: Key,
+    pub(super) listener: Key,
     /// The listener's state as of the last refresh.
-    pub(super) lane: Rc<UdpListenerState>,
+    pub(super) listener_state: Rc<UdpListenerState>,
     pub(super) attempt: Attempt,
     /// The table row and generation of the first endpoint selection.
-    pub(super) place: TablePlace,
+    pub(super) table_position: TablePlace,
     pub(super) endpoint: Rc<EndpointCounters>,
     /// Connected to the endpoint.
     pub(super) socket: OwnedFd,
@@ -44,11 +44,11 @@ pub(super) struct Record {
     /// Bytes received from the client and from the endpoint.
     pub(super) bytes: [u64; 2],
     /// Whether GSO is disabled toward the client and toward the endpoint.
-    pub(super) singly: [bool; 2],
+    pub(super) no_gso: [bool; 2],
     /// The largest GSO segment size that the kernel has accepted through io_uring, per side.
     pub(super) gso_verified: [u16; 2],
     /// Whether GRO is enabled. It is off at first, because it slows down single datagrams.
-    pub(super) together: bool,
+    pub(super) has_gro: bool,
     /// The round in which its socket was last ready.
     pub(super) round: u32,
     /// Whether a multishot receive is active on the socket.
@@ -57,11 +57,11 @@ pub(super) struct Record {
     /// The serial of the newest hold in the cluster at its client's last datagram.
     pub(super) pin_serial: u64,
     /// The reference to the client's affinity entry, if the pool has any.
-    pub(super) held: Option<Box<Held>>,
+    pub(super) affinity_ref: Option<Box<AffinityRef>>,
     /// The last datagram saved for a retry.
-    pub(super) kept: Last,
+    pub(super) saved: Last,
     /// The PROXY header for the next datagram.
-    pub(super) heading: Option<Box<Heading>>,
+    pub(super) proxy_header: Option<Box<ProxyHeader>>,
     /// Rate and amplification limits, if the listener has any.
     pub(super) guard: Option<Box<FlowGuard>>,
 }

@@ -13,12 +13,12 @@ use crate::core::time::Micros;
 use crate::udp::record::Record;
 
 /// Maximum datagrams saved per flow. Resolvers send A and AAAA queries together.
-const KEPT: u64 = 4;
+const MAX_SAVED: u64 = 4;
 
 /// A flow whose saved datagrams must be resent.
 #[derive(Debug)]
-pub(super) struct Returned {
-    pub(super) door: Key,
+pub(super) struct Retry {
+    pub(super) listener: Key,
     pub(super) id: FlowId,
     last: Last,
 }
@@ -26,17 +26,17 @@ pub(super) struct Returned {
 impl Record {
     /// Whether a datagram that its endpoint refuses now is sent to another one.
     pub(super) fn retries_refused(&self) -> bool {
-        self.flow.is_unanswered() && self.flow.datagrams()[0] <= KEPT
+        self.flow.is_unanswered() && self.flow.datagrams()[0] <= MAX_SAVED
     }
 
     /// Takes the saved datagrams if the endpoint has refused the flow before any reply.
-    fn take_refused(&mut self) -> Option<Returned> {
+    fn take_refused(&mut self) -> Option<Retry> {
         if self.flow.state() != State::Silent || !self.flow.is_unanswered() {
             return None;
         }
-        let last = std::mem::take(&mut self.kept);
-        (last != Last::default()).then_some(Returned {
-            door: self.door,
+        let last = std::mem::take(&mut self.saved);
+        (last != Last::default()).then_some(Retry {
+            listener: self.listener,
             id: self.id,
             last,
         })
@@ -47,7 +47,7 @@ impl Record {
 #[derive(Debug, Default)]
 pub(super) struct Retries {
     buffer: Unanswered,
-    pending: Vec<Returned>,
+    pending: Vec<Retry>,
 }
 
 impl Retries {
@@ -57,13 +57,13 @@ impl Retries {
             // An answered flow never retries, so the hot path does not even clear its copies.
             return;
         }
-        if record.flow.datagrams()[0] > KEPT {
+        if record.flow.datagrams()[0] > MAX_SAVED {
             // The endpoint accepts datagrams without replying.
-            record.kept = Last::default();
+            record.saved = Last::default();
             return;
         }
         for range in datagrams {
-            record.kept = self.buffer.keep(&bytes[range.clone()], record.kept, now);
+            record.saved = self.buffer.keep(&bytes[range.clone()], record.saved, now);
         }
         // If an earlier datagram has just been refused, these will be too.
         self.schedule(record);
@@ -78,12 +78,12 @@ impl Retries {
         !self.pending.is_empty()
     }
 
-    pub(super) fn take_pending(&mut self) -> Vec<Returned> {
+    pub(super) fn take_pending(&mut self) -> Vec<Retry> {
         std::mem::take(&mut self.pending)
     }
 
     /// The saved datagrams of a retry that are still in the buffer.
-    pub(super) fn datagrams(&self, retry: &Returned, now: Micros) -> Vec<Box<[u8]>> {
+    pub(super) fn datagrams(&self, retry: &Retry, now: Micros) -> Vec<Box<[u8]>> {
         self.buffer.of(retry.last, now)
     }
 }

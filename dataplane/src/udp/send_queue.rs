@@ -61,17 +61,19 @@ impl SendQueue {
 /// Drops and counts the replies in the outbox that would wait for an unresolved neighbor in a congested queue.
 pub(super) fn shed_unresolved(outbox: &mut Outbox, unresolved: &mut Unresolved, state: &mut UdpState) {
     outbox.retain(|reply| {
-        let Some(door) = state.doors.get_mut(reply.door) else {
+        let Some(listener) = state.listeners.get_mut(reply.listener) else {
             return true;
         };
-        let datagrams = send_batch::count(reply.place.len(), reply.segment);
-        let bytes = reply.place.len() + datagrams * OVERHEAD_BYTES;
-        if door.send_queue.add(&door.socket, bytes, state.clock.now()) {
+        let datagrams = send_batch::count(reply.range.len(), reply.segment);
+        let bytes = reply.range.len() + datagrams * OVERHEAD_BYTES;
+        if listener.send_queue.add(&listener.socket, bytes, state.clock.now()) {
             unresolved.refresh(&state.shared.clock);
         }
-        let is_shed = door.send_queue.congested_at.is_some() && unresolved.contains(reply.id.client().ip());
+        let is_shed = listener.send_queue.congested_at.is_some() && unresolved.contains(reply.id.client().ip());
         if is_shed {
-            state.ledger.dropped(&door.lane, DropReason::NoRoom, datagrams);
+            state
+                .stats
+                .dropped(&listener.listener_state, DropReason::NoRoom, datagrams);
         }
         !is_shed
     });

@@ -8,7 +8,7 @@ use crate::core::session::Side;
 use crate::core::slab::Key;
 use crate::io::neighbors::Unresolved;
 use crate::io::recv_batch::BATCH;
-use crate::io::send_batch::{self, Envelope, Messages, Report, SendBatch};
+use crate::io::send_batch::{self, Addressing, Messages, Report, SendBatch};
 use crate::io::udp_socket::is_icmp;
 use crate::io::uring::reactor::Reactor;
 use crate::udp::driver::Driver;
@@ -23,22 +23,22 @@ pub(super) struct Sender {
     /// Replies that wait for [`Sender::send_replies`].
     pub(super) outbox: Outbox,
     /// Client datagrams that wait for [`Sender::forward`], in arrival order.
-    pieces: Vec<Piece>,
+    queue: Vec<Queued>,
     /// The datagrams of the flow that is being sent.
     gathered: Vec<Range<usize>>,
     /// Scratch space for datagrams with PROXY headers.
-    headed: Vec<u8>,
-    post: Messages,
-    dispatch: SendBatch,
+    with_headers: Vec<u8>,
+    batch: Messages,
+    send_batch: SendBatch,
     unresolved: Unresolved,
 }
 
 /// One datagram or GRO batch that is queued for a flow.
 #[derive(Debug)]
-struct Piece {
+struct Queued {
     /// `None` once it is sent.
     flow: Option<Key>,
-    place: Range<usize>,
+    range: Range<usize>,
     segment: Option<u16>,
 }
 
@@ -46,20 +46,20 @@ impl Sender {
     pub(super) fn new() -> Sender {
         Sender {
             outbox: Outbox::new(),
-            pieces: Vec::with_capacity(BATCH),
+            queue: Vec::with_capacity(BATCH),
             gathered: Vec::new(),
-            headed: Vec::new(),
-            post: Messages::default(),
-            dispatch: SendBatch::new(),
+            with_headers: Vec::new(),
+            batch: Messages::default(),
+            send_batch: SendBatch::new(),
             unresolved: Unresolved::default(),
         }
     }
 
     /// Queues a client's datagrams for the endpoint of `flow`.
-    pub(super) fn queue(&mut self, flow: Key, place: Range<usize>, segment: Option<u16>) {
-        self.pieces.push(Piece {
+    pub(super) fn queue(&mut self, flow: Key, range: Range<usize>, segment: Option<u16>) {
+        self.queue.push(Queued {
             flow: Some(flow),
-            place,
+            range,
             segment,
         });
     }
@@ -73,8 +73,8 @@ impl Sender {
         ring: &mut Option<Reactor>,
         buffer: Option<&[u8]>,
     ) {
-        for index in 0..self.pieces.len() {
-            let Some(flow) = self.pieces[index].flow else { continue };
+        for index in 0..self.queue.len() {
+            let Some(flow) = self.queue[index].flow else { continue };
             self.gather(flow, index);
             let Some(record) = state.records.get_mut(flow) else {
                 continue;
@@ -82,66 +82,72 @@ impl Sender {
             let mut bytes = buffer.or_else(|| Some(ring.as_ref()?.ring.bytes())).unwrap_or_default();
             state.retries.save(record, bytes, &self.gathered, state.clock.now());
             let mut reports = Vec::new();
-            let uses_ring = buffer.is_none() && record.heading.is_none();
-            if let Some(heading) = &record.heading {
-                heading.prepend(bytes, &mut self.gathered, &mut self.headed);
-                bytes = &self.headed;
-                if !heading.each {
-                    record.heading = None;
+            let uses_ring = buffer.is_none() && record.proxy_header.is_none();
+            if let Some(proxy_header) = &record.proxy_header {
+                proxy_header.prepend(bytes, &mut self.gathered, &mut self.with_headers);
+                bytes = &self.with_headers;
+                if !proxy_header.each {
+                    record.proxy_header = None;
                 }
-            } else if !uses_ring && let [place] = self.gathered.as_slice() {
+            } else if !uses_ring && let [range] = self.gathered.as_slice() {
                 // Fast path: a single datagram needs no message header.
-                match rustix::net::send(&record.socket, &bytes[place.clone()], SendFlags::DONTWAIT) {
+                match rustix::net::send(&record.socket, &bytes[range.clone()], SendFlags::DONTWAIT) {
                     Ok(_) => continue,
                     Err(errno) if is_icmp(errno) => reports.push(Report::Icmp),
                     Err(_) => {}
                 }
             }
-            let envelope = Envelope {
-                singly: record.singly[Side::Endpoint.index()],
-                ..Envelope::default()
+            let addressing = Addressing {
+                no_gso: record.no_gso[Side::Endpoint.index()],
+                ..Addressing::default()
             };
-            self.post.clear();
-            self.post.push(0, envelope, self.gathered.iter().cloned());
+            self.batch.clear();
+            self.batch.push(0, addressing, self.gathered.iter().cloned());
             if uses_ring {
-                driver.post_to_ring(state, ring, &self.post, None, |_| Some(flow));
+                driver.queue_sends(state, ring, &self.batch, None, |_| Some(flow));
                 continue;
             }
-            self.dispatch
-                .send(&record.socket, bytes, &self.post, |_, report| reports.push(report));
-            record.handle_reports(&reports, &mut state.ledger);
+            self.send_batch
+                .send(&record.socket, bytes, &self.batch, |_, report| reports.push(report));
+            record.handle_reports(&reports, &mut state.stats);
             state.retries.schedule(record);
         }
-        self.pieces.clear();
+        self.queue.clear();
     }
 
     /// Sends the replies in the outbox.
     pub(super) fn send_replies(&mut self, state: &mut UdpState, driver: &mut Driver, ring: &mut Option<Reactor>) {
         shed_unresolved(&mut self.outbox, &mut self.unresolved, state);
-        while let Some(key) = self.outbox.next_door() {
-            self.post.clear();
+        while let Some(key) = self.outbox.next_listener() {
+            self.batch.clear();
             self.outbox.fill(
                 key,
-                state.doors.get(key).is_some_and(ListenerSocket::is_wildcard),
-                &mut self.post,
+                state.listeners.get(key).is_some_and(ListenerSocket::is_wildcard),
+                &mut self.batch,
             );
             if ring.is_some() {
-                driver.post_to_ring(state, ring, &self.post, Some(key), |tag| self.outbox.flow(tag));
+                driver.queue_sends(state, ring, &self.batch, Some(key), |tag| self.outbox.flow(tag));
                 continue;
             }
             // The listener has been removed, so its replies are dropped.
-            let Some(door) = state.doors.get(key) else { continue };
-            let (ledger, records, outbox) = (&mut state.ledger, &mut state.records, &self.outbox);
-            self.dispatch
-                .send(&door.socket, outbox.bytes(), &self.post, |tag, report| match report {
+            let Some(listener) = state.listeners.get(key) else {
+                continue;
+            };
+            let (stats, records, outbox) = (&mut state.stats, &mut state.records, &self.outbox);
+            self.send_batch.send(
+                &listener.socket,
+                outbox.bytes(),
+                &self.batch,
+                |tag, report| match report {
                     Report::Icmp => {}
-                    Report::Singly => {
+                    Report::GsoRejected => {
                         if let Some(record) = outbox.flow(tag).and_then(|flow| records.get_mut(flow)) {
-                            record.singly[Side::Client.index()] = true;
+                            record.no_gso[Side::Client.index()] = true;
                         }
                     }
-                    Report::Failed(errno, count) => ledger.dropped(&door.lane, drop_reason(errno), count),
-                });
+                    Report::Failed(errno, count) => stats.dropped(&listener.listener_state, drop_reason(errno), count),
+                },
+            );
         }
         self.outbox.clear();
     }
@@ -149,11 +155,11 @@ impl Sender {
     /// Collects the queued datagrams of one flow, starting at `first`.
     fn gather(&mut self, flow: Key, first: usize) {
         self.gathered.clear();
-        for piece in &mut self.pieces[first..] {
-            if piece.flow == Some(flow) {
-                piece.flow = None;
+        for queued in &mut self.queue[first..] {
+            if queued.flow == Some(flow) {
+                queued.flow = None;
                 self.gathered
-                    .extend(send_batch::datagrams(piece.place.clone(), piece.segment));
+                    .extend(send_batch::datagrams(queued.range.clone(), queued.segment));
             }
         }
     }

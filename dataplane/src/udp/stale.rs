@@ -59,15 +59,15 @@ impl Record {
     pub(super) fn retire_and_unpin_if_stale(&mut self, shared: &Shared, now: Micros) {
         let pinned = self.pinned();
         if self.retire_if_stale(shared, now) {
-            self.pin_again(pinned, shared);
+            self.refresh_pin(pinned, shared);
         }
     }
 
     /// Marks a stale flow for reselection on its next datagram; returns whether it is stale. The caller updates the
     /// pin.
     pub(super) fn retire_if_stale(&mut self, shared: &Shared, now: Micros) -> bool {
-        let lane = &self.lane.lane;
-        let (Some(pool), Some(key)) = (lane.pool(), lane.pin_key(self.id.client())) else {
+        let listener_state = &self.listener_state.base;
+        let (Some(pool), Some(key)) = (listener_state.pool(), listener_state.pin_key(self.id.client())) else {
             return false;
         };
         let entry = FlowEntry {

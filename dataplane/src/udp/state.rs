@@ -16,22 +16,22 @@ use crate::udp::store::FlowStore;
 #[derive(Debug)]
 pub(super) struct UdpState {
     pub(super) shared: Arc<Shared>,
-    pub(super) seat: usize,
+    pub(super) worker_index: usize,
     pub(super) clock: CachedClock,
-    pub(super) doors: Slab<ListenerSocket>,
+    pub(super) listeners: Slab<ListenerSocket>,
     pub(super) records: FlowStore,
-    pub(super) ledger: UdpStats,
+    pub(super) stats: UdpStats,
     pub(super) retries: Retries,
 }
 
 impl UdpState {
-    pub(super) fn new(shared: &Arc<Shared>, seat: usize, clock: CachedClock) -> UdpState {
+    pub(super) fn new(shared: &Arc<Shared>, worker_index: usize, clock: CachedClock) -> UdpState {
         UdpState {
             shared: Arc::clone(shared),
-            seat,
-            doors: Slab::default(),
+            worker_index,
+            listeners: Slab::default(),
             records: FlowStore::new(clock.now()),
-            ledger: UdpStats::new(shared, clock.clone()),
+            stats: UdpStats::new(shared, clock.clone()),
             retries: Retries::default(),
             clock,
         }
@@ -39,7 +39,7 @@ impl UdpState {
 
     /// Whether a flow has its listener's current state.
     pub(super) fn is_current(&self, record: &Record) -> bool {
-        let door = self.doors.get(record.door);
-        door.is_some_and(|door| Rc::ptr_eq(&door.lane, &record.lane))
+        let listener = self.listeners.get(record.listener);
+        listener.is_some_and(|listener| Rc::ptr_eq(&listener.listener_state, &record.listener_state))
     }
 }

@@ -36,7 +36,7 @@ pub(super) struct UdpStats {
     clock: CachedClock,
     /// The generation of the worker's plan.
     pub(super) generation: u32,
-    tallies: Counters,
+    counters: Counters,
     datagrams: UdpCounters,
     log: Option<Batch>,
     open_lines: bool,
@@ -49,7 +49,7 @@ impl UdpStats {
         UdpStats {
             clock,
             generation: 0,
-            tallies: shared.accounting.counters(&shared.guards.fair_share),
+            counters: shared.accounting.counters(&shared.guards.fair_share),
             datagrams: shared.accounting.udp_counters(),
             log: shared.accounting.log_batch(),
             open_lines: shared.config.access_log.open_lines,
@@ -58,35 +58,37 @@ impl UdpStats {
         }
     }
 
-    pub(super) fn attempted(&mut self, lane: &UdpListenerState, endpoint: &Rc<EndpointCounters>, number: u8) {
+    pub(super) fn attempted(&mut self, listener_state: &UdpListenerState, endpoint: &Rc<EndpointCounters>, number: u8) {
         if number > 1 {
-            self.tallies.redispatched(&lane.lane.tally);
+            self.counters.redispatched(&listener_state.base.counters);
         }
-        self.tallies.attempted(endpoint);
-        self.tallies.of(&lane.lane.tally, Basis::Attempts);
+        self.counters.attempted(endpoint);
+        self.counters
+            .count_basis(&listener_state.base.counters, Basis::Attempts);
     }
 
     pub(super) fn connect_failed(
         &mut self,
-        lane: &UdpListenerState,
+        listener_state: &UdpListenerState,
         endpoint: &Rc<EndpointCounters>,
         failure: ConnectFailure,
     ) {
-        self.tallies.connect_failed(endpoint, failure);
-        self.tallies.attempt_failed(&lane.lane.tally);
+        self.counters.connect_failed(endpoint, failure);
+        self.counters.attempt_failed(&listener_state.base.counters);
         if failure.is_of_endpoint() {
-            self.met(endpoint, Event::NotAccepted);
+            self.report_outcome(endpoint, Event::NotAccepted);
         }
         if let Some(cause) = failure_patterns::of_failure(failure) {
-            self.tallies.saw(&lane.lane.tally, cause, Some(endpoint.address));
+            self.counters
+                .count_cause(&listener_state.base.counters, cause, Some(endpoint.address));
         }
     }
 
     pub(super) fn opened(&mut self, record: &Record) {
-        self.tallies.accepted(&record.lane.lane.tally);
-        self.tallies.served(&record.lane.lane.tally, 1);
-        self.tallies.port_taken(&record.endpoint);
-        self.tallies
+        self.counters.accepted(&record.listener_state.base.counters);
+        self.counters.served(&record.listener_state.base.counters, 1);
+        self.counters.port_taken(&record.endpoint);
+        self.counters
             .relayed_at(&record.endpoint, Side::Client, record.bytes[Side::Client.index()]);
         if self.open_lines {
             self.write(record, None);
@@ -95,20 +97,21 @@ impl UdpStats {
 
     /// An inherited flow is active, but was not accepted by this process.
     pub(super) fn imported(&mut self, record: &Record) {
-        self.tallies.awaited(&record.lane.lane.tally);
-        self.tallies.served(&record.lane.lane.tally, 1);
-        self.tallies.port_taken(&record.endpoint);
+        self.counters.awaited(&record.listener_state.base.counters);
+        self.counters.served(&record.listener_state.base.counters, 1);
+        self.counters.port_taken(&record.endpoint);
     }
 
     /// A flow was admitted, but no endpoint could be connected to.
-    pub(super) fn failed(&mut self, lane: &UdpListenerState, id: FlowId, tries: u8, reason: CloseReason) {
-        self.tallies.unopened(&lane.lane.tally, reason);
-        self.tallies.of(&lane.lane.tally, Basis::Sessions);
+    pub(super) fn failed(&mut self, listener_state: &UdpListenerState, id: FlowId, tries: u8, reason: CloseReason) {
+        self.counters.unopened(&listener_state.base.counters, reason);
+        self.counters
+            .count_basis(&listener_state.base.counters, Basis::Sessions);
         if let Some(log) = &mut self.log {
             log.push(Line {
                 time: SystemTime::now(),
                 protocol: Protocol::Udp,
-                names: Arc::clone(&lane.lane.tally.names),
+                names: Arc::clone(&listener_state.base.counters.names),
                 client: id.client(),
                 peer: None,
                 local: id.dialled(),
@@ -122,7 +125,7 @@ impl UdpStats {
                     to_endpoint: 0,
                     to_client: Some(0),
                     datagrams: Some([0; 2]),
-                    lasted: Duration::ZERO,
+                    duration: Duration::ZERO,
                     reason,
                 }),
             });
@@ -130,26 +133,28 @@ impl UdpStats {
     }
 
     /// A datagram opened no flow, whether it was denied or found no endpoint.
-    pub(super) fn rejected(&mut self, lane: &UdpListenerState, id: FlowId, reason: CloseReason) {
+    pub(super) fn rejected(&mut self, listener_state: &UdpListenerState, id: FlowId, reason: CloseReason) {
         let record = ClosedRecord::new(Protocol::Udp, id.client(), reason);
-        self.tallies.rejected(&lane.lane.tally, record);
+        self.counters.rejected(&listener_state.base.counters, record);
     }
 
     /// Counts bytes of an open flow for its endpoint.
     pub(super) fn relayed_at(&mut self, endpoint: &Rc<EndpointCounters>, from: Side, bytes: usize) {
-        self.tallies.relayed_at(endpoint, from, bytes as u64);
+        self.counters.relayed_at(endpoint, from, bytes as u64);
     }
 
     /// Counts and logs a closed flow. Its socket must still be open.
     pub(super) fn closed(&mut self, record: &Record, reason: CloseReason) {
-        let lasted = self.clock.now().since(record.opened);
-        self.tallies.closed(&record.lane.lane.tally, reason, lasted);
-        self.tallies.of(&record.lane.lane.tally, Basis::Sessions);
-        self.tallies.served(&record.lane.lane.tally, -1);
-        self.tallies.port_freed(&record.endpoint);
+        let duration = self.clock.now().since(record.opened);
+        self.counters
+            .closed(&record.listener_state.base.counters, reason, duration);
+        self.counters
+            .count_basis(&record.listener_state.base.counters, Basis::Sessions);
+        self.counters.served(&record.listener_state.base.counters, -1);
+        self.counters.port_freed(&record.endpoint);
         // The only success that a one-way flow can show is that it ended without an error.
         if record.flow.is_one_way() && record.flow.state() == (State::Answering { errors: 0 }) {
-            self.met(&record.endpoint, Event::Accepted);
+            self.report_outcome(&record.endpoint, Event::Accepted);
         }
         let [to_endpoint, to_client] = record.bytes;
         let closed = ClosedRecord {
@@ -158,75 +163,84 @@ impl UdpStats {
             tries: record.attempt.number,
             bytes_from_client: to_endpoint,
             bytes_from_endpoint: Some(to_client),
-            duration: lasted,
+            duration,
             ..ClosedRecord::new(Protocol::Udp, record.id.client(), reason)
         };
-        self.tallies
-            .record(&record.lane.lane.tally, Some(&record.endpoint), closed);
+        self.counters
+            .record(&record.listener_state.base.counters, Some(&record.endpoint), closed);
         self.write(
             record,
             Some(Closing {
                 to_endpoint,
                 to_client: Some(to_client),
                 datagrams: Some(record.flow.datagrams()),
-                lasted,
+                duration,
                 reason,
             }),
         );
     }
 
     /// Counts client datagrams; `is_answered` says whether the flow has had a reply.
-    pub(super) fn asked(&mut self, lane: &UdpListenerState, is_answered: bool, arrival: &Arrival) {
-        self.taken(lane, Side::Client, arrival.datagrams(), arrival.place.len());
+    pub(super) fn count_requests(&mut self, listener_state: &UdpListenerState, is_answered: bool, arrival: &Arrival) {
+        self.received(listener_state, Side::Client, arrival.datagrams(), arrival.range.len());
         if !is_answered {
             self.datagrams
-                .unanswered(&lane.datagrams, u64::from(arrival.datagrams()));
+                .unanswered(&listener_state.datagrams, u64::from(arrival.datagrams()));
         }
     }
 
     /// Counts datagrams received from one side.
-    pub(super) fn taken(&mut self, lane: &UdpListenerState, from: Side, datagrams: u32, bytes: usize) {
-        self.datagrams.taken(&lane.datagrams, from, u64::from(datagrams));
-        self.tallies.relayed(&lane.lane.tally, from, bytes as u64);
+    pub(super) fn received(&mut self, listener_state: &UdpListenerState, from: Side, datagrams: u32, bytes: usize) {
+        self.datagrams
+            .received(&listener_state.datagrams, from, u64::from(datagrams));
+        self.counters.relayed(&listener_state.base.counters, from, bytes as u64);
     }
 
-    pub(super) fn handed_over(&mut self, lane: &UdpListenerState, datagrams: u32) {
-        self.datagrams.handed_over(&lane.datagrams, u64::from(datagrams));
+    pub(super) fn handed_over(&mut self, listener_state: &UdpListenerState, datagrams: u32) {
+        self.datagrams
+            .handed_over(&listener_state.datagrams, u64::from(datagrams));
     }
 
-    pub(super) fn dropped(&mut self, lane: &UdpListenerState, reason: DropReason, datagrams: usize) {
-        self.datagrams.dropped(&lane.datagrams, reason, datagrams as u64);
+    pub(super) fn dropped(&mut self, listener_state: &UdpListenerState, reason: DropReason, datagrams: usize) {
+        self.datagrams
+            .dropped(&listener_state.datagrams, reason, datagrams as u64);
     }
 
     /// An ICMP error came back for a datagram to an endpoint.
     pub(super) fn icmp_error(&mut self, endpoint: &Rc<EndpointCounters>) {
-        self.tallies.icmp(endpoint);
+        self.counters.icmp(endpoint);
     }
 
     /// The endpoint, or a router before it, refused a datagram of a flow.
-    pub(super) fn refused(&mut self, lane: &UdpListenerState, endpoint: &Rc<EndpointCounters>, flow: &mut Flow) {
+    pub(super) fn refused(
+        &mut self,
+        listener_state: &UdpListenerState,
+        endpoint: &Rc<EndpointCounters>,
+        flow: &mut Flow,
+    ) {
         let is_first = flow.datagrams()[1] == 0 && flow.state() == (State::Answering { errors: 0 });
         flow.on(flow::Event::Error, self.clock.now());
         if is_first {
-            self.met(endpoint, Event::NotAccepted);
+            self.report_outcome(endpoint, Event::NotAccepted);
         }
-        let tally = &lane.lane.tally;
-        self.tallies.saw(tally, Cause::DatagramsRefused, Some(endpoint.address));
+        let counters = &listener_state.base.counters;
+        self.counters
+            .count_cause(counters, Cause::DatagramsRefused, Some(endpoint.address));
         if flow.is_one_way() {
-            self.tallies.one_way_refused(tally);
+            self.counters.one_way_refused(counters);
         }
     }
 
     /// Reports a flow's first reply or refusal to the passive health check.
-    pub(super) fn met(&self, endpoint: &EndpointCounters, event: Event) {
-        if let Some(conduct) = &endpoint.conduct {
-            self.ejections.tell(conduct, event, self.clock.now());
+    pub(super) fn report_outcome(&self, endpoint: &EndpointCounters, event: Event) {
+        if let Some(passive_check) = &endpoint.passive_check {
+            self.ejections.record(passive_check, event, self.clock.now());
         }
     }
 
     /// When [`UdpStats::flush`] is due; `None` if there is nothing to flush.
     pub(super) fn flush_deadline(&self) -> Option<Micros> {
-        let waiting = self.tallies.is_dirty()
+        let waiting = self.counters.is_dirty()
             || self.datagrams.is_dirty()
             || self.log.as_ref().is_some_and(|log| !log.is_empty());
         waiting.then(|| self.flushed.after(FLUSH_INTERVAL))
@@ -235,7 +249,7 @@ impl UdpStats {
     /// Flushes counters and log lines.
     pub(super) fn flush(&mut self) {
         self.flushed = self.clock.now();
-        self.tallies.flush();
+        self.counters.flush();
         self.datagrams.flush();
         if let Some(log) = &mut self.log {
             log.flush();
@@ -247,7 +261,7 @@ impl UdpStats {
         log.push(Line {
             time: SystemTime::now(),
             protocol: Protocol::Udp,
-            names: Arc::clone(&record.lane.lane.tally.names),
+            names: Arc::clone(&record.listener_state.base.counters.names),
             client: record.id.client(),
             peer: None,
             local: record.id.dialled(),

@@ -6,19 +6,19 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError};
 
 use guideway_model::node::{Protocol, SocketKey};
 
-use super::{IDLE_BEAT, SOON, Worker};
+use super::{IDLE_HEARTBEAT, POLL_INTERVAL, Worker};
 use crate::state::handover::format::{self, BufferId, Payload, WorkerState};
-use crate::state::handover::{Exported, Inherited, Order, Outgoing};
+use crate::state::handover::{Exported, HandoverCommand, Inherited, Outgoing};
 
 impl Worker {
     /// A reply fails only when the upgrade has been given up.
     #[cold]
-    pub(super) fn follow_handover(&mut self, order: Order) {
-        match order {
-            Order::Copy { from, reply } => {
+    pub(super) fn run_handover(&mut self, command: HandoverCommand) {
+        match command {
+            HandoverCommand::Copy { from, reply } => {
                 reply.try_send(self.sessions.copy_buffers(from)).ok();
             }
-            Order::Freeze { copied, reply, commit } => {
+            HandoverCommand::Freeze { copied, reply, commit } => {
                 reply.try_send(self.export(&copied)).ok();
                 if self.is_committed(&commit) {
                     self.quiescing = true;
@@ -28,7 +28,7 @@ impl Worker {
                 }
                 self.clock.tick();
             }
-            Order::Adopt {
+            HandoverCommand::Adopt {
                 listeners,
                 inherited,
                 done,
@@ -59,13 +59,13 @@ impl Worker {
     /// Moves every TCP session from io_uring to epoll, where its whole state is in its record.
     fn empty_ring(&mut self) {
         let threshold = self.sessions.streams.replace_threshold(None);
-        self.hand_over();
+        self.queue_submissions();
         while self.sessions.streams.waits_in_ring() {
             self.sessions.demote_all();
-            self.hand_over();
-            self.wait_in_ring(SOON);
-            self.carry(0);
-            self.hand_over();
+            self.queue_submissions();
+            self.wait_in_ring(POLL_INTERVAL);
+            self.handle_completions(0);
+            self.queue_submissions();
         }
         self.sessions.streams.replace_threshold(threshold);
     }
@@ -73,8 +73,8 @@ impl Worker {
     /// Waits for the outcome without touching a socket. The handover's deadlines bound the wait.
     fn is_committed(&self, commit: &Receiver<()>) -> bool {
         loop {
-            self.seat().beat();
-            match commit.recv_timeout(IDLE_BEAT) {
+            self.handle().beat();
+            match commit.recv_timeout(IDLE_HEARTBEAT) {
                 Ok(()) => return true,
                 Err(RecvTimeoutError::Disconnected) => return false,
                 Err(RecvTimeoutError::Timeout) => {}
@@ -93,9 +93,9 @@ impl Worker {
         for Inherited { state, mut incoming } in inherited {
             self.sessions.import(&state, &mut incoming, &services);
             self.flows.import(&mut self.ring, &state, &mut incoming);
-            self.seat().beat();
+            self.handle().beat();
         }
-        self.seat().holds(self.sessions.descriptors());
-        self.seat().holds_for_flows(self.flows.descriptors());
+        self.handle().set_tcp_descriptors(self.sessions.descriptors());
+        self.handle().set_udp_descriptors(self.flows.descriptors());
     }
 }

@@ -7,7 +7,7 @@ use crate::io::uring::reactor::Reactor;
 use crate::worker::Worker;
 
 /// After this long the caches are cold anyway, so page faults add little latency.
-const SILENCE: Duration = Duration::from_millis(500);
+const IDLE_DELAY: Duration = Duration::from_millis(500);
 
 #[derive(Debug, Default)]
 pub(super) struct IdleTrim {
@@ -15,8 +15,8 @@ pub(super) struct IdleTrim {
 }
 
 impl IdleTrim {
-    pub(super) fn put_off(&mut self, now: Micros) {
-        self.due = Some(now.after(SILENCE));
+    pub(super) fn postpone(&mut self, now: Micros) {
+        self.due = Some(now.after(IDLE_DELAY));
     }
 
     /// `None` once the buffers have been released.
@@ -25,7 +25,7 @@ impl IdleTrim {
     }
 
     /// Returns `true` once when the deadline has passed.
-    pub(super) fn begins(&mut self, now: Micros) -> bool {
+    pub(super) fn is_due(&mut self, now: Micros) -> bool {
         self.due.take_if(|due| *due <= now).is_some()
     }
 }
@@ -37,7 +37,7 @@ impl Worker {
         self.sessions.release();
         self.flows.release(&mut self.ring);
         if let Some(Reactor { ring, .. }) = &mut self.ring {
-            self.sessions.streams.give_back_spent(ring);
+            self.sessions.streams.recycle_buffers(ring);
             ring.release();
         }
     }

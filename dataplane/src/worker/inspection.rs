@@ -10,7 +10,7 @@ use guideway_model::session::{LocalSessionId, SessionDetail, SessionRow};
 use crate::core::close_reason::CloseReason;
 use crate::core::session::Event;
 use crate::core::slab::Key;
-use crate::state::inspect::{Inquiry, Piece, Question};
+use crate::state::inspect::{Chunk, Query, QueryRequest};
 use crate::worker::Worker;
 
 /// Slots scanned per round, which takes well under 0.1 ms.
@@ -26,16 +26,16 @@ pub(super) struct Inspections {
 
 #[derive(Debug)]
 struct Inspection {
-    inquiry: Inquiry,
+    request: QueryRequest,
     protocol: Protocol,
     /// The next slot to scan, or the number of close requests done.
     next: u32,
 }
 
 impl Inspections {
-    pub(super) fn take_in(&mut self, inquiry: Inquiry) {
+    pub(super) fn push(&mut self, request: QueryRequest) {
         self.waiting.push_back(Inspection {
-            inquiry,
+            request,
             protocol: Protocol::Tcp,
             next: 0,
         });
@@ -54,18 +54,18 @@ impl Worker {
             return;
         };
         let Inspection {
-            inquiry,
+            request,
             protocol,
             next,
         } = &mut inspection;
-        let (piece, over) = match &inquiry.question {
-            Question::List => {
-                let (range, over) = self.slice(protocol, next);
+        let (chunk, is_done) = match &request.query {
+            Query::List => {
+                let (range, is_done) = self.slice(protocol, next);
                 let rows = range.filter_map(|(protocol, index)| self.row(protocol, index));
-                (Piece::Rows(rows.collect()), over)
+                (Chunk::Rows(rows.collect()), is_done)
             }
-            Question::At(addresses) => {
-                let (range, over) = self.slice(protocol, next);
+            Query::At(addresses) => {
+                let (range, is_done) = self.slice(protocol, next);
                 let range = range.filter(|(protocol, index)| {
                     let local = match protocol {
                         Protocol::Tcp => self.sessions.listing().dialled(*index),
@@ -74,28 +74,28 @@ impl Worker {
                     local.is_some_and(|local| addresses.contains(&local.ip().to_canonical()))
                 });
                 let rows = range.filter_map(|(protocol, index)| self.row(protocol, index));
-                (Piece::Rows(rows.collect()), over)
+                (Chunk::Rows(rows.collect()), is_done)
             }
-            Question::Count(endpoints) => {
+            Query::Count(endpoints) => {
                 let endpoints = Arc::clone(endpoints);
-                let (range, over) = self.slice(protocol, next);
-                (Piece::Counts(self.count(range, &endpoints)), over)
+                let (range, is_done) = self.slice(protocol, next);
+                (Chunk::Counts(self.count(range, &endpoints)), is_done)
             }
-            Question::Detail(id) => match self.detail(*id) {
-                Some(detail) => (Piece::Detail(Box::new(detail)), true),
-                None => return inspection.inquiry.finish(),
+            Query::Detail(id) => match self.detail(*id) {
+                Some(detail) => (Chunk::Detail(Box::new(detail)), true),
+                None => return inspection.request.finish(),
             },
-            Question::Close(ids, reason) => {
+            Query::Close(ids, reason) => {
                 let start = *next as usize;
                 let batch: Vec<LocalSessionId> = ids.iter().skip(start).take(CLOSES).copied().collect();
-                let over = start + batch.len() >= ids.len();
+                let is_done = start + batch.len() >= ids.len();
                 *next += u32::try_from(batch.len()).unwrap_or(u32::MAX);
-                (Piece::Closed(self.close_some(&batch, *reason)), over)
+                (Chunk::Closed(self.close_some(&batch, *reason)), is_done)
             }
         };
-        match (inspection.inquiry.give(piece), over) {
+        match (inspection.request.send(chunk), is_done) {
             (true, false) => self.inspections.waiting.push_back(inspection),
-            (true, true) => inspection.inquiry.finish(),
+            (true, true) => inspection.request.finish(),
             (false, _) => {}
         }
     }
@@ -110,11 +110,11 @@ impl Worker {
         let start = *next;
         let end = slots.min(start.saturating_add(SLICE));
         *next = end;
-        let over = end == slots && of == Protocol::Udp;
+        let is_done = end == slots && of == Protocol::Udp;
         if end == slots && of == Protocol::Tcp {
             (*protocol, *next) = (Protocol::Udp, 0);
         }
-        ((start..end).map(move |index| (of, index)), over)
+        ((start..end).map(move |index| (of, index)), is_done)
     }
 
     fn row(&self, protocol: Protocol, index: u32) -> Option<SessionRow> {
@@ -126,11 +126,11 @@ impl Worker {
 
     fn count(
         &self,
-        places: impl Iterator<Item = (Protocol, u32)>,
+        slots: impl Iterator<Item = (Protocol, u32)>,
         endpoints: &BTreeSet<SocketAddr>,
     ) -> BTreeMap<SocketAddr, u64> {
         let mut counts = BTreeMap::new();
-        for (protocol, index) in places {
+        for (protocol, index) in slots {
             let endpoint = match protocol {
                 Protocol::Tcp => self.sessions.listing().endpoint(index),
                 Protocol::Udp => self.flows.listing().endpoint(index),
@@ -156,7 +156,7 @@ impl Worker {
             let key = key(*id);
             match id.protocol {
                 Protocol::Tcp if self.sessions.listing().has(key) => {
-                    self.sessions.tell(key, Event::Killed(reason));
+                    self.sessions.handle_event(key, Event::Killed(reason));
                     closed += 1;
                 }
                 Protocol::Udp if self.flows.listing().has(key) => {

@@ -53,7 +53,7 @@ fn listener(socket: SocketKey, endpoint: SocketAddr) -> Listener {
 }
 
 /// An unstarted worker, with queued commands for a plan of one listener and one endpoint.
-fn ordered_to_listen() -> (Arc<Shared>, Arc<Plan>, SocketAddr, TcpListener) {
+fn prepared_worker() -> (Arc<Shared>, Arc<Plan>, SocketAddr, TcpListener) {
     let endpoint = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).expect("bind");
     let socket = sockets::listen(
         Listen {
@@ -74,11 +74,11 @@ fn ordered_to_listen() -> (Arc<Shared>, Arc<Plan>, SocketAddr, TcpListener) {
     shared.size();
     let first = Plan::new(1, SEED, vec![listener(key, endpoint.local_addr().expect("address"))]);
     let first = Arc::new(first);
-    shared.seats[0].order(WorkerCommand::Plan(Arc::new(PlanChange::between(
+    shared.workers[0].send(WorkerCommand::Plan(Arc::new(PlanChange::between(
         None,
         Arc::clone(&first),
     ))));
-    shared.seats[0].order(WorkerCommand::Listen(key, vec![socket]));
+    shared.workers[0].send(WorkerCommand::Listen(key, vec![socket]));
     (shared, first, address, endpoint)
 }
 
@@ -87,12 +87,12 @@ fn ordered_to_listen() -> (Arc<Shared>, Arc<Plan>, SocketAddr, TcpListener) {
 #[test]
 fn removed_listener_serves_its_accept_queue() {
     const CLIENTS: usize = 20;
-    let (shared, first, address, endpoint) = ordered_to_listen();
+    let (shared, first, address, endpoint) = prepared_worker();
     let second = PlanChange::between(Some(&first), Arc::new(Plan::new(2, SEED, Vec::new())));
     let clients: Vec<TcpStream> = (0..CLIENTS)
         .map(|_| TcpStream::connect(address).expect("connect"))
         .collect();
-    shared.seats[0].order(WorkerCommand::Plan(Arc::new(second)));
+    shared.workers[0].send(WorkerCommand::Plan(Arc::new(second)));
     let worker = spawn(&shared, 0).expect("thread");
     for _ in 0..CLIENTS {
         endpoint.accept().expect("accept").0.write_all(b"!").expect("write");
@@ -102,36 +102,36 @@ fn removed_listener_serves_its_accept_queue() {
         client.read_exact(&mut [0]).expect("the endpoint's reply");
     }
     assert!(TcpStream::connect(address).is_err(), "the listener is gone");
-    shared.seats[0].order(WorkerCommand::Finish);
+    shared.workers[0].send(WorkerCommand::Finish);
     worker.join().expect("thread");
 }
 
 /// Starts three accept batches in one round, which exceeds the ring's connect slots.
 #[test]
 fn full_ring_falls_back_to_connect_syscall() {
-    let (shared, plan, _, endpoint) = ordered_to_listen();
+    let (shared, plan, _, endpoint) = prepared_worker();
     rustix::net::listen(&endpoint, 1024).expect("a longer queue");
-    let door = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).expect("bind");
+    let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).expect("bind");
     let pair = |number: u8| {
-        let mut client = TcpStream::connect(door.local_addr().expect("address")).expect("connect");
+        let mut client = TcpStream::connect(listener.local_addr().expect("address")).expect("connect");
         client.write_all(&[number]).expect("write");
-        let (socket, address) = door.accept().expect("accept");
+        let (socket, address) = listener.accept().expect("accept");
         socket.set_nonblocking(true).expect("O_NONBLOCK");
         (client, (OwnedFd::from(socket), address))
     };
     let (_clients, accepted): (Vec<_>, Vec<_>) = (0..192).map(pair).unzip();
-    let seated = Arc::clone(&shared);
+    let worker_shared = Arc::clone(&shared);
     let worker = std::thread::spawn(move || {
         let epoll = epoll::create(CreateFlags::CLOEXEC).expect("epoll");
         let alarm = Alarm::new(&epoll).expect("alarm");
-        let service =
-            crate::listener::service::Service::of(&plan, plan.listeners[0].socket, None, &seated).expect("a service");
-        let mut thread = Worker::new(seated, 0, Arc::new(epoll), alarm);
+        let service = crate::listener::service::Service::of(&plan, plan.listeners[0].socket, None, &worker_shared)
+            .expect("a service");
+        let mut thread = Worker::new(worker_shared, 0, Arc::new(epoll), alarm);
         assert!(thread.ring.is_some(), "the kernel has io_uring");
-        thread.sessions.in_rush(|sessions| {
+        thread.sessions.in_burst(|sessions| {
             for (socket, client) in accepted {
-                assert_eq!(sessions.shared.session_begins(), crate::state::Admission::Granted);
-                sessions.take_in(&service, socket, client);
+                assert_eq!(sessions.shared.reserve_session(), crate::state::Admission::Granted);
+                sessions.accept(&service, socket, client);
             }
         });
         thread.run();
@@ -153,7 +153,7 @@ fn full_ring_falls_back_to_connect_syscall() {
     }
     heard.sort_unstable();
     assert!(heard.into_iter().eq(0..192));
-    shared.seats[0].order(WorkerCommand::Finish);
+    shared.workers[0].send(WorkerCommand::Finish);
     worker.join().expect("thread");
 }
 
@@ -178,14 +178,14 @@ fn change_touches_the_sockets_whose_listeners_differ() {
 /// delay some as much, so one fast handshake is enough.
 #[test]
 fn silent_client_does_not_delay_handshake_ack() {
-    let (shared, _, address, endpoint) = ordered_to_listen();
+    let (shared, _, address, endpoint) = prepared_worker();
     let worker = spawn(&shared, 0).expect("thread");
     let was_acknowledged = (0..200).any(|_| {
         let _client = TcpStream::connect(address).expect("it listens");
         let server = OwnedFd::from(endpoint.accept().expect("accept").0);
         sockets::tcp_info::facts(&server).expect("TCP_INFO").rtt_us < 150_000
     });
-    shared.seats[0].order(WorkerCommand::Finish);
+    shared.workers[0].send(WorkerCommand::Finish);
     worker.join().expect("the thread ends");
     assert!(was_acknowledged);
 }

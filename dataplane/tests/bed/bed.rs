@@ -28,7 +28,7 @@ use rustix::net::{AddressFamily, SocketFlags, SocketType, sockopt};
 pub(crate) const DRIVERS: [Driver; 2] = [Driver::Epoll, Driver::IoUring];
 
 /// How long anything may take before a test fails.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(30);
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Two workers, long timeouts, and immediate promotion to io_uring.
 pub(crate) fn config(driver: Driver) -> Config {
@@ -36,33 +36,33 @@ pub(crate) fn config(driver: Driver) -> Config {
         driver,
         ring_after: 0,
         threads: NonZeroUsize::new(2).expect("two"),
-        connect_timeout: PATIENCE,
+        connect_timeout: TIMEOUT,
         max_sessions: Some(2000),
         ..Config::default()
     }
 }
 
 /// A data plane with a recording observer.
-pub(crate) struct Bed {
+pub(crate) struct TestBed {
     pub(crate) plane: DataPlane,
-    told: Arc<Told>,
+    told: Arc<RecordingObserver>,
 }
 
 #[derive(Default)]
-struct Told {
-    state: Mutex<Heard>,
+struct RecordingObserver {
+    state: Mutex<Notifications>,
     changed: Condvar,
 }
 
 #[derive(Default)]
-struct Heard {
+struct Notifications {
     generation: u64,
     binds: BTreeMap<SocketKey, BindResult>,
     walked: Vec<u64>,
     pins_needed: usize,
 }
 
-impl Observer for Told {
+impl Observer for RecordingObserver {
     fn binds_changed(&self, binds: &BTreeMap<SocketKey, BindResult>) {
         self.state.lock().expect("state").binds.clone_from(binds);
         self.changed.notify_all();
@@ -84,19 +84,19 @@ impl Observer for Told {
     }
 }
 
-impl Bed {
-    pub(crate) fn start(config: Config) -> Bed {
-        let told = Arc::new(Told::default());
+impl TestBed {
+    pub(crate) fn start(config: Config) -> TestBed {
+        let told = Arc::new(RecordingObserver::default());
         let observer: Arc<dyn Observer> = Arc::clone(&told) as _;
-        Bed {
+        TestBed {
             plane: DataPlane::start(config, observer).expect("start"),
             told,
         }
     }
 
     /// A data plane with one listener on 127.0.0.1; returns its address too.
-    pub(crate) fn with_pool(config: Config, targets: &[plans::Share]) -> (Bed, SocketAddr) {
-        let bed = Bed::start(config);
+    pub(crate) fn with_pool(config: Config, targets: &[plans::Share]) -> (TestBed, SocketAddr) {
+        let bed = TestBed::start(config);
         let port = Port::reserve();
         bed.activate(plans::plan(1, &[plans::listener(port.loopback_key(), Some(targets))]));
         bed.wait_bound();
@@ -115,7 +115,7 @@ impl Bed {
     /// Applies a plan with a prepared generation and waits for its pin scan.
     pub(crate) fn prepare(&self, plan: Plan) {
         let prepared = plan.prepared.expect("a prepared generation");
-        let before = self.walks(prepared);
+        let before = self.scans(prepared);
         self.activate(plan);
         self.wait("the pin scan", |heard| {
             let walks = heard.walked.iter().filter(|walked| **walked == prepared).count();
@@ -125,7 +125,7 @@ impl Bed {
     }
 
     /// The number of completed scans of a generation.
-    pub(crate) fn walks(&self, generation: u64) -> usize {
+    pub(crate) fn scans(&self, generation: u64) -> usize {
         let heard = self.told.state.lock().expect("state");
         heard.walked.iter().filter(|walked| **walked == generation).count()
     }
@@ -155,8 +155,8 @@ impl Bed {
         })
     }
 
-    fn wait<T>(&self, what: &str, mut look: impl FnMut(&Heard) -> Option<T>) -> T {
-        let deadline = Instant::now() + PATIENCE;
+    fn wait<T>(&self, what: &str, mut look: impl FnMut(&Notifications) -> Option<T>) -> T {
+        let deadline = Instant::now() + TIMEOUT;
         let mut heard = self.told.state.lock().expect("state");
         loop {
             if let Some(found) = look(&heard) {
@@ -183,11 +183,11 @@ impl Bed {
 
 /// Polls until `look` succeeds; on timeout, panics with its last error.
 pub(crate) fn eventually<T, E: std::fmt::Display>(what: &str, mut look: impl FnMut() -> Result<T, E>) -> T {
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + TIMEOUT;
     loop {
         match look() {
             Ok(found) => return found,
-            Err(complaint) => assert!(Instant::now() < deadline, "timed out waiting for {what}: {complaint}"),
+            Err(last_error) => assert!(Instant::now() < deadline, "timed out waiting for {what}: {last_error}"),
         }
         std::thread::yield_now();
     }
@@ -258,7 +258,7 @@ pub(crate) fn dial_by(socket: OwnedFd, address: SocketAddr) -> TcpStream {
         rustix::net::connect(&stream, &address),
         Err(rustix::io::Errno::INPROGRESS)
     );
-    let patience = Timespec::try_from(PATIENCE).expect("seconds");
+    let patience = Timespec::try_from(TIMEOUT).expect("seconds");
     let answered = || poll(&mut [PollFd::new(&stream, PollFlags::OUT)], Some(&patience));
     assert_eq!(rustix::io::retry_on_intr(answered), Ok(1), "{address} does not answer");
     stream.set_nonblocking(false).expect("blocking");
@@ -266,8 +266,8 @@ pub(crate) fn dial_by(socket: OwnedFd, address: SocketAddr) -> TcpStream {
 }
 
 pub(crate) fn with_deadline(stream: TcpStream) -> TcpStream {
-    stream.set_read_timeout(Some(PATIENCE)).expect("timeout");
-    stream.set_write_timeout(Some(PATIENCE)).expect("timeout");
+    stream.set_read_timeout(Some(TIMEOUT)).expect("timeout");
+    stream.set_write_timeout(Some(TIMEOUT)).expect("timeout");
     stream.set_nodelay(true).expect("nodelay");
     stream
 }

@@ -10,18 +10,18 @@ use std::time::Duration;
 use guideway_model::node::{BindAddress, Protocol, SocketKey};
 use guideway_model::plan::{BackendSettings, ClientSettings, Entry, Listener, ListenerService, UdpSettings, Upstream};
 
-use super::{Bed, Config, PATIENCE, plans};
+use super::{Config, TIMEOUT, TestBed, plans};
 
 /// A UDP port, reserved by binding it on another loopback address.
-pub(crate) struct Gate {
+pub(crate) struct UdpPort {
     port: u16,
     _holder: UdpSocket,
 }
 
-impl Gate {
-    pub(crate) fn reserve() -> Gate {
+impl UdpPort {
+    pub(crate) fn reserve() -> UdpPort {
         let holder = UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).expect("holder");
-        Gate {
+        UdpPort {
             port: holder.local_addr().expect("address").port(),
             _holder: holder,
         }
@@ -87,9 +87,9 @@ pub(crate) fn listener(
 }
 
 /// A data plane with one UDP listener.
-pub(crate) fn bed(config: Config, gate: &Gate, shares: &[plans::Share], udp: &UdpSettings) -> Bed {
-    let bed = Bed::start(config);
-    let listener = listener(gate.key(), Some(shares), &ClientSettings::default(), udp);
+pub(crate) fn bed(config: Config, udp_port: &UdpPort, shares: &[plans::Share], udp: &UdpSettings) -> TestBed {
+    let bed = TestBed::start(config);
+    let listener = listener(udp_port.key(), Some(shares), &ClientSettings::default(), udp);
     bed.activate(plans::plan(1, &[listener]));
     bed.wait_bound();
     bed
@@ -102,13 +102,13 @@ pub(crate) fn client() -> UdpSocket {
 
 pub(crate) fn client_on(address: IpAddr) -> UdpSocket {
     let socket = UdpSocket::bind((address, 0)).expect("bind");
-    socket.set_read_timeout(Some(PATIENCE)).expect("timeout");
+    socket.set_read_timeout(Some(TIMEOUT)).expect("timeout");
     socket
 }
 
 /// Sends a datagram and returns the reply, which must come from the address that it was sent to.
-pub(crate) fn ask(client: &UdpSocket, to: SocketAddr, question: &[u8]) -> Vec<u8> {
-    client.send_to(question, to).expect("send");
+pub(crate) fn ask(client: &UdpSocket, to: SocketAddr, request: &[u8]) -> Vec<u8> {
+    client.send_to(request, to).expect("send");
     let mut answer = vec![0; 70_000];
     let (length, from) = client.recv_from(&mut answer).expect("an answer in time");
     assert_eq!(from, to, "the answer comes from another address");
@@ -123,7 +123,7 @@ pub(crate) fn answers(client: &UdpSocket, to: SocketAddr) -> bool {
         .expect("timeout");
     client.send_to(b"?", to).expect("send");
     let answered = client.recv_from(&mut [0; 2000]).is_ok();
-    client.set_read_timeout(Some(PATIENCE)).expect("timeout");
+    client.set_read_timeout(Some(TIMEOUT)).expect("timeout");
     answered
 }
 
@@ -216,14 +216,14 @@ impl Drop for Server {
 }
 
 /// An address that refuses datagrams.
-pub(crate) struct Nobody(UdpSocket);
+pub(crate) struct ClosedPort(UdpSocket);
 
-impl Nobody {
-    pub(crate) fn at() -> Nobody {
+impl ClosedPort {
+    pub(crate) fn at() -> ClosedPort {
         // Connecting the socket to itself reserves the port and refuses all other senders.
         let socket = UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).expect("bind");
         socket.connect(socket.local_addr().expect("address")).expect("connect");
-        Nobody(socket)
+        ClosedPort(socket)
     }
 
     pub(crate) fn address(&self) -> SocketAddr {
@@ -233,15 +233,15 @@ impl Nobody {
 
 /// The reply of a reflecting server.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Mirror {
+pub(crate) struct Reflection {
     pub(crate) endpoint: SocketAddr,
     pub(crate) source: SocketAddr,
 }
 
-pub(crate) fn mirror(client: &UdpSocket, to: SocketAddr) -> Mirror {
+pub(crate) fn mirror(client: &UdpSocket, to: SocketAddr) -> Reflection {
     let answer = String::from_utf8(ask(client, to, b"who am I")).expect("text");
     let (endpoint, source) = answer.split_once(' ').expect("two addresses");
-    Mirror {
+    Reflection {
         endpoint: endpoint.parse().expect("endpoint"),
         source: source.parse().expect("source"),
     }

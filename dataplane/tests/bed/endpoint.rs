@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{Receiver, sync_channel};
 use std::thread::JoinHandle;
 
-use super::{PATIENCE, plans, with_deadline};
+use super::{TIMEOUT, plans, with_deadline};
 
 /// Listens until it is dropped; each connection gets a thread of its own.
 pub(crate) struct Endpoint {
@@ -95,7 +95,7 @@ pub(crate) struct Connections(Receiver<TcpStream>);
 
 impl Connections {
     pub(crate) fn next(&self) -> TcpStream {
-        self.0.recv_timeout(PATIENCE).expect("a connection at the endpoint")
+        self.0.recv_timeout(TIMEOUT).expect("a connection at the endpoint")
     }
 }
 

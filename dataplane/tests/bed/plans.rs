@@ -165,7 +165,7 @@ pub(crate) fn listener(socket: SocketKey, shares: Option<&[Share]>) -> Listener 
     listener_with(socket, shares, &ClientSettings::default(), &BackendSettings::default())
 }
 
-/// The same with policies.
+/// A listener with policies.
 pub(crate) fn listener_with(
     socket: SocketKey,
     shares: Option<&[Share]>,
@@ -197,7 +197,7 @@ pub(crate) fn plan(generation: u64, listeners: &[Listener]) -> Plan {
 }
 
 /// An address of this machine on which nothing listens.
-pub(crate) fn nobody() -> SocketAddr {
+pub(crate) fn closed_address() -> SocketAddr {
     // Bound but not listening: connections are refused, and no one else gets the port.
     static HOLDERS: std::sync::Mutex<Vec<super::Port>> = std::sync::Mutex::new(Vec::new());
     let port = super::Port::reserve();

@@ -8,7 +8,7 @@ use metrics::{Counter, Gauge, Histogram, HistogramFn, Key, KeyName, Metadata, Re
 
 /// The process's recorder.
 #[derive(Default)]
-pub(crate) struct Kept {
+pub(crate) struct TestRecorder {
     counters: Mutex<BTreeMap<String, Arc<AtomicU64>>>,
     gauges: Mutex<BTreeMap<String, Arc<AtomicU64>>>,
     histograms: Mutex<BTreeMap<String, Arc<Count>>>,
@@ -25,19 +25,19 @@ impl HistogramFn for Count {
 }
 
 /// Installs the recorder, once per process.
-pub(crate) fn kept() -> &'static Kept {
-    static KEPT: OnceLock<&'static Kept> = OnceLock::new();
+pub(crate) fn recorded() -> &'static TestRecorder {
+    static KEPT: OnceLock<&'static TestRecorder> = OnceLock::new();
     KEPT.get_or_init(|| {
-        let kept: &'static Kept = Box::leak(Box::default());
+        let recorded: &'static TestRecorder = Box::leak(Box::default());
         assert!(
-            metrics::set_global_recorder(kept).is_ok(),
+            metrics::set_global_recorder(recorded).is_ok(),
             "another recorder is installed"
         );
-        kept
+        recorded
     })
 }
 
-impl Kept {
+impl TestRecorder {
     /// Every value that is not zero and whose labels contain `part`, by `name{label=value,...}`; a histogram by the
     /// number of its values.
     pub(crate) fn values(&self, part: &str) -> BTreeMap<String, f64> {
@@ -58,7 +58,7 @@ impl Kept {
     }
 }
 
-impl Recorder for &'static Kept {
+impl Recorder for &'static TestRecorder {
     fn describe_counter(&self, _: KeyName, _: Option<Unit>, _: SharedString) {}
     fn describe_gauge(&self, _: KeyName, _: Option<Unit>, _: SharedString) {}
     fn describe_histogram(&self, _: KeyName, _: Option<Unit>, _: SharedString) {}

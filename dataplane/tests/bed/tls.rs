@@ -19,7 +19,7 @@ use rustls::{
 };
 
 use super::endpoint::Endpoint;
-use super::{Bed, Port, plans, with_deadline};
+use super::{Port, TestBed, plans, with_deadline};
 
 pub(crate) static VERSIONS: [&SupportedProtocolVersion; 2] = [&rustls::version::TLS13, &rustls::version::TLS12];
 
@@ -213,11 +213,11 @@ fn echo(mut stream: Server) {
             Err(_) => return,
         }
     }
-    say_goodbye(&mut stream.conn, &mut stream.sock);
+    send_close_notify(&mut stream.conn, &mut stream.sock);
 }
 
 /// Sends close_notify and nothing else.
-pub(crate) fn say_goodbye<S>(connection: &mut rustls::ConnectionCommon<S>, socket: &mut TcpStream) {
+pub(crate) fn send_close_notify<S>(connection: &mut rustls::ConnectionCommon<S>, socket: &mut TcpStream) {
     connection.send_close_notify();
     while connection.wants_write() {
         if connection.write_tls(socket).is_err() {
@@ -314,15 +314,15 @@ pub(crate) fn port(socket: SocketKey, listeners: &[TlsListener]) -> Listener {
 }
 
 /// A data plane with one TLS port.
-pub(crate) struct TlsBed {
-    pub(crate) bed: Bed,
+pub(crate) struct TlsTestBed {
+    pub(crate) bed: TestBed,
     pub(crate) port: Port,
 }
 
-impl TlsBed {
-    pub(crate) fn start(config: Config, listeners: &[TlsListener]) -> TlsBed {
-        let bed = TlsBed {
-            bed: Bed::start(config),
+impl TlsTestBed {
+    pub(crate) fn start(config: Config, listeners: &[TlsListener]) -> TlsTestBed {
+        let bed = TlsTestBed {
+            bed: TestBed::start(config),
             port: Port::reserve(),
         };
         bed.activate(1, listeners);

@@ -8,19 +8,19 @@ use guideway_model::node::SocketKey;
 use guideway_model::plan::Listener;
 
 use super::plans::{self, Share};
-use super::recorder::kept;
-use super::{Bed, Port, config, dial, eventually};
+use super::recorder::recorded;
+use super::{Port, TestBed, config, dial, eventually};
 
 /// A data plane whose metrics and log lines are identified by its port.
 pub(crate) struct Watched {
-    pub(crate) bed: Bed,
+    pub(crate) bed: TestBed,
     pub(crate) port: Port,
     pub(crate) log: tempfile::NamedTempFile,
 }
 
 /// A configuration with an access log of its own, whose metrics are kept.
 pub(crate) fn logged(driver: Driver, change: impl FnOnce(&mut Config)) -> (Config, tempfile::NamedTempFile) {
-    kept();
+    recorded();
     let log = tempfile::NamedTempFile::new().expect("log");
     let mut config = Config {
         access_log: AccessLogConfig {
@@ -45,7 +45,7 @@ impl Watched {
         listener: impl FnOnce(SocketKey) -> Listener,
     ) -> Watched {
         let (config, log) = logged(driver, change);
-        let bed = Bed::start(config);
+        let bed = TestBed::start(config);
         let port = Port::reserve();
         bed.activate(plans::plan(1, &[listener(port.loopback_key())]));
         bed.wait_bound();
@@ -81,7 +81,7 @@ impl Watched {
             })
             .collect();
         eventually("the metrics", || {
-            let values = kept().values(&format!("-{port},"));
+            let values = recorded().values(&format!("-{port},"));
             if values == expected {
                 Ok(())
             } else {

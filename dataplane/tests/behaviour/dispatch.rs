@@ -11,7 +11,8 @@ use rustix::net::{AddressFamily, SocketType, sockopt};
 
 use crate::bed::endpoint::{Blackhole, Endpoint};
 use crate::bed::{
-    Bed, DRIVERS, End, config, dial, pattern, plans, read_exactly, read_to_end, reset, reset_on_close, with_deadline,
+    DRIVERS, End, TestBed, config, dial, pattern, plans, read_exactly, read_to_end, reset, reset_on_close,
+    with_deadline,
 };
 
 /// The endpoint's name, or how the session ended without it.
@@ -47,11 +48,11 @@ fn refused_connect_is_redispatched() {
     for driver in DRIVERS {
         let endpoint = Endpoint::named("a");
         let shares = [
-            plans::endpoint(plans::nobody()),
-            plans::endpoint(plans::nobody()),
+            plans::endpoint(plans::closed_address()),
+            plans::endpoint(plans::closed_address()),
             endpoint.share(),
         ];
-        let (bed, address) = Bed::with_pool(config(driver), &shares);
+        let (bed, address) = TestBed::with_pool(config(driver), &shares);
         assert_eq!(split(address, 60), BTreeMap::from([("a".to_owned(), 60)]));
         bed.wait_sessions(0);
     }
@@ -62,9 +63,13 @@ fn refused_connect_is_redispatched() {
 fn early_data_and_fin_survive_redispatch() {
     for driver in DRIVERS {
         let (blackhole, endpoint) = (Blackhole::open(), Endpoint::echo());
-        let shares = [plans::endpoint(plans::nobody()), blackhole.share(), endpoint.share()];
+        let shares = [
+            plans::endpoint(plans::closed_address()),
+            blackhole.share(),
+            endpoint.share(),
+        ];
         let connect_timeout = Duration::from_secs(2);
-        let (bed, address) = Bed::with_pool(
+        let (bed, address) = TestBed::with_pool(
             Config {
                 connect_timeout,
                 ..config(driver)
@@ -91,11 +96,11 @@ fn tries_are_bounded() {
     for driver in DRIVERS {
         let endpoint = Endpoint::named("a");
         let shares = [
-            plans::endpoint(plans::nobody()),
-            plans::endpoint(plans::nobody()),
+            plans::endpoint(plans::closed_address()),
+            plans::endpoint(plans::closed_address()),
             endpoint.share(),
         ];
-        let (bed, address) = Bed::with_pool(
+        let (bed, address) = TestBed::with_pool(
             Config {
                 max_tries: 1,
                 ..config(driver)
@@ -116,7 +121,7 @@ fn connect_timeout_abandons_endpoint() {
         let endpoint = Endpoint::named("a");
         let connect_timeout = Duration::from_millis(200);
         let shares = [blackhole.share(), endpoint.share()];
-        let (bed, address) = Bed::with_pool(
+        let (bed, address) = TestBed::with_pool(
             Config {
                 connect_timeout,
                 ..config(driver)
@@ -140,14 +145,14 @@ fn session_that_reaches_no_endpoint_is_reset() {
         let blackhole = Blackhole::open();
         let connect_timeout = Duration::from_millis(100);
         let cases: [&[plans::Share]; 5] = [
-            &[plans::endpoint(plans::nobody())],
+            &[plans::endpoint(plans::closed_address())],
             &[blackhole.share()],
             &[],
-            &[(Target::Endpoint(plans::nobody()), 0)],
+            &[(Target::Endpoint(plans::closed_address()), 0)],
             &[(Target::Reject(0), 1)],
         ];
         for shares in cases {
-            let (bed, address) = Bed::with_pool(
+            let (bed, address) = TestBed::with_pool(
                 Config {
                     connect_timeout,
                     ..config(driver)
@@ -163,7 +168,7 @@ fn session_that_reaches_no_endpoint_is_reset() {
 #[test]
 fn listener_without_a_route_resets() {
     for driver in DRIVERS {
-        let bed = Bed::start(config(driver));
+        let bed = TestBed::start(config(driver));
         let port = crate::bed::Port::reserve();
         bed.activate(plans::plan(1, &[plans::listener(port.loopback_key(), None)]));
         bed.wait_bound();
@@ -181,7 +186,7 @@ fn new_connections_follow_weights() {
             .zip(weights)
             .map(|(endpoint, weight)| (Target::Endpoint(endpoint.address()), weight))
             .collect();
-        let (_bed, address) = Bed::with_pool(config(driver), &shares);
+        let (_bed, address) = TestBed::with_pool(config(driver), &shares);
         let words = split(address, 2000);
         assert_eq!(words.keys().collect::<Vec<_>>(), ["a", "b"]);
         // 5 points; the standard deviation of the draw is 1 point.
@@ -194,7 +199,7 @@ fn share_of_an_invalid_ref_is_reset() {
     for driver in DRIVERS {
         let endpoint = Endpoint::named("a");
         let shares = [(Target::Endpoint(endpoint.address()), 20), (Target::Reject(0), 80)];
-        let (_bed, address) = Bed::with_pool(config(driver), &shares);
+        let (_bed, address) = TestBed::with_pool(config(driver), &shares);
         let words = split(address, 1000);
         assert!(words["reset"].abs_diff(800) <= 50, "{words:?}");
         assert_eq!(words["a"] + words["reset"], 1000);
@@ -228,10 +233,10 @@ fn selection_is_stable_across_nodes_and_restarts() {
         let mut answers: Vec<Vec<String>> = Vec::new();
         // Two nodes at once on two addresses of this machine, and both again after a restart.
         for _ in 0..2 {
-            let nodes: Vec<Bed> = (1..=2)
+            let nodes: Vec<TestBed> = (1..=2)
                 .map(|last| {
                     let data_address = Some(Ipv4Addr::new(127, 0, 0, last).into());
-                    let bed = Bed::start(Config {
+                    let bed = TestBed::start(Config {
                         data_address,
                         ..config(driver)
                     });
@@ -268,7 +273,7 @@ fn source_addresses_are_used_in_turn() {
         let (endpoint, connections) = Endpoint::handing_over();
         let sources = [Ipv4Addr::new(127, 0, 0, 21), Ipv4Addr::new(127, 0, 0, 22)];
         let source_addresses = sources.iter().map(|source| (*source).into()).collect();
-        let (_bed, address) = Bed::with_pool(
+        let (_bed, address) = TestBed::with_pool(
             Config {
                 source_addresses,
                 ..config(driver)

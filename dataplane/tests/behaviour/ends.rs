@@ -9,14 +9,14 @@ use guideway_dataplane::Config;
 
 use crate::bed::endpoint::{Blackhole, Endpoint};
 use crate::bed::{
-    Bed, DRIVERS, End, config, dial, eventually, pattern, read_exactly, read_to_end, reset, reset_on_close,
+    DRIVERS, End, TestBed, config, dial, eventually, pattern, read_exactly, read_to_end, reset, reset_on_close,
 };
 
 #[test]
 fn client_half_close_still_receives() {
     for driver in DRIVERS {
         let (endpoint, connections) = Endpoint::handing_over();
-        let (bed, address) = Bed::with_pool(config(driver), &[endpoint.share()]);
+        let (bed, address) = TestBed::with_pool(config(driver), &[endpoint.share()]);
         let mut client = dial(address);
         client.write_all(b"question").expect("write");
         client.shutdown(Shutdown::Write).expect("shutdown");
@@ -33,7 +33,7 @@ fn client_half_close_still_receives() {
 fn backend_half_close_still_receives() {
     for driver in DRIVERS {
         let (endpoint, connections) = Endpoint::handing_over();
-        let (bed, address) = Bed::with_pool(config(driver), &[endpoint.share()]);
+        let (bed, address) = TestBed::with_pool(config(driver), &[endpoint.share()]);
         let mut client = dial(address);
         let mut server = connections.next();
         server.write_all(b"greeting").expect("write");
@@ -52,7 +52,7 @@ fn backend_half_close_still_receives() {
 fn empty_session_closes_gracefully() {
     for driver in DRIVERS {
         let (endpoint, connections) = Endpoint::handing_over();
-        let (bed, address) = Bed::with_pool(config(driver), &[endpoint.share()]);
+        let (bed, address) = TestBed::with_pool(config(driver), &[endpoint.share()]);
         let client = dial(address);
         let server = connections.next();
         drop(client);
@@ -66,7 +66,7 @@ fn empty_session_closes_gracefully() {
 fn reset_propagates_in_both_directions() {
     for driver in DRIVERS {
         let (endpoint, connections) = Endpoint::handing_over();
-        let (bed, address) = Bed::with_pool(config(driver), &[endpoint.share()]);
+        let (bed, address) = TestBed::with_pool(config(driver), &[endpoint.share()]);
         let mut client = dial(address);
         client.write_all(b"x").expect("write");
         let server = connections.next();
@@ -85,7 +85,7 @@ fn reset_propagates_in_both_directions() {
 fn bytes_before_a_reset_arrive_before_the_reset() {
     for driver in DRIVERS {
         let (endpoint, connections) = Endpoint::handing_over();
-        let (bed, address) = Bed::with_pool(config(driver), &[endpoint.share()]);
+        let (bed, address) = TestBed::with_pool(config(driver), &[endpoint.share()]);
         for _ in 0..50 {
             let client = dial(address);
             let mut server = connections.next();
@@ -101,7 +101,7 @@ fn bytes_before_a_reset_arrive_before_the_reset() {
 fn reset_after_a_half_close_is_passed_on() {
     for driver in DRIVERS {
         let (endpoint, connections) = Endpoint::handing_over();
-        let (bed, address) = Bed::with_pool(config(driver), &[endpoint.share()]);
+        let (bed, address) = TestBed::with_pool(config(driver), &[endpoint.share()]);
         let client = dial(address);
         let server = connections.next();
         client.shutdown(Shutdown::Write).expect("shutdown");
@@ -128,7 +128,7 @@ fn reset_closes_backpressured_session() {
     for driver in DRIVERS {
         for pipes in [0, 8] {
             let (endpoint, connections) = Endpoint::handing_over();
-            let (bed, address) = Bed::with_pool(
+            let (bed, address) = TestBed::with_pool(
                 Config {
                     max_pipes: pipes,
                     ..config(driver)
@@ -168,7 +168,7 @@ fn fill(mut stream: &std::net::TcpStream) {
 fn client_reset_aborts_connect() {
     for driver in DRIVERS {
         let blackhole = Blackhole::open();
-        let (bed, address) = Bed::with_pool(config(driver), &[blackhole.share()]);
+        let (bed, address) = TestBed::with_pool(config(driver), &[blackhole.share()]);
         let client = dial(address);
         bed.wait_sessions(1);
         reset(client);
@@ -185,7 +185,7 @@ fn idle_timeout_spares_active_sessions() {
             idle_timeout,
             ..config(driver)
         };
-        let (bed, address) = Bed::with_pool(config, &[endpoint.share()]);
+        let (bed, address) = TestBed::with_pool(config, &[endpoint.share()]);
         let mut busy = dial(address);
         let idle = dial(address);
         bed.wait_sessions(2);
@@ -198,10 +198,7 @@ fn idle_timeout_spares_active_sessions() {
             match (&idle).peek_once(&mut probe) {
                 Some(End::Reset) => break,
                 Some(End::Fin) => panic!("an idle close must not look like an orderly end"),
-                None => assert!(
-                    started.elapsed() < crate::bed::PATIENCE / 2,
-                    "the idle session lives on"
-                ),
+                None => assert!(started.elapsed() < crate::bed::TIMEOUT / 2, "the idle session lives on"),
             }
         }
         assert!(started.elapsed() >= Duration::from_millis(300));
@@ -230,7 +227,7 @@ impl PeekOnce for &&std::net::TcpStream {
 fn shutdown_resets_sessions_at_deadline() {
     for driver in DRIVERS {
         let endpoint = Endpoint::echo();
-        let (bed, address) = Bed::with_pool(config(driver), &[endpoint.share()]);
+        let (bed, address) = TestBed::with_pool(config(driver), &[endpoint.share()]);
         let mut leaves = dial(address);
         let stays = dial(address);
         bed.wait_sessions(2);
@@ -261,7 +258,7 @@ fn shutdown_resets_sessions_at_deadline() {
 fn node_aborts_a_session_in_every_state() {
     for driver in DRIVERS {
         let blackhole = Blackhole::open();
-        let (bed, address) = Bed::with_pool(config(driver), &[blackhole.share()]);
+        let (bed, address) = TestBed::with_pool(config(driver), &[blackhole.share()]);
         let dialing = dial(address);
         bed.wait_sessions(1);
         assert_eq!(bed.plane.shutdown(Duration::ZERO).closed, 1);
@@ -270,7 +267,7 @@ fn node_aborts_a_session_in_every_state() {
         // Covers pending bytes both in buffers and in pipes.
         for max_pipes in [0, 8] {
             let (endpoint, connections) = Endpoint::handing_over();
-            let (bed, address) = Bed::with_pool(
+            let (bed, address) = TestBed::with_pool(
                 Config {
                     max_pipes,
                     ..config(driver)
@@ -305,7 +302,7 @@ fn shutdown_aborts_thousands_of_sessions() {
             max_sessions: Some(SESSIONS),
             ..config(driver)
         };
-        let (bed, address) = Bed::with_pool(settings, &[endpoint.share()]);
+        let (bed, address) = TestBed::with_pool(settings, &[endpoint.share()]);
         let sessions: Vec<_> = (0..SESSIONS).map(|_| [dial(address), connections.next()]).collect();
         for [client, server] in &sessions {
             (&*client).write_all(b"!").expect("write");
@@ -322,17 +319,17 @@ fn shutdown_aborts_thousands_of_sessions() {
 fn shutdown_returns_after_last_session() {
     for driver in DRIVERS {
         let endpoint = Endpoint::echo();
-        let (bed, address) = Bed::with_pool(config(driver), &[endpoint.share()]);
+        let (bed, address) = TestBed::with_pool(config(driver), &[endpoint.share()]);
         let client = dial(address);
         bed.wait_sessions(1);
         let started = std::time::Instant::now();
         let plane = bed.plane;
         let report = std::thread::scope(|scope| {
-            let shutdown = scope.spawn(|| plane.shutdown(crate::bed::PATIENCE));
+            let shutdown = scope.spawn(|| plane.shutdown(crate::bed::TIMEOUT));
             drop(client);
             shutdown.join().expect("report")
         });
         assert_eq!(report.closed, 0);
-        assert!(started.elapsed() < crate::bed::PATIENCE);
+        assert!(started.elapsed() < crate::bed::TIMEOUT);
     }
 }

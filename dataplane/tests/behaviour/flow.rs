@@ -7,7 +7,7 @@ use std::num::NonZeroUsize;
 use guideway_dataplane::Config;
 
 use crate::bed::endpoint::Endpoint;
-use crate::bed::{Bed, DRIVERS, End, config, dial, pattern, read_exactly, read_to_end};
+use crate::bed::{DRIVERS, End, TestBed, config, dial, pattern, read_exactly, read_to_end};
 
 /// Sends `up` and receives `down` at the same time, on both ends, and compares.
 fn exchange(client: &TcpStream, server: &TcpStream, up: &[u8], down: &[u8]) {
@@ -42,7 +42,7 @@ fn bulk_transfer_works_with_any_pipe_budget() {
     for driver in DRIVERS {
         for pipes in [64, 1, 0] {
             let (endpoint, connections) = Endpoint::handing_over();
-            let (bed, address) = Bed::with_pool(
+            let (bed, address) = TestBed::with_pool(
                 Config {
                     max_pipes: pipes,
                     ..config(driver)
@@ -67,7 +67,7 @@ fn many_bulk_sessions_share_few_pipes_and_little_buffer() {
             max_buffer_bytes: 1 << 20,
             ..config(driver)
         };
-        let (bed, address) = Bed::with_pool(scarce, &[endpoint.share()]);
+        let (bed, address) = TestBed::with_pool(scarce, &[endpoint.share()]);
         std::thread::scope(|scope| {
             for seed in 1..=6 {
                 let client = dial(address);
@@ -84,7 +84,7 @@ fn slow_reader_causes_lossless_backpressure() {
     for driver in DRIVERS {
         for pipes in [64, 0] {
             let (endpoint, connections) = Endpoint::handing_over();
-            let (bed, address) = Bed::with_pool(
+            let (bed, address) = TestBed::with_pool(
                 Config {
                     max_pipes: pipes,
                     ..config(driver)
@@ -131,7 +131,7 @@ fn slow_writer_does_not_block_others() {
             max_pipes: 1,
             ..config(driver)
         };
-        let (_bed, address) = Bed::with_pool(settings, &[endpoint.share()]);
+        let (_bed, address) = TestBed::with_pool(settings, &[endpoint.share()]);
         let (client, server) = (dial(address), connections.next());
         for size in [1, 1 << 20, 3, 5000, 1 << 20, 1] {
             let piece = pattern(size as u64, size);
@@ -156,7 +156,7 @@ fn slow_writer_does_not_block_others() {
 fn single_bytes_are_relayed() {
     for driver in DRIVERS {
         let endpoint = Endpoint::echo();
-        let (_bed, address) = Bed::with_pool(config(driver), &[endpoint.share()]);
+        let (_bed, address) = TestBed::with_pool(config(driver), &[endpoint.share()]);
         let mut client = dial(address);
         for byte in pattern(4, 2000) {
             client.write_all(&[byte]).expect("write");
@@ -174,7 +174,7 @@ fn single_bytes_are_relayed() {
 fn writes_near_buffer_sizes_are_relayed() {
     for driver in DRIVERS {
         let endpoint = Endpoint::echo();
-        let (_bed, address) = Bed::with_pool(config(driver), &[endpoint.share()]);
+        let (_bed, address) = TestBed::with_pool(config(driver), &[endpoint.share()]);
         let client = dial(address);
         for size in [
             1,
@@ -204,7 +204,7 @@ fn writes_near_buffer_sizes_are_relayed() {
 fn urgent_data_loses_nothing_around_it() {
     for driver in DRIVERS {
         let (endpoint, connections) = Endpoint::handing_over();
-        let (bed, address) = Bed::with_pool(config(driver), &[endpoint.share()]);
+        let (bed, address) = TestBed::with_pool(config(driver), &[endpoint.share()]);
         for round in 0..20 {
             let mut client = dial(address);
             let server = connections.next();

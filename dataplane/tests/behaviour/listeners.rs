@@ -8,7 +8,7 @@ use guideway_model::node::BindResult;
 use rustix::net::{AddressFamily, SocketType, sockopt};
 
 use crate::bed::endpoint::Endpoint;
-use crate::bed::{Bed, DRIVERS, Port, config, dial, eventually, plans, read_exactly};
+use crate::bed::{DRIVERS, Port, TestBed, config, dial, eventually, plans, read_exactly};
 
 fn echoes(address: SocketAddr) {
     let mut client = dial(address);
@@ -20,7 +20,7 @@ fn echoes(address: SocketAddr) {
 fn default_address_is_dual_stack_wildcard() {
     for driver in DRIVERS {
         let endpoint = Endpoint::echo();
-        let bed = Bed::start(config(driver));
+        let bed = TestBed::start(config(driver));
         let port = Port::reserve();
         bed.activate(plans::plan(
             1,
@@ -41,7 +41,7 @@ fn data_address_restricts_bind() {
     for driver in DRIVERS {
         let endpoint = Endpoint::echo();
         let data_address = Some(Ipv4Addr::new(127, 0, 0, 7).into());
-        let bed = Bed::start(Config {
+        let bed = TestBed::start(Config {
             data_address,
             ..config(driver)
         });
@@ -64,7 +64,7 @@ fn relay_crosses_address_families() {
     for driver in DRIVERS {
         let v4 = Endpoint::echo();
         let v6 = Endpoint::serve_on(IpAddr::V6(Ipv6Addr::LOCALHOST), crate::bed::endpoint::echo);
-        let bed = Bed::start(config(driver));
+        let bed = TestBed::start(config(driver));
         let port = Port::reserve();
         let v6_address = SocketAddr::from((Ipv6Addr::LOCALHOST, port.number()));
         bed.activate(plans::plan(
@@ -85,7 +85,7 @@ fn specific_address_overrides_wildcard() {
     for driver in DRIVERS {
         for wildcard_first in [true, false] {
             let (everyone, one) = (Endpoint::named("all"), Endpoint::named("one"));
-            let bed = Bed::start(config(driver));
+            let bed = TestBed::start(config(driver));
             let port = Port::reserve();
             let wildcard = plans::listener(plans::node_default(port.number()), Some(&[everyone.share()]));
             let single_address = SocketAddr::from((Ipv4Addr::new(127, 0, 0, 8), port.number()));
@@ -103,7 +103,7 @@ fn specific_address_overrides_wildcard() {
 #[test]
 fn two_groups_of_one_node_do_not_share_an_address() {
     for driver in DRIVERS {
-        let bed = Bed::start(Config {
+        let bed = TestBed::start(Config {
             data_address: Some(Ipv4Addr::LOCALHOST.into()),
             ..config(driver)
         });
@@ -126,7 +126,7 @@ fn two_groups_of_one_node_do_not_share_an_address() {
 #[test]
 fn unassigned_listener_address_binds() {
     for driver in DRIVERS {
-        let bed = Bed::start(config(driver));
+        let bed = TestBed::start(config(driver));
         let port = Port::reserve();
         // TEST-NET-1, RFC 5737, and the documentation prefix of RFC 3849.
         let addresses: [IpAddr; 2] = ["192.0.2.77".parse().expect("v4"), "2001:db8::77".parse().expect("v6")];
@@ -141,7 +141,7 @@ fn unassigned_listener_address_binds() {
 #[test]
 fn missing_data_address_is_reported() {
     for driver in DRIVERS {
-        let bed = Bed::start(Config {
+        let bed = TestBed::start(Config {
             data_address: Some("192.0.2.78".parse().expect("address")),
             ..config(driver)
         });
@@ -170,7 +170,7 @@ fn occupied_port_is_reported_and_retried() {
         // Even a socket that would share the port counts as an occupant.
         for shares in [false, true] {
             let endpoint = Endpoint::echo();
-            let bed = Bed::start(config(driver));
+            let bed = TestBed::start(config(driver));
             let port = Port::reserve();
             let occupant = occupy(&port, shares);
             bed.activate(plans::plan(
@@ -193,7 +193,7 @@ fn occupied_port_is_reported_and_retried() {
 fn clients_queue_at_session_capacity() {
     for driver in DRIVERS {
         let endpoint = Endpoint::echo();
-        let (bed, address) = Bed::with_pool(
+        let (bed, address) = TestBed::with_pool(
             Config {
                 max_sessions: Some(2),
                 ..config(driver)
@@ -211,7 +211,7 @@ fn clients_queue_at_session_capacity() {
         assert!(third.peek(&mut [0]).is_err(), "the third session must wait");
         assert_eq!(bed.plane.figures().sessions, 2);
         drop(first);
-        third.set_read_timeout(Some(crate::bed::PATIENCE)).expect("timeout");
+        third.set_read_timeout(Some(crate::bed::TIMEOUT)).expect("timeout");
         assert_eq!(read_exactly(&third, 1), b"3");
     }
 }
@@ -220,8 +220,8 @@ fn clients_queue_at_session_capacity() {
 fn nodes_cannot_share_a_port() {
     for driver in DRIVERS {
         let endpoint = Endpoint::echo();
-        let (first, address) = Bed::with_pool(config(driver), &[endpoint.share()]);
-        let second = Bed::start(config(driver));
+        let (first, address) = TestBed::with_pool(config(driver), &[endpoint.share()]);
+        let second = TestBed::start(config(driver));
         let key = plans::exactly(address);
         second.activate(plans::plan(1, &[plans::listener(key, Some(&[endpoint.share()]))]));
         second.wait_failed(key);

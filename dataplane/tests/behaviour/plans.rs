@@ -4,14 +4,14 @@ use std::io::Write;
 use std::net::Shutdown;
 
 use crate::bed::endpoint::Endpoint;
-use crate::bed::{Bed, DRIVERS, End, Port, config, dial, eventually, pattern, plans, read_exactly, read_to_end};
+use crate::bed::{DRIVERS, End, Port, TestBed, config, dial, eventually, pattern, plans, read_exactly, read_to_end};
 
 #[test]
 fn plan_changes_do_not_disturb_transfers() {
     for driver in DRIVERS {
         let (endpoint, connections) = Endpoint::handing_over();
         let others = [Endpoint::named("a"), Endpoint::named("b")];
-        let bed = Bed::start(config(driver));
+        let bed = TestBed::start(config(driver));
         let port = Port::reserve();
         let listener = |shares: &[plans::Share]| plans::listener(port.loopback_key(), Some(shares));
         bed.activate(plans::plan(1, &[listener(&[endpoint.share()])]));
@@ -43,7 +43,7 @@ fn new_sessions_follow_the_new_plan_and_old_ones_stay() {
     for driver in DRIVERS {
         let (old, connections) = Endpoint::handing_over();
         let new = Endpoint::named("new");
-        let bed = Bed::start(config(driver));
+        let bed = TestBed::start(config(driver));
         let port = Port::reserve();
         bed.activate(plans::plan(
             1,
@@ -68,7 +68,7 @@ fn new_sessions_follow_the_new_plan_and_old_ones_stay() {
 fn sessions_outlive_removed_listener() {
     for driver in DRIVERS {
         let endpoint = Endpoint::echo();
-        let bed = Bed::start(config(driver));
+        let bed = TestBed::start(config(driver));
         let (gone, stays) = (Port::reserve(), Port::reserve());
         let listener = |port: &Port| plans::listener(port.loopback_key(), Some(&[endpoint.share()]));
         bed.activate(plans::plan(1, &[listener(&gone), listener(&stays)]));
@@ -108,7 +108,7 @@ fn sessions_outlive_removed_listener() {
 fn last_of_rapid_plans_wins() {
     for driver in DRIVERS {
         let endpoint = Endpoint::named("last");
-        let bed = Bed::start(config(driver));
+        let bed = TestBed::start(config(driver));
         let port = Port::reserve();
         for generation in 1..=200 {
             let shares: &[plans::Share] = if generation == 200 { &[endpoint.share()] } else { &[] };

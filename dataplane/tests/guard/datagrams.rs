@@ -7,20 +7,20 @@ use guideway_dataplane::Driver;
 use guideway_model::plan::{Amplification, DatagramBounds, GuardSettings, Rate, UdpSettings};
 use guideway_model::resource::AmplificationGuard;
 
-use super::visitor::{expect_closed, filter, settings, source};
-use crate::bed::datagrams::{Gate, Server, client, client_on, listener, mirror};
-use crate::bed::recorder::kept;
-use crate::bed::{Bed, DRIVERS, config, eventually, plans};
+use super::clients::{expect_closed, filter, settings, source};
+use crate::bed::datagrams::{Server, UdpPort, client, client_on, listener, mirror};
+use crate::bed::recorder::recorded;
+use crate::bed::{DRIVERS, TestBed, config, eventually, plans};
 
-fn start(driver: Driver, server: &Server, gate: &Gate, datagrams: DatagramBounds) -> Bed {
-    kept();
+fn start(driver: Driver, server: &Server, udp_port: &UdpPort, datagrams: DatagramBounds) -> TestBed {
+    recorded();
     let guard = GuardSettings {
         datagrams,
         ..GuardSettings::default()
     };
-    let bed = Bed::start(config(driver));
+    let bed = TestBed::start(config(driver));
     let udp = UdpSettings::default();
-    let listener = listener(gate.key(), Some(&[server.share()]), &settings(guard), &udp);
+    let listener = listener(udp_port.key(), Some(&[server.share()]), &settings(guard), &udp);
     bed.activate(plans::plan(1, &[listener]));
     bed.wait_bound();
     bed
@@ -35,8 +35,8 @@ fn hourly(amount: u64) -> Option<Rate> {
 }
 
 /// Datagrams of a listener that were dropped for a reason.
-fn dropped(gate: &Gate, reason: &str) -> f64 {
-    let values = kept().values(&format!("listener=port-{},", gate.port()));
+fn dropped(udp_port: &UdpPort, reason: &str) -> f64 {
+    let values = recorded().values(&format!("listener=port-{},", udp_port.port()));
     let is = |name: &str| name.starts_with("datagrams_dropped_total") && name.ends_with(&format!("reason={reason}}}"));
     values
         .iter()
@@ -44,8 +44,8 @@ fn dropped(gate: &Gate, reason: &str) -> f64 {
         .map_or(0.0, |(_, value)| *value)
 }
 
-fn expect_dropped(gate: &Gate, reason: &str, count: f64) {
-    eventually("the drops to be counted", || match dropped(gate, reason) {
+fn expect_dropped(udp_port: &UdpPort, reason: &str, count: f64) {
+    eventually("the drops to be counted", || match dropped(udp_port, reason) {
         found if found == count => Ok(()),
         found => Err(found.to_string()),
     });
@@ -59,17 +59,17 @@ fn packet_rate_spans_client_flows() {
     };
     for driver in DRIVERS {
         let (server, received) = Server::silent();
-        let gate = Gate::reserve();
-        let bed = start(driver, &server, &gate, bounds);
+        let udp_port = UdpPort::reserve();
+        let bed = start(driver, &server, &udp_port, bounds);
         let flows: Vec<UdpSocket> = (0..4).map(|_| client_on(source(4, 1).into())).collect();
         for _ in 0..5 {
             for flow in &flows {
-                flow.send_to(b"datagram", gate.address()).expect("send");
+                flow.send_to(b"datagram", udp_port.address()).expect("send");
             }
         }
-        expect_dropped(&gate, "rate_limited", 10.0);
+        expect_dropped(&udp_port, "rate_limited", 10.0);
         client_on(source(4, 2).into())
-            .send_to(b"other", gate.address())
+            .send_to(b"other", udp_port.address())
             .expect("send");
         let wait = Duration::from_secs(30);
         let mut seen = Vec::new();
@@ -89,35 +89,35 @@ fn byte_rate_outlives_closed_flows() {
     };
     for driver in DRIVERS {
         let server = Server::reflecting();
-        let gate = Gate::reserve();
+        let udp_port = UdpPort::reserve();
         let guard = GuardSettings {
             datagrams: bounds,
             ..GuardSettings::default()
         };
-        kept();
-        let bed = Bed::start(config(driver));
+        recorded();
+        let bed = TestBed::start(config(driver));
         // Each answer ends its flow.
         let udp = UdpSettings {
             expected_replies: Some(1),
             ..UdpSettings::default()
         };
-        let listener = listener(gate.key(), Some(&[server.share()]), &settings(guard), &udp);
+        let listener = listener(udp_port.key(), Some(&[server.share()]), &settings(guard), &udp);
         bed.activate(plans::plan(1, &[listener]));
         bed.wait_bound();
         let client = client_on(source(4, 3).into());
         let mut answered = 0;
         for _ in 0..7 {
-            client.send_to(&[7; 10_000], gate.address()).expect("send");
+            client.send_to(&[7; 10_000], udp_port.address()).expect("send");
             client.recv_from(&mut [0; 100]).expect("an answer");
             answered += 1;
             bed.wait_sessions(0);
         }
         assert_eq!(answered, 7);
         // Larger than the bucket can refill during the test, even on a slow machine.
-        client.send_to(&[7; 10_000], gate.address()).expect("send");
-        expect_dropped(&gate, "rate_limited", 1.0);
+        client.send_to(&[7; 10_000], udp_port.address()).expect("send");
+        expect_dropped(&udp_port, "rate_limited", 1.0);
         assert_eq!(bed.plane.figures().flows, 0);
-        mirror(&client_on(source(4, 4).into()), gate.address());
+        mirror(&client_on(source(4, 4).into()), udp_port.address());
     }
 }
 
@@ -134,7 +134,7 @@ fn replies_are_limited_by_amplification_ratio() {
     const RATIO: usize = 3;
     let by_default = AmplificationGuard::default().bound();
     for driver in DRIVERS {
-        for (shape, question, count, size) in SHAPES {
+        for (shape, request, count, size) in SHAPES {
             let server = Server::serve(move |socket, _, from| {
                 let answer = vec![1; size];
                 for _ in 0..count {
@@ -142,16 +142,16 @@ fn replies_are_limited_by_amplification_ratio() {
                 }
                 socket.send_to(b"", from).ok();
             });
-            let gate = Gate::reserve();
+            let udp_port = UdpPort::reserve();
             let bounds = DatagramBounds {
                 amplification: Some(by_default),
                 ..DatagramBounds::default()
             };
-            let bed = start(driver, &server, &gate, bounds);
+            let bed = start(driver, &server, &udp_port, bounds);
             let client = client();
             let mut bytes = 0;
             for round in 1..=20 {
-                client.send_to(&vec![0; question], gate.address()).expect("send");
+                client.send_to(&vec![0; request], udp_port.address()).expect("send");
                 // The empty datagram comes last, and costs nothing.
                 let mut answer = vec![0; 70_000];
                 loop {
@@ -162,15 +162,17 @@ fn replies_are_limited_by_amplification_ratio() {
                     }
                 }
                 assert!(
-                    bytes <= RATIO * question * round,
+                    bytes <= RATIO * request * round,
                     "{shape}: {bytes} bytes after {round} questions"
                 );
             }
-            let expected = (RATIO * question * 20 / size).min(20 * count) * size;
+            let expected = (RATIO * request * 20 / size).min(20 * count) * size;
             assert!(bytes + size > expected, "{shape}: {bytes} bytes of {expected}");
-            eventually("the drops to be counted", || match dropped(&gate, "amplification") {
-                0.0 => Err("none"),
-                _ => Ok(()),
+            eventually("the drops to be counted", || {
+                match dropped(&udp_port, "amplification") {
+                    0.0 => Err("none"),
+                    _ => Ok(()),
+                }
             });
             drop(bed);
         }
@@ -180,11 +182,11 @@ fn replies_are_limited_by_amplification_ratio() {
 #[test]
 fn exchanges_lift_amplification_limit() {
     for driver in DRIVERS {
-        let server = Server::serve(|socket, question, from| {
-            let factor = usize::from(question[0]);
-            socket.send_to(&vec![2; question.len() * factor], from).ok();
+        let server = Server::serve(|socket, request, from| {
+            let factor = usize::from(request[0]);
+            socket.send_to(&vec![2; request.len() * factor], from).ok();
         });
-        let gate = Gate::reserve();
+        let udp_port = UdpPort::reserve();
         let bounds = DatagramBounds {
             amplification: Some(Amplification {
                 ratio: 2,
@@ -192,10 +194,10 @@ fn exchanges_lift_amplification_limit() {
             }),
             ..DatagramBounds::default()
         };
-        let bed = start(driver, &server, &gate, bounds);
+        let bed = start(driver, &server, &udp_port, bounds);
         let client = client();
         let ask = |factor: u8| {
-            client.send_to(&[factor; 100], gate.address()).expect("send");
+            client.send_to(&[factor; 100], udp_port.address()).expect("send");
             client.recv_from(&mut [0; 30_000]).expect("an answer").0
         };
         for _ in 0..4 {
@@ -210,15 +212,15 @@ fn exchanges_lift_amplification_limit() {
 fn policy_changes_apply_to_existing_flows() {
     for driver in DRIVERS {
         let server = Server::reflecting();
-        let gate = Gate::reserve();
-        let bed = start(driver, &server, &gate, DatagramBounds::default());
+        let udp_port = UdpPort::reserve();
+        let bed = start(driver, &server, &udp_port, DatagramBounds::default());
         let [flooder, other] = [5, 6].map(|fourth| client_on(source(4, fourth).into()));
         let change = |generation, guard| {
             let udp = UdpSettings::default();
-            let listener = listener(gate.key(), Some(&[server.share()]), &settings(guard), &udp);
+            let listener = listener(udp_port.key(), Some(&[server.share()]), &settings(guard), &udp);
             bed.activate(plans::plan(generation, &[listener]));
         };
-        let before = [&flooder, &other].map(|client| mirror(client, gate.address()));
+        let before = [&flooder, &other].map(|client| mirror(client, udp_port.address()));
         let datagrams = DatagramBounds {
             packets: hourly(3),
             ..DatagramBounds::default()
@@ -233,10 +235,10 @@ fn policy_changes_apply_to_existing_flows() {
             },
         );
         for _ in 0..5 {
-            flooder.send_to(b"datagram", gate.address()).expect("send");
+            flooder.send_to(b"datagram", udp_port.address()).expect("send");
         }
-        expect_dropped(&gate, "rate_limited", 2.0);
-        assert_eq!(mirror(&other, gate.address()), before[1]);
+        expect_dropped(&udp_port, "rate_limited", 2.0);
+        assert_eq!(mirror(&other, udp_port.address()), before[1]);
         change(
             3,
             GuardSettings {
@@ -245,10 +247,10 @@ fn policy_changes_apply_to_existing_flows() {
             },
         );
         // Without another datagram.
-        expect_closed(gate.port(), "acl_denied", 1.0);
-        flooder.send_to(b"datagram", gate.address()).expect("send");
-        expect_dropped(&gate, "acl_denied", 1.0);
-        assert_eq!(mirror(&other, gate.address()), before[1]);
+        expect_closed(udp_port.port(), "acl_denied", 1.0);
+        flooder.send_to(b"datagram", udp_port.address()).expect("send");
+        expect_dropped(&udp_port, "acl_denied", 1.0);
+        assert_eq!(mirror(&other, udp_port.address()), before[1]);
         assert_eq!(bed.plane.figures().flows, 1);
     }
 }

@@ -8,15 +8,15 @@ use guideway_dataplane::{Config, Driver};
 use guideway_model::diagnosis::Cause;
 use guideway_model::plan::Listener;
 
-use crate::bed::datagrams::{Gate, client};
+use crate::bed::datagrams::{UdpPort, client};
 use crate::bed::endpoint::Endpoint;
-use crate::bed::{Bed, DRIVERS, End, Port, config, dial, eventually, plans, read_exactly, read_to_end};
+use crate::bed::{DRIVERS, End, Port, TestBed, config, dial, eventually, plans, read_exactly, read_to_end};
 
 const SESSIONS: u16 = 85;
 
 /// A data plane with `greedy` and another listener, whose port is returned.
-fn start(driver: Driver, greedy: Listener, echo: &Endpoint) -> (Bed, Port) {
-    let bed = Bed::start(Config {
+fn start(driver: Driver, greedy: Listener, echo: &Endpoint) -> (TestBed, Port) {
+    let bed = TestBed::start(Config {
         max_sessions: Some(SESSIONS.into()),
         ..config(driver)
     });
@@ -65,10 +65,10 @@ fn tcp_loop_is_reset_and_frees_its_sessions() {
 #[test]
 fn udp_loop_leaves_room_for_another_listener() {
     for driver in DRIVERS {
-        let (echo, gate) = (Endpoint::echo(), Gate::reserve());
-        let looping = plans::listener(gate.key(), Some(&[plans::endpoint(gate.address())]));
+        let (echo, udp_port) = (Endpoint::echo(), UdpPort::reserve());
+        let looping = plans::listener(udp_port.key(), Some(&[plans::endpoint(udp_port.address())]));
         let (bed, other) = start(driver, looping, &echo);
-        client().send_to(b"around", gate.address()).expect("send");
+        client().send_to(b"around", udp_port.address()).expect("send");
         eventually("the loop to reach its limit", || {
             let mut counts = bed.plane.symptoms().into_values();
             let is_refused = counts.any(|counts| counts.seen[Cause::SessionLimit.index()] > 0);

@@ -7,10 +7,10 @@ use std::time::{Duration, Instant};
 
 use guideway_model::plan::{GuardSettings, Rate};
 
-use super::visitor::{Fate, dial_from, fate, listener, source};
+use super::clients::{EchoOutcome, dial_from, listener, source, try_echo};
 use crate::bed::endpoint::Endpoint;
-use crate::bed::recorder::kept;
-use crate::bed::{Bed, DRIVERS, Port, config, eventually, plans};
+use crate::bed::recorder::recorded;
+use crate::bed::{DRIVERS, Port, TestBed, config, eventually, plans};
 
 /// Sources of the flood; `GUIDEWAY_SOAK` asks for more.
 const SOURCES: u32 = 10_000;
@@ -22,7 +22,7 @@ const HELD: usize = 200;
 
 #[test]
 fn source_flood_evicts_only_itself() {
-    kept();
+    recorded();
     let sources = match std::env::var_os("GUIDEWAY_SOAK") {
         Some(_) => SOURCES_SOAKED,
         None => SOURCES,
@@ -41,7 +41,7 @@ fn source_flood_evicts_only_itself() {
         let endpoint = Endpoint::echo();
         let mut config = config(driver);
         config.max_sources = REMEMBERED;
-        let (bed, port) = (Bed::start(config), Port::reserve());
+        let (bed, port) = (TestBed::start(config), Port::reserve());
         bed.activate(plans::plan(
             1,
             &[listener(port.loopback_key(), &[endpoint.share()], &guard)],
@@ -49,9 +49,9 @@ fn source_flood_evicts_only_itself() {
         bed.wait_bound();
         let dial = |from: Ipv4Addr| dial_from(from, port.address());
         let mut kept_session = dial(source(7, 1));
-        assert_eq!(fate(&mut kept_session), Fate::Served);
+        assert_eq!(try_echo(&mut kept_session), EchoOutcome::Served);
         let spent = source(7, 2);
-        while fate(&mut dial(spent)) == Fate::Served {}
+        while try_echo(&mut dial(spent)) == EchoOutcome::Served {}
 
         let (stop, asked) = (AtomicBool::new(false), AtomicU64::new(0));
         std::thread::scope(|scope| {
@@ -62,7 +62,7 @@ fn source_flood_evicts_only_itself() {
                     if stop.load(Ordering::Relaxed) {
                         return;
                     }
-                    assert_eq!(fate(&mut dial(source(8, fourth))), Fate::Served);
+                    assert_eq!(try_echo(&mut dial(source(8, fourth))), EchoOutcome::Served);
                     asked.fetch_add(1, Ordering::Relaxed);
                     std::thread::park_timeout(Duration::from_millis(50));
                 }
@@ -77,8 +77,12 @@ fn source_flood_evicts_only_itself() {
             stop.store(true, Ordering::Relaxed);
             polite.join().expect("no normal client is rejected");
         });
-        assert_eq!(fate(&mut kept_session), Fate::Served, "the session is kept");
-        assert_eq!(fate(&mut dial(spent)), Fate::Reset, "spent tokens stay spent");
+        assert_eq!(try_echo(&mut kept_session), EchoOutcome::Served, "the session is kept");
+        assert_eq!(
+            try_echo(&mut dial(spent)),
+            EchoOutcome::Reset,
+            "spent tokens stay spent"
+        );
         expect_bounded(&bed);
     }
 }
@@ -107,10 +111,10 @@ fn flood(sources: u32, dial: &impl Fn(Ipv4Addr) -> TcpStream) {
 }
 
 /// Asserts that the table stayed within its capacity and evicted entries.
-fn expect_bounded(bed: &Bed) {
+fn expect_bounded(bed: &TestBed) {
     eventually("the table's gauges", || {
         let figure = |name: &str| {
-            let values = kept().values(name);
+            let values = recorded().values(name);
             values.get(&format!("{name}{{}}")).copied().unwrap_or_default()
         };
         let (used, shed) = (figure("sources_used"), figure("sources_shed_total"));

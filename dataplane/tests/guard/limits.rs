@@ -4,42 +4,42 @@ use std::net::TcpStream;
 
 use guideway_model::plan::{ClientPrefix, ClientSettings, GuardSettings, Refusal, UdpSettings};
 
-use super::visitor::{Fate, at_once, dial_from, expect_closed, fate, listener, settings, source};
-use crate::bed::datagrams::{Gate, Server, answers, client_on, listener as udp_listener, mirror};
+use super::clients::{EchoOutcome, at_once, dial_from, expect_closed, listener, settings, source, try_echo};
+use crate::bed::datagrams::{Server, UdpPort, answers, client_on, listener as udp_listener, mirror};
 use crate::bed::endpoint::Endpoint;
-use crate::bed::recorder::kept;
-use crate::bed::{Bed, DRIVERS, Port, config, eventually, plans};
+use crate::bed::recorder::recorded;
+use crate::bed::{DRIVERS, Port, TestBed, config, eventually, plans};
 
 /// Clients of a listener with a policy; `fourth` is the last byte of their address.
-struct Scene {
-    bed: Bed,
+struct Fixture {
+    bed: TestBed,
     port: Port,
     endpoint: Endpoint,
 }
 
-impl Scene {
-    fn start(driver: guideway_dataplane::Driver, guard: &GuardSettings) -> Scene {
-        kept();
-        let (bed, port, endpoint) = (Bed::start(config(driver)), Port::reserve(), Endpoint::echo());
+impl Fixture {
+    fn start(driver: guideway_dataplane::Driver, guard: &GuardSettings) -> Fixture {
+        recorded();
+        let (bed, port, endpoint) = (TestBed::start(config(driver)), Port::reserve(), Endpoint::echo());
         bed.activate(plans::plan(
             1,
             &[listener(port.loopback_key(), &[endpoint.share()], guard)],
         ));
         bed.wait_bound();
-        Scene { bed, port, endpoint }
+        Fixture { bed, port, endpoint }
     }
 
-    fn dial(&self, fourth: u8) -> (TcpStream, Fate) {
+    fn dial(&self, fourth: u8) -> (TcpStream, EchoOutcome) {
         let mut client = dial_from(source(5, fourth), self.port.address());
-        let fate = fate(&mut client);
-        (client, fate)
+        let try_echo = try_echo(&mut client);
+        (client, try_echo)
     }
 
     /// Retries until served, because a closed session frees its slot asynchronously.
     fn served(&self, fourth: u8) -> TcpStream {
         eventually("a client is served", || match self.dial(fourth) {
-            (client, Fate::Served) => Ok(client),
-            (_, fate) => Err(format!("{fate:?}")),
+            (client, EchoOutcome::Served) => Ok(client),
+            (_, try_echo) => Err(format!("{try_echo:?}")),
         })
     }
 }
@@ -52,10 +52,13 @@ fn missing_endpoint_resets_despite_drop_policy() {
         ..GuardSettings::default()
     };
     for driver in DRIVERS {
-        let (bed, port) = (Bed::start(config(driver)), Port::reserve());
+        let (bed, port) = (TestBed::start(config(driver)), Port::reserve());
         bed.activate(plans::plan(1, &[listener(port.loopback_key(), &[], &guard)]));
         bed.wait_bound();
-        assert_eq!(fate(&mut dial_from(source(5, 1), port.address())), Fate::Reset);
+        assert_eq!(
+            try_echo(&mut dial_from(source(5, 1), port.address())),
+            EchoOutcome::Reset
+        );
     }
 }
 
@@ -66,19 +69,19 @@ fn listener_connection_limit_is_enforced() {
         ..GuardSettings::default()
     };
     for driver in DRIVERS {
-        let scene = Scene::start(driver, &guard);
-        let mut served: Vec<_> = (1..4).map(|fourth| scene.dial(fourth)).collect();
-        assert!(served.iter().all(|(_, fate)| *fate == Fate::Served));
+        let fixture = Fixture::start(driver, &guard);
+        let mut served: Vec<_> = (1..4).map(|fourth| fixture.dial(fourth)).collect();
+        assert!(served.iter().all(|(_, try_echo)| *try_echo == EchoOutcome::Served));
         for fourth in 4..8 {
-            assert_eq!(scene.dial(fourth).1, Fate::Reset);
+            assert_eq!(fixture.dial(fourth).1, EchoOutcome::Reset);
         }
         for (client, _) in &mut served {
-            assert_eq!(fate(client), Fate::Served);
+            assert_eq!(try_echo(client), EchoOutcome::Served);
         }
-        expect_closed(scene.port.number(), "connection_limit", 4.0);
+        expect_closed(fixture.port.number(), "connection_limit", 4.0);
         served.pop();
-        let _last = scene.served(9);
-        assert_eq!(scene.dial(9).1, Fate::Reset);
+        let _last = fixture.served(9);
+        assert_eq!(fixture.dial(9).1, EchoOutcome::Reset);
     }
 }
 
@@ -90,33 +93,41 @@ fn connection_limit_is_per_client() {
         ..GuardSettings::default()
     };
     for driver in DRIVERS {
-        let scene = Scene::start(driver, &guard);
+        let fixture = Fixture::start(driver, &guard);
         // 127.0.5.2 and 127.0.5.3 are one client.
-        let mut held = vec![scene.dial(2), scene.dial(3)];
-        assert_eq!(scene.dial(2).1, Fate::Reset);
-        assert_eq!(scene.dial(3).1, Fate::Reset);
-        held.extend([scene.dial(4), scene.dial(4)]);
-        assert!(held.iter().all(|(_, fate)| *fate == Fate::Served));
-        expect_closed(scene.port.number(), "connection_limit", 2.0);
+        let mut held = vec![fixture.dial(2), fixture.dial(3)];
+        assert_eq!(fixture.dial(2).1, EchoOutcome::Reset);
+        assert_eq!(fixture.dial(3).1, EchoOutcome::Reset);
+        held.extend([fixture.dial(4), fixture.dial(4)]);
+        assert!(held.iter().all(|(_, try_echo)| *try_echo == EchoOutcome::Served));
+        expect_closed(fixture.port.number(), "connection_limit", 2.0);
         held.remove(0);
-        held.push((scene.served(3), Fate::Served));
+        held.push((fixture.served(3), EchoOutcome::Served));
         // Apply an identical plan, then one with a higher limit.
-        scene.bed.activate(plans::plan(
+        fixture.bed.activate(plans::plan(
             2,
-            &[listener(scene.port.loopback_key(), &[scene.endpoint.share()], &guard)],
+            &[listener(
+                fixture.port.loopback_key(),
+                &[fixture.endpoint.share()],
+                &guard,
+            )],
         ));
-        assert_eq!(scene.dial(2).1, Fate::Reset);
+        assert_eq!(fixture.dial(2).1, EchoOutcome::Reset);
         let wider = GuardSettings {
             connections_per_client: Some(3),
             ..guard.clone()
         };
-        scene.bed.activate(plans::plan(
+        fixture.bed.activate(plans::plan(
             3,
-            &[listener(scene.port.loopback_key(), &[scene.endpoint.share()], &wider)],
+            &[listener(
+                fixture.port.loopback_key(),
+                &[fixture.endpoint.share()],
+                &wider,
+            )],
         ));
-        held.push(scene.dial(2));
-        assert_eq!(held.last().map(|(_, fate)| *fate), Some(Fate::Served));
-        assert_eq!(scene.dial(2).1, Fate::Reset);
+        held.push(fixture.dial(2));
+        assert_eq!(held.last().map(|(_, try_echo)| *try_echo), Some(EchoOutcome::Served));
+        assert_eq!(fixture.dial(2).1, EchoOutcome::Reset);
     }
 }
 
@@ -127,21 +138,21 @@ fn route_limit_spans_listeners() {
         ..GuardSettings::default()
     };
     for driver in DRIVERS {
-        kept();
+        recorded();
         let endpoint = Endpoint::echo();
-        let (bed, one, other) = (Bed::start(config(driver)), Port::reserve(), Port::reserve());
+        let (bed, one, other) = (TestBed::start(config(driver)), Port::reserve(), Port::reserve());
         // Pools of the same route.
         let listeners = [&one, &other].map(|port| listener(port.loopback_key(), &[endpoint.share()], &guard));
         bed.activate(plans::plan(1, &listeners));
         bed.wait_bound();
         let dial = |port: &Port| {
             let mut client = dial_from(source(5, 1), port.address());
-            let fate = fate(&mut client);
-            (client, fate)
+            let try_echo = try_echo(&mut client);
+            (client, try_echo)
         };
         let held = [dial(&one), dial(&other)];
-        assert!(held.iter().all(|(_, fate)| *fate == Fate::Served));
-        assert_eq!((dial(&one).1, dial(&other).1), (Fate::Reset, Fate::Reset));
+        assert!(held.iter().all(|(_, try_echo)| *try_echo == EchoOutcome::Served));
+        assert_eq!((dial(&one).1, dial(&other).1), (EchoOutcome::Reset, EchoOutcome::Reset));
         expect_closed(one.number(), "connection_limit", 1.0);
         expect_closed(other.number(), "connection_limit", 1.0);
     }
@@ -155,12 +166,16 @@ fn client_and_listener_rates_are_enforced() {
         ..GuardSettings::default()
     };
     for driver in DRIVERS {
-        let scene = Scene::start(driver, &guard);
-        let served = |fourth: u8| (0..10).filter(|_| scene.dial(fourth).1 == Fate::Served).count();
+        let fixture = Fixture::start(driver, &guard);
+        let served = |fourth: u8| {
+            (0..10)
+                .filter(|_| fixture.dial(fourth).1 == EchoOutcome::Served)
+                .count()
+        };
         // The first client's excess does not consume the second's budget.
         assert_eq!([served(1), served(2), served(3)], [4, 2, 0]);
-        expect_closed(scene.port.number(), "rate_limited", 24.0);
-        scene.bed.wait_sessions(0);
+        expect_closed(fixture.port.number(), "rate_limited", 24.0);
+        fixture.bed.wait_sessions(0);
         assert_eq!(served(1), 0, "a rate is remembered without sessions");
     }
 }
@@ -176,23 +191,23 @@ fn new_flows_are_rate_limited() {
     };
     for driver in DRIVERS {
         let server = Server::reflecting();
-        let gate = Gate::reserve();
-        let bed = Bed::start(config(driver));
+        let udp_port = UdpPort::reserve();
+        let bed = TestBed::start(config(driver));
         let udp = UdpSettings::default();
-        let listener = udp_listener(gate.key(), Some(&[server.share()]), &settings(guard.clone()), &udp);
+        let listener = udp_listener(udp_port.key(), Some(&[server.share()]), &settings(guard.clone()), &udp);
         bed.activate(plans::plan(1, &[listener]));
         bed.wait_bound();
         let clients: Vec<_> = (0..5).map(|_| client_on(source(5, 1).into())).collect();
         for client in &clients[..3] {
-            mirror(client, gate.address());
+            mirror(client, udp_port.address());
         }
         for client in &clients[3..] {
-            assert!(!answers(client, gate.address()));
+            assert!(!answers(client, udp_port.address()));
         }
         for client in &clients[..3] {
-            mirror(client, gate.address());
+            mirror(client, udp_port.address());
         }
-        mirror(&client_on(source(5, 2).into()), gate.address());
+        mirror(&client_on(source(5, 2).into()), udp_port.address());
         assert_eq!(bed.plane.figures().flows, 4);
     }
 }
@@ -208,28 +223,28 @@ fn flow_counts_survive_prefix_change() {
     };
     for driver in DRIVERS {
         let server = Server::reflecting();
-        let gate = Gate::reserve();
-        let bed = Bed::start(config(driver));
+        let udp_port = UdpPort::reserve();
+        let bed = TestBed::start(config(driver));
         let change = |generation, client: &ClientSettings, expected_replies| {
             let udp = UdpSettings {
                 expected_replies,
                 ..UdpSettings::default()
             };
-            let listener = udp_listener(gate.key(), Some(&[server.share()]), client, &udp);
+            let listener = udp_listener(udp_port.key(), Some(&[server.share()]), client, &udp);
             bed.activate(plans::plan(generation, &[listener]));
         };
         change(1, &limited(31), None);
         bed.wait_bound();
         // 127.0.5.2 and 127.0.5.3 are one client.
         let [lower, upper] = [2, 3].map(|fourth| client_on(source(5, fourth).into()));
-        mirror(&upper, gate.address());
-        assert!(!answers(&lower, gate.address()));
+        mirror(&upper, udp_port.address());
+        assert!(!answers(&lower, udp_port.address()));
         // The flow closes while the two addresses count as separate clients.
         change(2, &limited(32), Some(1));
-        mirror(&upper, gate.address());
+        mirror(&upper, udp_port.address());
         bed.wait_sessions(0);
         change(3, &limited(31), None);
-        mirror(&lower, gate.address());
-        assert!(!answers(&upper, gate.address()));
+        mirror(&lower, udp_port.address());
+        assert!(!answers(&upper, udp_port.address()));
     }
 }

@@ -7,11 +7,11 @@ use std::sync::Arc;
 use guideway_dataplane::{Config, Driver};
 use guideway_model::plan::{GuardSettings, TlsHandling, TlsListener};
 
-use super::visitor::{at_once, dial_from, expect_reset, filter, is_reset, settings, source};
+use super::clients::{at_once, dial_from, expect_reset, filter, is_reset, settings, source};
 use crate::bed::endpoint::Endpoint;
-use crate::bed::recorder::kept;
-use crate::bed::tls::{Authority, TlsBed, VERSIONS, client_hello, listener, route};
-use crate::bed::{DRIVERS, PATIENCE, config, eventually, read_exactly};
+use crate::bed::recorder::recorded;
+use crate::bed::tls::{Authority, TlsTestBed, VERSIONS, client_hello, listener, route};
+use crate::bed::{DRIVERS, TIMEOUT, config, eventually, read_exactly};
 
 /// Passes a name through to an endpoint.
 fn guarded(name: &str, endpoint: &Endpoint, guard: &GuardSettings) -> TlsListener {
@@ -23,13 +23,13 @@ fn guarded(name: &str, endpoint: &Endpoint, guard: &GuardSettings) -> TlsListene
 
 fn patient(driver: Driver) -> Config {
     Config {
-        handshake_timeout: PATIENCE,
+        handshake_timeout: TIMEOUT,
         ..config(driver)
     }
 }
 
 /// Sends a ClientHello for `name`; returns whether it is answered.
-fn says(mut client: &TcpStream, name: &str) -> bool {
+fn hello_is_answered(mut client: &TcpStream, name: &str) -> bool {
     let hello = client_hello(name, &Authority::new().client(&VERSIONS));
     if let Err(error) = client.write_all(&hello) {
         assert!(is_reset(&error), "{error}");
@@ -64,15 +64,15 @@ fn port_acl_rejects_before_client_hello() {
             guarded("a.test", &endpoint, &only("127.0.1.0/24")),
             guarded("b.test", &endpoint, &only("127.0.2.0/24")),
         ];
-        let bed = TlsBed::start(patient(driver), &listeners);
+        let bed = TlsTestBed::start(patient(driver), &listeners);
         let dial = |third| dial_from(source(third, 1), bed.address());
         expect_reset(&mut dial(3));
         bed.bed.wait_sessions(0);
         // This client may send its ClientHello.
         let silent = dial(1);
         bed.bed.wait_sessions(1);
-        assert!(says(&silent, "a.test") && says(&dial(2), "b.test"));
-        assert!(!says(&dial(1), "b.test") && !says(&dial(2), "a.test"));
+        assert!(hello_is_answered(&silent, "a.test") && hello_is_answered(&dial(2), "b.test"));
+        assert!(!hello_is_answered(&dial(1), "b.test") && !hello_is_answered(&dial(2), "a.test"));
     }
 }
 
@@ -85,17 +85,17 @@ fn silent_clients_count_against_common_limit() {
     for driver in DRIVERS {
         let endpoint = Endpoint::echo();
         let listeners = ["a.test", "b.test"].map(|name| guarded(name, &endpoint, &guard));
-        let bed = TlsBed::start(patient(driver), &listeners);
+        let bed = TlsTestBed::start(patient(driver), &listeners);
         let dial = |fourth| dial_from(source(1, fourth), bed.address());
         let mut held: Vec<TcpStream> = (0..3).map(|_| dial(1)).collect();
         bed.bed.wait_sessions(3);
         expect_reset(&mut dial(1));
-        assert!(says(&dial(2), "a.test"));
+        assert!(hello_is_answered(&dial(2), "a.test"));
         // Routing does not count a session twice.
-        assert!(says(&held[0], "b.test") && says(&held[1], "a.test"));
+        assert!(hello_is_answered(&held[0], "b.test") && hello_is_answered(&held[1], "a.test"));
         expect_reset(&mut dial(1));
         held.clear();
-        eventually("its sessions to end", || match says(&dial(1), "a.test") {
+        eventually("its sessions to end", || match hello_is_answered(&dial(1), "a.test") {
             true => Ok(()),
             false => Err("it is refused"),
         });
@@ -110,13 +110,13 @@ fn listener_limits_apply_after_routing() {
         ..GuardSettings::default()
     };
     for driver in DRIVERS {
-        kept();
+        recorded();
         let endpoint = Endpoint::echo();
         let listeners = [
             guarded("a.test", &endpoint, &limited(1)),
             guarded("b.test", &endpoint, &limited(2)),
         ];
-        let bed = TlsBed::start(patient(driver), &listeners);
+        let bed = TlsTestBed::start(patient(driver), &listeners);
         let dial = || dial_from(source(1, 1), bed.address());
         let mut held = Vec::new();
         for (name, expected) in [
@@ -127,7 +127,7 @@ fn listener_limits_apply_after_routing() {
             ("b.test", false),
         ] {
             let client = dial();
-            assert_eq!(says(&client, name), expected, "{name}");
+            assert_eq!(hello_is_answered(&client, name), expected, "{name}");
             held.push(client);
         }
     }
@@ -141,7 +141,7 @@ fn unrouted_sessions_share_summed_limit() {
         ..GuardSettings::default()
     };
     for driver in DRIVERS {
-        for (guards, places) in [
+        for (guards, slots) in [
             (vec![limited(Some(2), None)], 2_u8),
             (vec![limited(Some(1), None), limited(Some(2), None)], 3),
             (vec![limited(None, at_once(1)), limited(None, at_once(3))], 4),
@@ -153,20 +153,20 @@ fn unrouted_sessions_share_summed_limit() {
                 .zip(&guards)
                 .map(|(name, guard)| guarded(name, &endpoint, guard))
                 .collect();
-            let bed = TlsBed::start(patient(driver), &listeners);
+            let bed = TlsTestBed::start(patient(driver), &listeners);
             // Each from an address of its own, and three too many.
-            let mut silent: Vec<TcpStream> = (1..=places + 3)
+            let mut silent: Vec<TcpStream> = (1..=slots + 3)
                 .map(|fourth| dial_from(source(2, fourth), bed.address()))
                 .collect();
             eventually("three to be refused", || {
                 silent.retain(|client| !is_over(client));
                 match silent.len() {
-                    left if left == usize::from(places) => Ok(()),
+                    left if left == usize::from(slots) => Ok(()),
                     left => Err(format!("{left} are in")),
                 }
             });
             // An admitted client can still be routed.
-            assert!(says(&silent[0], names[guards.len() - 1]));
+            assert!(hello_is_answered(&silent[0], names[guards.len() - 1]));
         }
     }
 }
@@ -183,12 +183,12 @@ fn unlimited_listener_disables_port_limit() {
             guarded("a.test", &endpoint, &limited),
             guarded("b.test", &endpoint, &GuardSettings::default()),
         ];
-        let bed = TlsBed::start(patient(driver), &listeners);
+        let bed = TlsTestBed::start(patient(driver), &listeners);
         let clients: Vec<TcpStream> = (1..6)
             .map(|fourth| dial_from(source(2, fourth), bed.address()))
             .collect();
         bed.bed.wait_sessions(5);
-        assert!(clients.iter().all(|client| says(client, "b.test")));
+        assert!(clients.iter().all(|client| hello_is_answered(client, "b.test")));
     }
 }
 
@@ -201,12 +201,12 @@ fn routing_releases_port_slot() {
     for driver in DRIVERS {
         let endpoint = Endpoint::echo();
         let listeners = ["a.test", "b.test"].map(|name| guarded(name, &endpoint, &limited));
-        let bed = TlsBed::start(patient(driver), &listeners);
+        let bed = TlsTestBed::start(patient(driver), &listeners);
         let held = dial_from(source(3, 1), bed.address());
-        assert!(says(&held, "a.test"));
+        assert!(hello_is_answered(&held, "a.test"));
         // The session outlives its listener.
         bed.activate(2, &listeners[1..]);
-        assert!(says(&dial_from(source(3, 2), bed.address()), "b.test"));
+        assert!(hello_is_answered(&dial_from(source(3, 2), bed.address()), "b.test"));
         bed.bed.wait_sessions(1);
     }
 }
@@ -224,18 +224,18 @@ fn port_sums_per_client_limits() {
             guarded("a.test", &endpoint, &limited(1)),
             guarded("b.test", &endpoint, &limited(2)),
         ];
-        let bed = TlsBed::start(patient(driver), &listeners);
+        let bed = TlsTestBed::start(patient(driver), &listeners);
         let dial = |fourth| dial_from(source(4, fourth), bed.address());
         // The port has four slots, and at most three per client.
         let silent = [dial(1), dial(1), dial(1)];
         bed.bed.wait_sessions(3);
         expect_reset(&mut dial(1));
         let other = dial(2);
-        assert!(says(&other, "a.test"));
+        assert!(hello_is_answered(&other, "a.test"));
         // After routing, each listener's own limit applies.
-        let served = silent.each_ref().map(|client| says(client, "b.test"));
+        let served = silent.each_ref().map(|client| hello_is_answered(client, "b.test"));
         assert_eq!(served, [true, true, false]);
-        assert!(says(&dial(1), "a.test"));
+        assert!(hello_is_answered(&dial(1), "a.test"));
     }
 }
 
@@ -254,10 +254,10 @@ fn partial_client_limits_disable_port_limit() {
             guarded("a.test", &endpoint, &limited(None, None)),
             guarded("b.test", &endpoint, &limited(Some(1), at_once(1))),
         ];
-        let bed = TlsBed::start(patient(driver), &listeners);
+        let bed = TlsTestBed::start(patient(driver), &listeners);
         let silent: Vec<TcpStream> = (0..6).map(|_| dial_from(source(4, 1), bed.address())).collect();
         bed.bed.wait_sessions(6);
-        assert!(says(&dial_from(source(4, 2), bed.address()), "b.test"));
+        assert!(hello_is_answered(&dial_from(source(4, 2), bed.address()), "b.test"));
         assert!(!silent.iter().any(is_over));
     }
 }

@@ -6,9 +6,9 @@ use std::time::Duration;
 use guideway_dataplane::core::proxy_protocol::{Parsed, Transport, parse, tlv};
 use guideway_model::plan::{ClientSettings, ProxyOut, ProxyVersion};
 
-use super::scene::{V2, outgoing};
-use crate::bed::datagrams::{Gate, Server, client};
-use crate::bed::{Bed, DRIVERS, config, eventually, plans};
+use super::fixture::{V2, outgoing};
+use crate::bed::datagrams::{Server, UdpPort, client};
+use crate::bed::{DRIVERS, TestBed, config, eventually, plans};
 
 #[test]
 fn header_precedes_first_or_every_datagram() {
@@ -19,31 +19,36 @@ fn header_precedes_first_or_every_datagram() {
             (true, ProxyVersion::V1),
         ] {
             let (server, heard) = Server::silent();
-            let gate = Gate::reserve();
+            let udp_port = UdpPort::reserve();
             let out = ProxyOut {
                 each_datagram,
                 version,
                 ..V2
             };
             let shares = [server.share()];
-            let listener = plans::listener_with(gate.key(), Some(&shares), &ClientSettings::default(), &outgoing(out));
-            let bed = Bed::start(config(driver));
+            let listener = plans::listener_with(
+                udp_port.key(),
+                Some(&shares),
+                &ClientSettings::default(),
+                &outgoing(out),
+            );
+            let bed = TestBed::start(config(driver));
             bed.activate(plans::plan(1, &[listener]));
             bed.wait_bound();
             eventually("twenty datagrams that all come through", || {
-                expect_headers(&gate, &heard, out).ok_or("one got lost")
+                expect_headers(&udp_port, &heard, out).ok_or("one got lost")
             });
         }
     }
 }
 
 /// Sends datagrams on a new flow and checks their headers; `None` if one is lost, which UDP allows.
-fn expect_headers(gate: &Gate, heard: &Receiver<Vec<u8>>, out: ProxyOut) -> Option<()> {
+fn expect_headers(udp_port: &UdpPort, heard: &Receiver<Vec<u8>>, out: ProxyOut) -> Option<()> {
     while heard.try_recv().is_ok() {}
     let client = client();
     for number in 0..20 {
         let payload = format!("datagram {number}");
-        client.send_to(payload.as_bytes(), gate.address()).expect("sent");
+        client.send_to(payload.as_bytes(), udp_port.address()).expect("sent");
         let datagram = heard.recv_timeout(Duration::from_secs(5)).ok()?;
         let headed = out.version == ProxyVersion::V2 && (out.each_datagram || number == 0);
         if !headed {
@@ -54,7 +59,7 @@ fn expect_headers(gate: &Gate, heard: &Receiver<Vec<u8>>, out: ProxyOut) -> Opti
             Ok(Parsed::Whole(header, length)) => {
                 let said = header.addresses.expect("addresses");
                 assert_eq!(Some(said.source()), client.local_addr().ok());
-                assert_eq!(said.destination(), gate.address());
+                assert_eq!(said.destination(), udp_port.address());
                 assert!(header.tlvs.text(tlv::UNIQUE_ID).is_some_and(|id| id.contains("-u")));
                 assert_eq!(&datagram[length..], payload.as_bytes());
             }

@@ -8,12 +8,12 @@ use guideway_dataplane::Config;
 use guideway_model::plan::{Affinity, AffinityKind, Replication, Standing, Why};
 use rustix::net::{AddressFamily, SocketType};
 
-use super::scene::client_ip;
-use crate::bed::datagrams::{Gate, Server, client_on, mirror};
+use super::fixture::client_ip;
+use crate::bed::datagrams::{Server, UdpPort, client_on, mirror};
 use crate::bed::endpoint::Endpoint;
 use crate::bed::plans::{self, Phases};
-use crate::bed::recorder::kept;
-use crate::bed::{Bed, DRIVERS, Port, config, eventually, read_exactly, with_deadline};
+use crate::bed::recorder::recorded;
+use crate::bed::{DRIVERS, Port, TestBed, config, eventually, read_exactly, with_deadline};
 
 const LONG: Duration = Duration::from_secs(3600);
 
@@ -39,8 +39,8 @@ fn endpoints() -> [Endpoint; 6] {
     ["0", "1", "2", "3", "4", "5"].map(Endpoint::named)
 }
 
-fn start(config: Config, affinity: Affinity, active: &[plans::Share]) -> (Bed, Port) {
-    let (bed, port) = (Bed::start(config), Port::reserve());
+fn start(config: Config, affinity: Affinity, active: &[plans::Share]) -> (TestBed, Port) {
+    let (bed, port) = (TestBed::start(config), Port::reserve());
     let phases = Phases {
         active,
         affinity,
@@ -51,7 +51,7 @@ fn start(config: Config, affinity: Affinity, active: &[plans::Share]) -> (Bed, P
     (bed, port)
 }
 
-fn activate(bed: &Bed, port: &Port, generation: u64, affinity: Affinity, active: &[plans::Share]) {
+fn activate(bed: &TestBed, port: &Port, generation: u64, affinity: Affinity, active: &[plans::Share]) {
     let phases = Phases {
         active,
         affinity,
@@ -86,8 +86,8 @@ fn affinity_groups_clients_by_prefix() {
     for driver in DRIVERS {
         let servers: Vec<Server> = (0..6).map(|_| Server::reflecting()).collect();
         let shares: Vec<plans::Share> = servers.iter().map(Server::share).collect();
-        let gate = Gate::reserve();
-        let bed = Bed::start(config(driver));
+        let udp_port = UdpPort::reserve();
+        let bed = TestBed::start(config(driver));
         let phases = Phases {
             active: &shares,
             affinity: Affinity {
@@ -100,18 +100,18 @@ fn affinity_groups_clients_by_prefix() {
             },
             ..Phases::default()
         };
-        bed.activate(phases.plan(1, gate.key()));
+        bed.activate(phases.plan(1, udp_port.key()));
         bed.wait_bound();
         let clients: Vec<UdpSocket> = (1..=60).map(|last| client_on(ip(last))).collect();
         let near: BTreeSet<SocketAddr> = clients
             .iter()
-            .map(|client| mirror(client, gate.address()).endpoint)
+            .map(|client| mirror(client, udp_port.address()).endpoint)
             .collect();
         assert_eq!(near.len(), 1);
         let far: Vec<UdpSocket> = (1..=60).map(|third| client_on([127, 0, third, 1].into())).collect();
         let far: BTreeSet<SocketAddr> = far
             .iter()
-            .map(|client| mirror(client, gate.address()).endpoint)
+            .map(|client| mirror(client, udp_port.address()).endpoint)
             .collect();
         assert!(far.len() > 3);
     }
@@ -177,13 +177,13 @@ fn drain_moves_clients_on_next_session() {
 #[test]
 fn full_table_evicts_only_idle_entries() {
     for driver in DRIVERS {
-        kept();
+        recorded();
         let endpoints = endpoints();
         let shares = endpoints.each_ref().map(Endpoint::share);
         let mut config = config(driver);
         config.max_affinity_entries = 5;
         let (bed, port) = start(config, client_ip(LONG), &shares[..1]);
-        let shed = || kept().values("affinity_entries_shed_total").values().sum::<f64>();
+        let shed = || recorded().values("affinity_entries_shed_total").values().sum::<f64>();
         let before = shed();
         let held: Vec<TcpStream> = (1..=5).map(|last| dial_from(ip(last), port.address())).collect();
         for stream in &held {
@@ -223,7 +223,7 @@ fn affinity_follows_redispatch() {
     for driver in DRIVERS {
         let endpoints = endpoints();
         let mut shares: Vec<plans::Share> = endpoints.iter().map(Endpoint::share).collect();
-        shares.push((plans::endpoint(plans::nobody()).0, 1_000_000));
+        shares.push((plans::endpoint(plans::closed_address()).0, 1_000_000));
         let (bed, port) = start(config(driver), client_ip(LONG), &shares);
         let look = |last, expected| {
             let stream = dial_from(ip(last), port.address());

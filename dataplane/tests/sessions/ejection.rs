@@ -11,10 +11,10 @@ use guideway_model::health::{EjectionCause, Passive};
 use guideway_model::node::SocketKey;
 use guideway_model::plan::{Entry, Listener, ListenerService};
 
-use crate::bed::datagrams::{Gate, Nobody, Server, ask, client};
+use crate::bed::datagrams::{ClosedPort, Server, UdpPort, ask, client};
 use crate::bed::endpoint::{Blackhole, Endpoint};
 use crate::bed::plans::{self, Share};
-use crate::bed::{Bed, DRIVERS, Port, config, dial, eventually, read_exactly, read_to_end, reset};
+use crate::bed::{DRIVERS, Port, TestBed, config, dial, eventually, read_exactly, read_to_end, reset};
 
 /// Longer than any test.
 const LONG: Duration = Duration::from_secs(3600);
@@ -31,7 +31,7 @@ fn passive(consecutive: u32, most_percent: u8, ejection: Duration) -> Passive {
 }
 
 /// A listener whose pool has this passive check.
-fn judged(socket: SocketKey, shares: &[Share], passive: &Passive) -> Listener {
+fn checked_listener(socket: SocketKey, shares: &[Share], passive: &Passive) -> Listener {
     let mut listener = plans::listener(socket, Some(shares));
     let ListenerService::Opaque(service) = &mut listener.service else {
         panic!("an opaque listener")
@@ -50,7 +50,7 @@ fn heavy(endpoint: SocketAddr) -> Share {
     (Target::Endpoint(endpoint), 1_000_000)
 }
 
-fn ejected(bed: &Bed) -> Vec<(SocketAddr, EjectionCause)> {
+fn ejected(bed: &TestBed) -> Vec<(SocketAddr, EjectionCause)> {
     let all = bed.plane.ejections().into_iter();
     all.map(|ejection| (ejection.endpoint, ejection.cause)).collect()
 }
@@ -67,10 +67,13 @@ fn three_early_resets_eject_endpoint() {
             }
         });
         let good = Endpoint::named("good");
-        let (bed, port) = (Bed::start(config(driver)), Port::reserve());
+        let (bed, port) = (TestBed::start(config(driver)), Port::reserve());
         let shares = [heavy(resetting.address()), good.share()];
         let passive = passive(3, 50, LONG);
-        bed.activate(plans::plan(1, &[judged(port.loopback_key(), &shares, &passive)]));
+        bed.activate(plans::plan(
+            1,
+            &[checked_listener(port.loopback_key(), &shares, &passive)],
+        ));
         bed.wait_bound();
         for _ in 0..3 {
             assert_eq!(read_to_end(&dial(port.address())).0, b"");
@@ -93,17 +96,17 @@ fn connect_failures_eject_temporarily() {
         let Target::Endpoint(silent) = hole.share().0 else {
             panic!("an endpoint")
         };
-        for dead in [plans::nobody(), silent] {
+        for dead in [plans::closed_address(), silent] {
             let good = Endpoint::named("good");
             let mut config = config(driver);
             config.connect_timeout = Duration::from_millis(50);
-            let (bed, port) = (Bed::start(config), Port::reserve());
+            let (bed, port) = (TestBed::start(config), Port::reserve());
             let shares = [heavy(dead), good.share()];
             let begin = |generation, ejection| {
                 let passive = passive(2, 50, ejection);
                 bed.activate(plans::plan(
                     generation,
-                    &[judged(port.loopback_key(), &shares, &passive)],
+                    &[checked_listener(port.loopback_key(), &shares, &passive)],
                 ));
             };
             begin(1, LONG);
@@ -115,10 +118,10 @@ fn connect_failures_eject_temporarily() {
             assert_eq!(ejected(&bed), [(dead, EjectionCause::NotAccepting)]);
             served();
         }
-        let (bed, port) = (Bed::start(config(driver)), Port::reserve());
-        let (dead, good) = (plans::nobody(), Endpoint::named("good"));
+        let (bed, port) = (TestBed::start(config(driver)), Port::reserve());
+        let (dead, good) = (plans::closed_address(), Endpoint::named("good"));
         let passive = passive(1, 50, Duration::from_millis(200));
-        let listener = judged(port.loopback_key(), &[heavy(dead), good.share()], &passive);
+        let listener = checked_listener(port.loopback_key(), &[heavy(dead), good.share()], &passive);
         bed.activate(plans::plan(1, &[listener]));
         bed.wait_bound();
         assert_eq!(read_exactly(&dial(port.address()), 4), b"good");
@@ -136,12 +139,16 @@ fn connect_failures_eject_temporarily() {
 #[test]
 fn max_ejection_percent_is_enforced() {
     for driver in DRIVERS {
-        let dead = [plans::nobody(), plans::nobody(), plans::nobody()];
+        let dead = [
+            plans::closed_address(),
+            plans::closed_address(),
+            plans::closed_address(),
+        ];
         let good = Endpoint::named("good");
-        let (bed, port) = (Bed::start(config(driver)), Port::reserve());
+        let (bed, port) = (TestBed::start(config(driver)), Port::reserve());
         let mut shares = dead.map(heavy).to_vec();
         shares.push(good.share());
-        let listener = judged(port.loopback_key(), &shares, &passive(1, 50, LONG));
+        let listener = checked_listener(port.loopback_key(), &shares, &passive(1, 50, LONG));
         bed.activate(plans::plan(1, &[listener]));
         bed.wait_bound();
         // Every session that tries all of them fails at those three, most often in another order.
@@ -161,18 +168,18 @@ fn max_ejection_percent_is_enforced() {
 #[test]
 fn port_unreachable_ejects_udp_endpoint() {
     for driver in DRIVERS {
-        let (dead, live) = (Nobody::at(), Server::echo());
-        let gate = Gate::reserve();
-        let bed = Bed::start(config(driver));
-        let listener = judged(
-            gate.key(),
+        let (dead, live) = (ClosedPort::at(), Server::echo());
+        let udp_port = UdpPort::reserve();
+        let bed = TestBed::start(config(driver));
+        let listener = checked_listener(
+            udp_port.key(),
             &[heavy(dead.address()), live.share()],
             &passive(2, 50, LONG),
         );
         bed.activate(plans::plan(1, &[listener]));
         bed.wait_bound();
         for _ in 0..2 {
-            assert_eq!(ask(&client(), gate.address(), b"hello"), b"hello");
+            assert_eq!(ask(&client(), udp_port.address(), b"hello"), b"hello");
         }
         eventually("the ejection", || {
             let out = ejected(&bed);
@@ -183,6 +190,6 @@ fn port_unreachable_ejects_udp_endpoint() {
                 Err(format!("{out:?}"))
             }
         });
-        assert_eq!(ask(&client(), gate.address(), b"hello"), b"hello");
+        assert_eq!(ask(&client(), udp_port.address(), b"hello"), b"hello");
     }
 }

@@ -9,20 +9,20 @@ use guideway_model::node::Protocol;
 use guideway_model::plan::{Pool, Why};
 use guideway_model::session::{LocalSessionId, SessionRow, SessionState, TablePlace};
 
-use crate::bed::datagrams::{Gate, Server, ask, client, mirror};
+use crate::bed::datagrams::{Server, UdpPort, ask, client, mirror};
 use crate::bed::endpoint::{Blackhole, Endpoint};
 use crate::bed::plans::{self, Phases, SEED};
 use crate::bed::watched::Watched;
-use crate::bed::{Bed, DRIVERS, End, PATIENCE, Port, config, dial, eventually, read_exactly, read_to_end};
+use crate::bed::{DRIVERS, End, Port, TIMEOUT, TestBed, config, dial, eventually, read_exactly, read_to_end};
 
-fn all(bed: &Bed) -> Vec<SessionRow> {
+fn all(bed: &TestBed) -> Vec<SessionRow> {
     let answer = bed.plane.sessions(|_| true);
     assert_eq!(answer.silent, 0);
     answer.found
 }
 
 /// Waits until the only session satisfies a predicate.
-fn expect(bed: &Bed, what: &str, look: impl Fn(&SessionRow) -> bool) -> SessionRow {
+fn expect(bed: &TestBed, what: &str, look: impl Fn(&SessionRow) -> bool) -> SessionRow {
     eventually(what, || match all(bed).as_slice() {
         [row] if look(row) => Ok(row.clone()),
         rows => Err(format!("{rows:?}")),
@@ -33,7 +33,7 @@ fn expect(bed: &Bed, what: &str, look: impl Fn(&SessionRow) -> bool) -> SessionR
 fn listing_shows_connection_details() {
     for driver in DRIVERS {
         let (endpoint, connections) = Endpoint::handing_over();
-        let (bed, address) = Bed::with_pool(config(driver), &[endpoint.share()]);
+        let (bed, address) = TestBed::with_pool(config(driver), &[endpoint.share()]);
         assert_eq!(all(&bed), []);
         let mut stream = dial(address);
         let mut server = connections.next();
@@ -70,7 +70,7 @@ fn listing_shows_connection_details() {
 fn connecting_session_lacks_endpoint_tcp_info() {
     for driver in DRIVERS {
         let hole = Blackhole::open();
-        let (bed, address) = Bed::with_pool(config(driver), &[hole.share()]);
+        let (bed, address) = TestBed::with_pool(config(driver), &[hole.share()]);
         let stream = dial(address);
         let row = expect(&bed, "the dialing session", |row| row.state == SessionState::Connecting);
         assert!(row.endpoint.is_some());
@@ -85,19 +85,22 @@ fn connecting_session_lacks_endpoint_tcp_info() {
 fn flow_counts_its_datagrams_each_way() {
     for driver in DRIVERS {
         let server = Server::echo();
-        let gate = Gate::reserve();
-        let bed = Bed::start(config(driver));
-        bed.activate(plans::plan(1, &[plans::listener(gate.key(), Some(&[server.share()]))]));
+        let udp_port = UdpPort::reserve();
+        let bed = TestBed::start(config(driver));
+        bed.activate(plans::plan(
+            1,
+            &[plans::listener(udp_port.key(), Some(&[server.share()]))],
+        ));
         bed.wait_bound();
         let client = client();
         for length in [1, 2, 3] {
-            ask(&client, gate.address(), &[7; 9][..length]);
+            ask(&client, udp_port.address(), &[7; 9][..length]);
         }
         let row = expect(&bed, "the flow", |row| row.packets == [3, 3] && row.bytes == [6, 6]);
         assert_eq!((row.id.protocol, row.endpoint), (Protocol::Udp, Some(server.address())));
         assert_eq!(row.client, client.local_addr().expect("address"));
         let detail = bed.plane.session(row.id).found.expect("a flow");
-        assert_eq!((detail.local, detail.tcp), (Some(gate.address()), [None, None]));
+        assert_eq!((detail.local, detail.tcp), (Some(udp_port.address()), [None, None]));
         assert!(detail.source.is_some());
     }
 }
@@ -112,11 +115,11 @@ fn sessions_are_listed_and_counted_once() {
         let endpoints = [Endpoint::named("1"), Endpoint::named("2")];
         let server = Server::echo();
         let shares = endpoints.each_ref().map(Endpoint::share);
-        let (gate, port) = (Gate::reserve(), Port::reserve());
-        let bed = Bed::start(config(driver));
+        let (udp_port, port) = (UdpPort::reserve(), Port::reserve());
+        let bed = TestBed::start(config(driver));
         let listeners = [
             plans::listener(port.loopback_key(), Some(&shares)),
-            plans::listener(gate.key(), Some(&[server.share()])),
+            plans::listener(udp_port.key(), Some(&[server.share()])),
         ];
         bed.activate(plans::plan(1, &listeners));
         bed.wait_bound();
@@ -129,7 +132,7 @@ fn sessions_are_listed_and_counted_once() {
             *expected.entry(endpoint.address()).or_default() += 1;
         }
         for client in &clients {
-            ask(client, gate.address(), b"x");
+            ask(client, udp_port.address(), b"x");
         }
         expected.insert(server.address(), FLOWS as u64);
         let mut listed: Vec<SocketAddr> = all(&bed).iter().map(|row| row.client).collect();
@@ -139,10 +142,10 @@ fn sessions_are_listed_and_counted_once() {
         let mut dialled: Vec<SocketAddr> = tcp.chain(udp).collect();
         dialled.sort();
         assert_eq!(listed, dialled);
-        let nobody = plans::nobody();
-        let asked: Vec<SocketAddr> = expected.keys().copied().chain([nobody]).collect();
+        let closed_address = plans::closed_address();
+        let asked: Vec<SocketAddr> = expected.keys().copied().chain([closed_address]).collect();
         let counted = bed.plane.count_at(&asked);
-        expected.insert(nobody, 0);
+        expected.insert(closed_address, 0);
         assert_eq!((counted.found, counted.silent), (expected, 0));
         // Closed in slices, each with its reason.
         let flows = bed.plane.sessions(|row| row.id.protocol == Protocol::Udp).found;
@@ -179,8 +182,8 @@ fn closed_session_reports_given_reason() {
 fn listing_shows_selection_reason() {
     for driver in DRIVERS {
         let live = Endpoint::named("1");
-        let shares = [(plans::endpoint(plans::nobody()).0, 100_000), live.share()];
-        let (bed, address) = Bed::with_pool(config(driver), &shares);
+        let shares = [(plans::endpoint(plans::closed_address()).0, 100_000), live.share()];
+        let (bed, address) = TestBed::with_pool(config(driver), &shares);
         let stream = dial(address);
         read_exactly(&stream, 1);
         expect(&bed, "the redispatched session", |row| {
@@ -191,7 +194,7 @@ fn listing_shows_selection_reason() {
         let shares = [live.share()];
         let phases = Phases {
             active: &shares,
-            affinity: super::scene::client_ip(std::time::Duration::from_secs(60)),
+            affinity: super::fixture::client_ip(std::time::Duration::from_secs(60)),
             ..Phases::default()
         };
         let port = Port::reserve();
@@ -212,11 +215,11 @@ fn watch_reports_opens_and_closes() {
     for driver in DRIVERS {
         let endpoint = Endpoint::named("1");
         let server = Server::echo();
-        let (gate, port) = (Gate::reserve(), Port::reserve());
-        let bed = Bed::start(config(driver));
+        let (udp_port, port) = (UdpPort::reserve(), Port::reserve());
+        let bed = TestBed::start(config(driver));
         let listeners = [
             plans::listener(port.loopback_key(), Some(&[endpoint.share()])),
-            plans::listener(gate.key(), Some(&[server.share()])),
+            plans::listener(udp_port.key(), Some(&[server.share()])),
         ];
         bed.activate(plans::plan(1, &listeners));
         bed.wait_bound();
@@ -225,13 +228,13 @@ fn watch_reports_opens_and_closes() {
         let mut watch = bed.plane.watch_sessions();
         let stream = dial(port.address());
         read_exactly(&stream, 1);
-        ask(&client(), gate.address(), b"1");
+        ask(&client(), udp_port.address(), b"1");
         drop(stream);
         let flows = bed.plane.sessions(|row| row.id.protocol == Protocol::Udp).found;
         bed.plane.close_sessions(&[flows[0].id], CloseReason::Killed);
         let mut seen = Vec::new();
         eventually("two to open and two to close", || {
-            let watched = watch.wait(1, PATIENCE);
+            let watched = watch.wait(1, TIMEOUT);
             assert_eq!(watched.missed, 0);
             seen.extend(watched.events.into_iter().map(|event| match event {
                 SessionEvent::Opened(row) => (row.id.protocol, row.endpoint, None),
@@ -254,7 +257,7 @@ fn watch_reports_opens_and_closes() {
         drop(watch);
         let mut watch = bed.plane.watch_sessions();
         drop(unseen);
-        let watched = watch.wait(10, PATIENCE);
+        let watched = watch.wait(10, TIMEOUT);
         assert_eq!(watched.events.len(), 1);
         // A watcher that resumes from an old sequence number learns of the gap.
         assert_eq!(watch.since(0, 10).events, watched.events);
@@ -269,21 +272,21 @@ fn detail_shows_table_row() {
     for driver in DRIVERS {
         let servers = [Server::reflecting(), Server::reflecting()];
         let endpoints = [Endpoint::named("1"), Endpoint::named("2")];
-        let (gate, port) = (Gate::reserve(), Port::reserve());
-        let bed = Bed::start(config(driver));
+        let (udp_port, port) = (UdpPort::reserve(), Port::reserve());
+        let bed = TestBed::start(config(driver));
         let datagrams = servers.each_ref().map(Server::share);
         let streams = endpoints.each_ref().map(Endpoint::share);
         let listeners = |many: usize| {
             [
                 plans::listener(port.loopback_key(), Some(&streams[..many])),
-                plans::listener(gate.key(), Some(&datagrams[..many])),
+                plans::listener(udp_port.key(), Some(&datagrams[..many])),
             ]
         };
         bed.activate(plans::plan(7, &listeners(2)));
         bed.wait_bound();
         let (stream, client) = (dial(port.address()), client());
         read_exactly(&stream, 1);
-        mirror(&client, gate.address());
+        mirror(&client, udp_port.address());
         let of = |shares| {
             let active: &[_] = shares;
             Phases {
@@ -298,7 +301,7 @@ fn detail_shows_table_row() {
         let name = stream.local_addr().expect("address");
         let tcp = expected(&of(&streams).pool(), port.loopback_key(), name);
         let name = client.local_addr().expect("address");
-        let udp = expected(&of(&datagrams).pool(), gate.key(), name);
+        let udp = expected(&of(&datagrams).pool(), udp_port.key(), name);
         for generation in [7, 8] {
             for row in all(&bed) {
                 let detail = bed.plane.session(row.id).found.expect("a session");

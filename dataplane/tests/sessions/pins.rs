@@ -8,33 +8,38 @@ use guideway_dataplane::CloseReason;
 use guideway_model::pin::{PinKey, Pins};
 use guideway_model::plan::Standing;
 
-use super::scene::{Scene, by_table, client_ip, key};
+use super::fixture::{Fixture, by_table, client_ip, key};
 use crate::bed::datagrams::client;
 use crate::bed::endpoint::Endpoint;
 use crate::bed::plans::Phases;
-use crate::bed::{Bed, DRIVERS, Port, config, dial, eventually, read_exactly};
+use crate::bed::{DRIVERS, Port, TestBed, config, dial, eventually, read_exactly};
 
-fn pin(bed: &Bed, pins: impl IntoIterator<Item = (PinKey, SocketAddr)>) {
+fn pin(bed: &TestBed, pins: impl IntoIterator<Item = (PinKey, SocketAddr)>) {
     bed.plane.set_pins(Arc::new(Pins::from_iter(pins)));
 }
 
 #[test]
 fn pins_affect_only_new_flows() {
     for driver in DRIVERS {
-        let scene = Scene::new(config(driver), 2);
-        let phases = scene.first(2);
-        scene.begin(&phases);
-        let (known, met) = scene.open(20);
+        let fixture = Fixture::new(config(driver), 2);
+        let phases = fixture.first(2);
+        fixture.begin(&phases);
+        let (known, met) = fixture.open(20);
         let unknown: Vec<_> = (0..20).map(|_| client()).collect();
         let pool = phases.pool();
-        let pinned = |client| (scene.key(&pool, client), scene.other(scene.by_table(&pool, client)));
-        pin(&scene.bed, known.iter().chain(&unknown).map(pinned));
+        let pinned = |client| {
+            (
+                fixture.key(&pool, client),
+                fixture.other(fixture.by_table(&pool, client)),
+            )
+        };
+        pin(&fixture.bed, known.iter().chain(&unknown).map(pinned));
         for client in &unknown {
-            assert_eq!(scene.meet(client).endpoint, pinned(client).1);
+            assert_eq!(fixture.probe(client).endpoint, pinned(client).1);
         }
-        scene.assert_stay(&known, &met);
+        fixture.assert_stay(&known, &met);
         // This node has become a holder of the pins that it has followed.
-        let mut needs = scene.bed.plane.pin_needs();
+        let mut needs = fixture.bed.plane.pin_needs();
         needs.sort();
         let mut expected: Vec<_> = unknown.iter().map(pinned).collect();
         expected.sort();
@@ -45,56 +50,56 @@ fn pins_affect_only_new_flows() {
 #[test]
 fn draining_endpoint_accepts_only_pinned_flows() {
     for driver in DRIVERS {
-        let scene = Scene::new(config(driver), 2);
-        let (stays, drains) = (scene.server(0), scene.server(1));
-        scene.begin(&scene.first(2));
-        let (old, met) = scene.open(30);
+        let fixture = Fixture::new(config(driver), 2);
+        let (stays, drains) = (fixture.server(0), fixture.server(1));
+        fixture.begin(&fixture.first(2));
+        let (old, met) = fixture.open(30);
         assert!(met.iter().any(|flow| flow.endpoint == drains));
         let standings = [(drains, Standing::Draining)];
         let draining = Phases {
-            prepared: Some(&scene.shares[..1]),
+            prepared: Some(&fixture.shares[..1]),
             standings: &standings,
-            ..scene.first(2)
+            ..fixture.first(2)
         };
-        scene.prepare(&draining, 2);
+        fixture.prepare(&draining, 2);
         let pinned = client();
-        pin(&scene.bed, [(scene.key(&draining.pool(), &pinned), drains)]);
-        assert_eq!(scene.meet(&pinned).endpoint, drains);
-        let (_others, elsewhere) = scene.open(30);
+        pin(&fixture.bed, [(fixture.key(&draining.pool(), &pinned), drains)]);
+        assert_eq!(fixture.probe(&pinned).endpoint, drains);
+        let (_others, elsewhere) = fixture.open(30);
         assert!(elsewhere.iter().all(|flow| flow.endpoint == stays));
         let after = Phases {
             standings: &standings,
-            ..scene.first(1)
+            ..fixture.first(1)
         };
-        scene.activate(&after, 3);
-        scene.assert_stay(&old, &met);
-        assert_eq!(scene.meet(&pinned).endpoint, drains);
+        fixture.activate(&after, 3);
+        fixture.assert_stay(&old, &met);
+        assert_eq!(fixture.probe(&pinned).endpoint, drains);
     }
 }
 
 #[test]
 fn closing_endpoint_keeps_flows_and_ignores_pins() {
     for driver in DRIVERS {
-        let scene = Scene::new(config(driver), 2);
-        let (stays, closes) = (scene.server(0), scene.server(1));
-        scene.begin(&scene.first(2));
-        let (clients, met) = scene.open(30);
+        let fixture = Fixture::new(config(driver), 2);
+        let (stays, closes) = (fixture.server(0), fixture.server(1));
+        fixture.begin(&fixture.first(2));
+        let (clients, met) = fixture.open(30);
         let closing = Phases {
             standings: &[(closes, Standing::Closing)],
-            ..scene.first(2)
+            ..fixture.first(2)
         };
-        scene.activate(&closing, 2);
+        fixture.activate(&closing, 2);
         let pool = closing.pool();
-        let pins = clients.iter().map(|client| (scene.key(&pool, client), closes));
-        pin(&scene.bed, pins);
-        scene.assert_stay(&clients, &met);
-        let left = scene.bed.plane.sessions(|row| row.endpoint == Some(closes)).found;
+        let pins = clients.iter().map(|client| (fixture.key(&pool, client), closes));
+        pin(&fixture.bed, pins);
+        fixture.assert_stay(&clients, &met);
+        let left = fixture.bed.plane.sessions(|row| row.endpoint == Some(closes)).found;
         let left: Vec<_> = left.iter().map(|row| row.id).collect();
         assert!(!left.is_empty());
-        let closed = scene.bed.plane.close_sessions(&left, CloseReason::Drained);
+        let closed = fixture.bed.plane.close_sessions(&left, CloseReason::Drained);
         assert_eq!(closed.found, left.len());
         for client in &clients {
-            assert_eq!(scene.meet(client).endpoint, stays);
+            assert_eq!(fixture.probe(client).endpoint, stays);
         }
     }
 }
@@ -102,31 +107,31 @@ fn closing_endpoint_keeps_flows_and_ignores_pins() {
 #[test]
 fn leaving_endpoint_loses_its_flows() {
     for driver in DRIVERS {
-        let scene = Scene::new(config(driver), 2);
-        let (stays, leaves) = (scene.server(0), scene.server(1));
-        scene.begin(&scene.first(2));
-        let (old, met) = scene.open(30);
+        let fixture = Fixture::new(config(driver), 2);
+        let (stays, leaves) = (fixture.server(0), fixture.server(1));
+        fixture.begin(&fixture.first(2));
+        let (old, met) = fixture.open(30);
         let leaving = Phases {
-            prepared: Some(&scene.shares[..1]),
+            prepared: Some(&fixture.shares[..1]),
             standings: &[(leaves, Standing::Leaving)],
-            ..scene.first(2)
+            ..fixture.first(2)
         };
-        scene.activate(&leaving, 2);
+        fixture.activate(&leaving, 2);
         let pinned = client();
-        pin(&scene.bed, [(scene.key(&leaving.pool(), &pinned), leaves)]);
-        assert_eq!(scene.meet(&pinned).endpoint, stays);
-        let (_others, elsewhere) = scene.open(30);
+        pin(&fixture.bed, [(fixture.key(&leaving.pool(), &pinned), leaves)]);
+        assert_eq!(fixture.probe(&pinned).endpoint, stays);
+        let (_others, elsewhere) = fixture.open(30);
         assert!(elsewhere.iter().all(|flow| flow.endpoint == stays));
         for (client, met) in old.iter().zip(met) {
-            let now = scene.meet(client);
+            let now = fixture.probe(client);
             assert_eq!(now.endpoint, stays);
             assert_eq!(now == met, met.endpoint == stays);
         }
         // The pins stay while a table has the endpoint, since it may return.
-        assert!(!scene.bed.plane.pin_needs().is_empty());
-        pin(&scene.bed, []);
-        scene.activate(&scene.first(1), 3);
-        eventually("no flow needs a pin", || match scene.bed.plane.pin_needs().len() {
+        assert!(!fixture.bed.plane.pin_needs().is_empty());
+        pin(&fixture.bed, []);
+        fixture.activate(&fixture.first(1), 3);
+        eventually("no flow needs a pin", || match fixture.bed.plane.pin_needs().len() {
             0 => Ok(()),
             needed => Err(needed),
         });
@@ -136,31 +141,31 @@ fn leaving_endpoint_loses_its_flows() {
 #[test]
 fn unknown_flows_follow_lost_nodes_table() {
     for driver in DRIVERS {
-        let scene = Scene::new(config(driver), 3);
+        let fixture = Fixture::new(config(driver), 3);
         let phases = Phases {
-            past: Some(&scene.shares[..2]),
-            ..scene.first(3)
+            past: Some(&fixture.shares[..2]),
+            ..fixture.first(3)
         };
-        scene.begin(&phases);
-        let (now, lost) = (phases.pool(), scene.first(2).pool());
-        let (clients, met) = scene.open(60);
+        fixture.begin(&phases);
+        let (now, lost) = (phases.pool(), fixture.first(2).pool());
+        let (clients, met) = fixture.open(60);
         let mut moved = 0;
         for (client, met) in clients.iter().zip(met) {
-            let expected = scene.by_table(&lost, client);
+            let expected = fixture.by_table(&lost, client);
             assert_eq!(met.endpoint, expected);
-            moved += usize::from(scene.by_table(&now, client) != expected);
+            moved += usize::from(fixture.by_table(&now, client) != expected);
         }
         assert!(moved > 0);
-        assert_eq!(scene.bed.plane.pin_needs().len(), moved);
+        assert_eq!(fixture.bed.plane.pin_needs().len(), moved);
     }
 }
 
 /// Two endpoints, named 1 and 2.
-struct Words([Endpoint; 2]);
+struct NamedEndpoints([Endpoint; 2]);
 
-impl Words {
-    fn new() -> Words {
-        Words([Endpoint::named("1"), Endpoint::named("2")])
+impl NamedEndpoints {
+    fn new() -> NamedEndpoints {
+        NamedEndpoints([Endpoint::named("1"), Endpoint::named("2")])
     }
 
     fn word(&self, address: SocketAddr) -> &[u8] {
@@ -177,9 +182,9 @@ impl Words {
 #[test]
 fn tcp_under_five_tuple_affinity_follows_no_pin() {
     for driver in DRIVERS {
-        let words = Words::new();
+        let words = NamedEndpoints::new();
         let shares = words.0.each_ref().map(Endpoint::share);
-        let (bed, port) = (Bed::start(config(driver)), Port::reserve());
+        let (bed, port) = (TestBed::start(config(driver)), Port::reserve());
         let socket = port.loopback_key();
         let phases = Phases {
             active: &shares,
@@ -202,9 +207,9 @@ fn tcp_under_five_tuple_affinity_follows_no_pin() {
 fn new_client_follows_pin_unless_drained() {
     for driver in DRIVERS {
         for standing in [Standing::Ready, Standing::Draining, Standing::Leaving] {
-            let words = Words::new();
+            let words = NamedEndpoints::new();
             let shares = words.0.each_ref().map(Endpoint::share);
-            let (bed, port) = (Bed::start(config(driver)), Port::reserve());
+            let (bed, port) = (TestBed::start(config(driver)), Port::reserve());
             let socket = port.loopback_key();
             let ready = Phases {
                 active: &shares,

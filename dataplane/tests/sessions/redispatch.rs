@@ -7,11 +7,11 @@ use std::time::Duration;
 use guideway_maglev::Target;
 use guideway_model::plan::{Standing, TlsHandling, UdpSettings};
 
-use crate::bed::datagrams::{Gate, Nobody, Server, ask, bed, client};
+use crate::bed::datagrams::{ClosedPort, Server, UdpPort, ask, bed, client};
 use crate::bed::endpoint::{Blackhole, Endpoint};
 use crate::bed::plans::{self, Phases};
-use crate::bed::tls::{self, Authority, TlsBed, VERSIONS, client_hello};
-use crate::bed::{Bed, DRIVERS, Port, config, dial, eventually, read_exactly};
+use crate::bed::tls::{self, Authority, TlsTestBed, VERSIONS, client_hello};
+use crate::bed::{DRIVERS, Port, TestBed, config, dial, eventually, read_exactly};
 
 /// Each first attempt hangs, so that the redispatch follows the plan change.
 #[test]
@@ -21,7 +21,7 @@ fn redispatch_uses_current_plan() {
         let (leaves, comes) = (Endpoint::named("old"), Endpoint::named("new"));
         let mut config = config(driver);
         config.connect_timeout = Duration::from_millis(500);
-        let (bed, port) = (Bed::start(config), Port::reserve());
+        let (bed, port) = (TestBed::start(config), Port::reserve());
         let heavy = (hole.share().0, 1_000_000);
         bed.activate(plans::plan(
             1,
@@ -54,7 +54,7 @@ fn client_hello_routes_by_current_plan() {
             let routes = [tls::route("shop.test", &[endpoint.share()], None)];
             tls::listener("shop.test", TlsHandling::Passthrough, &routes)
         };
-        let bed = TlsBed::start(config(driver), &[listener(&old)]);
+        let bed = TlsTestBed::start(config(driver), &[listener(&old)]);
         let hello = client_hello("shop.test", &trust);
         let (first, rest) = hello.split_at(hello.len() / 2);
         let mut streams: Vec<_> = (0..10).map(|_| bed.dial()).collect();
@@ -89,7 +89,7 @@ fn passthrough_redispatch_uses_current_plan() {
         };
         let mut config = config(driver);
         config.connect_timeout = Duration::from_millis(500);
-        let bed = TlsBed::start(config, &[listener(&old)]);
+        let bed = TlsTestBed::start(config, &[listener(&old)]);
         let hello = client_hello("shop.test", &trust);
         let mut streams: Vec<_> = (0..10).map(|_| bed.dial()).collect();
         for stream in &mut streams {
@@ -112,14 +112,14 @@ fn passthrough_redispatch_uses_current_plan() {
 fn redispatched_flow_is_pinned_after_delay() {
     for driver in DRIVERS {
         for by_plan in [true, false] {
-            let dead = Nobody::at();
+            let dead = ClosedPort::at();
             let live = Server::echo();
             let third = Server::echo();
             let shares = [(Target::Endpoint(dead.address()), 1_000_000), live.share()];
-            let gate = Gate::reserve();
-            let bed = bed(config(driver), &gate, &shares, &UdpSettings::default());
+            let udp_port = UdpPort::reserve();
+            let bed = bed(config(driver), &udp_port, &shares, &UdpSettings::default());
             let client = client();
-            assert_eq!(ask(&client, gate.address(), b"hello"), b"hello");
+            assert_eq!(ask(&client, udp_port.address(), b"hello"), b"hello");
             assert_eq!(bed.plane.pin_needs(), []);
             if by_plan {
                 let next = [shares[0], shares[1], third.share()];
@@ -128,13 +128,13 @@ fn redispatched_flow_is_pinned_after_delay() {
                     prepared: Some(&next),
                     ..Phases::default()
                 };
-                bed.prepare(phases.plan(2, gate.key()));
+                bed.prepare(phases.plan(2, udp_port.key()));
                 assert_eq!(needed(&bed), [live.address()]);
             } else {
                 let other = self::client();
-                assert_eq!(ask(&other, gate.address(), b"one question"), b"one question");
+                assert_eq!(ask(&other, udp_port.address(), b"one question"), b"one question");
                 eventually("the flow to need a pin", || {
-                    assert_eq!(ask(&client, gate.address(), b"again"), b"again");
+                    assert_eq!(ask(&client, udp_port.address(), b"again"), b"again");
                     let needed = needed(&bed);
                     if needed == [live.address()] {
                         Ok(())
@@ -149,7 +149,7 @@ fn redispatched_flow_is_pinned_after_delay() {
     }
 }
 
-fn needed(bed: &Bed) -> Vec<SocketAddr> {
+fn needed(bed: &TestBed) -> Vec<SocketAddr> {
     let needs = bed.plane.pin_needs().into_iter();
     needs.map(|(_, endpoint)| endpoint).collect()
 }

@@ -7,14 +7,14 @@ use guideway_dataplane::core::proxy_protocol::{HeaderReader, Reading, tlv};
 use guideway_model::plan::{BackendSettings, ClientSettings, Entry, ProxyOut, ProxyVersion, Upstream};
 
 use crate::bed::endpoint::Endpoint;
-use crate::bed::tls::{self, Authority, Client, TlsBed, VERSIONS, listener, route, terminate};
+use crate::bed::tls::{self, Authority, Client, TlsTestBed, VERSIONS, listener, route, terminate};
 use crate::bed::{DRIVERS, End, config, eventually, read_to_end};
 
-fn start(driver: Driver, front: &Authority, settings: &ClientSettings, endpoint: &Endpoint) -> TlsBed {
+fn start(driver: Driver, front: &Authority, settings: &ClientSettings, endpoint: &Endpoint) -> TlsTestBed {
     let handling = terminate(&[front.identity(&["a.test"]).secret("test/one", "1")]);
     let mut listener = listener("", handling, &[route("", &[endpoint.share()], None)]);
     listener.settings = Arc::new(settings.clone());
-    TlsBed::start(config(driver), &[listener])
+    TlsTestBed::start(config(driver), &[listener])
 }
 
 fn greeted(outcome: std::io::Result<Client>) -> bool {
@@ -105,7 +105,7 @@ fn client_identity_reaches_listing_and_endpoint() {
         }
         let mut listener = listener("", handling, &[route]);
         listener.settings = Arc::new(members.clients(false, &[]));
-        let bed = TlsBed::start(config(driver), &[listener]);
+        let bed = TlsTestBed::start(config(driver), &[listener]);
         let client = bed
             .connect("a.test", &front.client_showing(&VERSIONS, &good))
             .expect("handshake");

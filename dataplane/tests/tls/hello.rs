@@ -10,13 +10,13 @@ use guideway_dataplane::{Config, Driver};
 use guideway_model::plan::{ClientSettings, TlsHandling};
 
 use crate::bed::endpoint::Endpoint;
-use crate::bed::tls::{Authority, TlsBed, VERSIONS, client_hello, listener, route};
-use crate::bed::{DRIVERS, End, PATIENCE, config, plans, read_exactly, read_to_end};
+use crate::bed::tls::{Authority, TlsTestBed, VERSIONS, client_hello, listener, route};
+use crate::bed::{DRIVERS, End, TIMEOUT, config, plans, read_exactly, read_to_end};
 
 /// A port that knows `a.test` and nothing else.
-fn only_a(config: Config, endpoint: &Endpoint) -> TlsBed {
+fn only_a(config: Config, endpoint: &Endpoint) -> TlsTestBed {
     let route = route("a.test", &[endpoint.share()], None);
-    TlsBed::start(config, &[listener("", TlsHandling::Passthrough, &[route])])
+    TlsTestBed::start(config, &[listener("", TlsHandling::Passthrough, &[route])])
 }
 
 fn with_one_queue(driver: Driver) -> Config {
@@ -138,7 +138,7 @@ fn silent_client_survives_deferred_accept() {
     for driver in DRIVERS {
         let endpoint = Endpoint::echo();
         let patient = Config {
-            handshake_timeout: PATIENCE,
+            handshake_timeout: TIMEOUT,
             ..with_one_queue(driver)
         };
         let bed = only_a(patient, &endpoint);
@@ -185,7 +185,7 @@ fn port_uses_longest_handshake_timeout() {
             });
             listeners.push(listener);
         }
-        let bed = TlsBed::start(config(driver), &listeners);
+        let bed = TlsTestBed::start(config(driver), &listeners);
         let began = Instant::now();
         // Send one byte, or the deferred accept would start the timeout a second later.
         assert_eq!(said(bed.dial(), &[22]), (Vec::new(), End::Reset));

@@ -7,7 +7,7 @@ use guideway_maglev::Target;
 use guideway_model::plan::TlsHandling;
 
 use crate::bed::endpoint::Endpoint;
-use crate::bed::tls::{self, Authority, TlsBed, VERSIONS, client_hello, listener, route};
+use crate::bed::tls::{self, Authority, TlsTestBed, VERSIONS, client_hello, listener, route};
 use crate::bed::{DRIVERS, End, config, pattern, plans, read_exactly, read_to_end};
 
 #[test]
@@ -21,7 +21,7 @@ fn passthrough_routes_by_sni() {
         let endpoints = [0, 1, 2].map(|place: usize| identities[place].echo(words[place]));
         let routes = [("a.test", 0), ("b.test", 1), ("*.wild.test", 2)]
             .map(|(name, place): (&str, usize)| route(name, &[endpoints[place].share()], None));
-        let bed = TlsBed::start(config(driver), &[listener("", TlsHandling::Passthrough, &routes)]);
+        let bed = TlsTestBed::start(config(driver), &[listener("", TlsHandling::Passthrough, &routes)]);
         for place in [0, 1, 2] {
             let mut client = bed.connect(names[place], &trust).expect("handshake");
             assert_eq!(tls::read_exactly(&mut client, 10), words[place].as_bytes());
@@ -39,7 +39,7 @@ fn fragmented_bytes_pass_unchanged() {
     for driver in DRIVERS {
         let (endpoint, connections) = Endpoint::handing_over();
         let route = route("a.test", &[endpoint.share()], None);
-        let bed = TlsBed::start(config(driver), &[listener("", TlsHandling::Passthrough, &[route])]);
+        let bed = TlsTestBed::start(config(driver), &[listener("", TlsHandling::Passthrough, &[route])]);
         let hello = client_hello("a.test", &trust);
         assert!(hello.len() > 1200, "{} bytes hold no key share of ML-KEM", hello.len());
         for piece in [1, 100, hello.len()] {
@@ -70,7 +70,7 @@ fn data_after_hello_is_forwarded() {
     for driver in DRIVERS {
         let (endpoint, connections) = Endpoint::handing_over();
         let route = route("", &[endpoint.share()], None);
-        let bed = TlsBed::start(config(driver), &[listener("", TlsHandling::Passthrough, &[route])]);
+        let bed = TlsTestBed::start(config(driver), &[listener("", TlsHandling::Passthrough, &[route])]);
         let sent = [client_hello("a.test", &trust), pattern(3, 300_000)].concat();
         let mut client = bed.dial();
         std::thread::scope(|scope| {
@@ -90,7 +90,10 @@ fn passthrough_rejects_and_redispatches_like_tcp() {
     let trust = authority.client(&VERSIONS);
     for driver in DRIVERS {
         let endpoint = authority.identity(&["a.test"]).echo("here");
-        let mut shares = vec![plans::endpoint(plans::nobody()), plans::endpoint(plans::nobody())];
+        let mut shares = vec![
+            plans::endpoint(plans::closed_address()),
+            plans::endpoint(plans::closed_address()),
+        ];
         shares.push(endpoint.share());
         let routes = [
             route("a.test", &shares, None),
@@ -98,7 +101,7 @@ fn passthrough_rejects_and_redispatches_like_tcp() {
             route("empty.test", &[], None),
             route("down.test", &shares[..2], None),
         ];
-        let bed = TlsBed::start(config(driver), &[listener("", TlsHandling::Passthrough, &routes)]);
+        let bed = TlsTestBed::start(config(driver), &[listener("", TlsHandling::Passthrough, &routes)]);
         for _ in 0..10 {
             let mut client = bed.connect("a.test", &trust).expect("handshake");
             assert_eq!(tls::read_exactly(&mut client, 4), b"here");
@@ -122,7 +125,7 @@ fn route_changes_spare_existing_sessions() {
             let route = route(name, &[endpoint.share()], None);
             [listener("", TlsHandling::Passthrough, &[route])]
         };
-        let bed = TlsBed::start(config(driver), &listeners("a.test", &first));
+        let bed = TlsTestBed::start(config(driver), &listeners("a.test", &first));
         let mut old = bed.connect("a.test", &trust).expect("handshake");
         assert_eq!(tls::read_exactly(&mut old, 3), b"one");
         bed.activate(2, &listeners("b.test", &second));

@@ -8,13 +8,13 @@ use guideway_model::plan::{BackendTls, ListenerService};
 
 use super::terminate::exchange;
 use crate::bed::endpoint::{Blackhole, Endpoint};
-use crate::bed::tls::{self, Authority, Client, TlsBed, VERSIONS, listener, route, say_goodbye, terminate};
-use crate::bed::{Bed, DRIVERS, End, Port, config, dial, plans, read_exactly, read_to_end};
+use crate::bed::tls::{self, Authority, Client, TlsTestBed, VERSIONS, listener, route, send_close_notify, terminate};
+use crate::bed::{DRIVERS, End, Port, TestBed, config, dial, plans, read_exactly, read_to_end};
 
 /// A terminating port whose endpoints have a BackendTLSPolicy.
-fn onward(config: Config, front: &Authority, shares: &[plans::Share], policy: BackendTls) -> TlsBed {
+fn reencrypting(config: Config, front: &Authority, shares: &[plans::Share], policy: BackendTls) -> TlsTestBed {
     let handling = terminate(&[front.identity(&["a.test"]).secret("test/one", "1")]);
-    TlsBed::start(config, &[listener("", handling, &[route("", shares, Some(policy))])])
+    TlsTestBed::start(config, &[listener("", handling, &[route("", shares, Some(policy))])])
 }
 
 /// Closed, whether before or after its own handshake was done.
@@ -44,7 +44,7 @@ fn endpoint_certificate_names_are_verified() {
         for (carried, wanted, good) in cases {
             let endpoint = back.identity(carried).echo("verified");
             let policy = back.policy("shop.inside.test", wanted);
-            let bed = onward(config(driver), &front, &[endpoint.share()], policy);
+            let bed = reencrypting(config(driver), &front, &[endpoint.share()], policy);
             let outcome = bed.connect("a.test", &trust);
             if good {
                 let mut client = outcome.expect("handshake");
@@ -69,7 +69,7 @@ fn unverified_endpoint_gets_no_data() {
             (plain.share(), back.policy("inside.test", &[])),
             (plain.share(), back.policy("no DNS name", &[])),
         ] {
-            let bed = onward(config(driver), &front, &[share], policy);
+            let bed = reencrypting(config(driver), &front, &[share], policy);
             let outcome = bed.connect("a.test", &trust).and_then(|mut client| {
                 client.write_all(b"secret")?;
                 Ok(client)
@@ -103,7 +103,7 @@ fn plaintext_of_a_tcp_listener_reaches_the_endpoint_in_tls() {
         if let ListenerService::Opaque(service) = &mut listener.service {
             service.route = Some(route("", &[endpoint.share()], Some(back.policy("inside.test", &[]))).1);
         }
-        let bed = Bed::start(config(driver));
+        let bed = TestBed::start(config(driver));
         bed.activate(plans::plan(1, &[listener]));
         bed.wait_bound();
         for _ in 0..20 {
@@ -127,7 +127,7 @@ fn verification_failure_causes_redispatch() {
             connect_timeout: Duration::from_millis(500),
             ..config(driver)
         };
-        let bed = onward(quick, &front, &shares, back.policy("inside.test", &[]));
+        let bed = reencrypting(quick, &front, &shares, back.policy("inside.test", &[]));
         for _ in 0..6 {
             let mut client = bed.connect("a.test", &trust).expect("handshake");
             assert_eq!(tls::read_exactly(&mut client, 6), b"friend");
@@ -144,7 +144,7 @@ fn upstream_handshake_times_out() {
             connect_timeout: Duration::from_millis(100),
             ..config(driver)
         };
-        let bed = onward(quick, &front, &[mute.share()], back.policy("inside.test", &[]));
+        let bed = reencrypting(quick, &front, &[mute.share()], back.policy("inside.test", &[]));
         expect_closed(bed.connect("a.test", &front.client(&VERSIONS)));
         bed.bed.wait_sessions(0);
     }
@@ -158,12 +158,12 @@ fn close_notify_propagates_both_ways() {
         // Sends close_notify first, then reports what it receives until the client's close_notify.
         let endpoint = back.identity(&["inside.test"]).endpoint(|mut stream| {
             stream.write_all(b"bye").expect("write");
-            say_goodbye(&mut stream.conn, &mut stream.sock);
+            send_close_notify(&mut stream.conn, &mut stream.sock);
             let mut heard = Vec::new();
             stream.read_to_end(&mut heard).expect("close_notify");
             assert_eq!(heard, b"so long");
         });
-        let bed = onward(
+        let bed = reencrypting(
             config(driver),
             &front,
             &[endpoint.share()],
@@ -174,12 +174,12 @@ fn close_notify_propagates_both_ways() {
         client.read_to_end(&mut bytes).expect("close_notify");
         assert_eq!(bytes, b"bye");
         client.write_all(b"so long").expect("write");
-        say_goodbye(&mut client.conn, &mut client.sock);
+        send_close_notify(&mut client.conn, &mut client.sock);
         bed.bed.wait_sessions(0);
 
         // The client closes first, and the endpoint echoes the close.
         let endpoint = back.identity(&["inside.test"]).echo("");
-        let bed = onward(
+        let bed = reencrypting(
             config(driver),
             &front,
             &[endpoint.share()],
@@ -187,7 +187,7 @@ fn close_notify_propagates_both_ways() {
         );
         let mut client = bed.connect("a.test", &trust).expect("handshake");
         client.write_all(b"echo").expect("write");
-        say_goodbye(&mut client.conn, &mut client.sock);
+        send_close_notify(&mut client.conn, &mut client.sock);
         let mut bytes = Vec::new();
         client.read_to_end(&mut bytes).expect("close_notify");
         assert_eq!(bytes, b"echo");
@@ -204,7 +204,7 @@ fn endpoint_truncation_is_not_clean_eof() {
             stream.sock.shutdown(std::net::Shutdown::Write).ok();
             stream.sock.read_to_end(&mut Vec::new()).ok();
         });
-        let bed = onward(
+        let bed = reencrypting(
             config(driver),
             &front,
             &[endpoint.share()],
@@ -221,7 +221,7 @@ fn bidirectional_bulk_transfer_is_intact() {
     let (front, back) = (Authority::new(), Authority::new());
     for driver in DRIVERS {
         let endpoint = back.identity(&["inside.test"]).echo("");
-        let bed = onward(
+        let bed = reencrypting(
             config(driver),
             &front,
             &[endpoint.share()],

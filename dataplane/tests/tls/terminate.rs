@@ -10,15 +10,17 @@ use rustls::version::{TLS12, TLS13};
 use rustls::{HandshakeKind, NamedGroup, ProtocolVersion, SupportedProtocolVersion};
 
 use crate::bed::endpoint::{Connections, Endpoint};
-use crate::bed::tls::{self, Authority, Client, Identity, TlsBed, VERSIONS, listener, route, say_goodbye, terminate};
+use crate::bed::tls::{
+    self, Authority, Client, Identity, TlsTestBed, VERSIONS, listener, route, send_close_notify, terminate,
+};
 use crate::bed::{DRIVERS, End, config, pattern, plans, read_exactly, read_to_end, reset};
 
 /// A terminating port with this certificate, and its endpoint.
-fn ending_here(driver: Driver, identity: &Identity) -> (TlsBed, Endpoint, Connections) {
+fn terminating(driver: Driver, identity: &Identity) -> (TlsTestBed, Endpoint, Connections) {
     let (endpoint, connections) = Endpoint::handing_over();
     let handling = terminate(&[identity.secret("test/one", "1")]);
     let route = route("", &[endpoint.share()], None);
-    let bed = TlsBed::start(config(driver), &[listener("", handling, &[route])]);
+    let bed = TlsTestBed::start(config(driver), &[listener("", handling, &[route])]);
     (bed, endpoint, connections)
 }
 
@@ -32,7 +34,7 @@ const OFFERS: [(&[&SupportedProtocolVersion], ProtocolVersion); 2] = [
 fn negotiates_tls12_and_hybrid_tls13() {
     let authority = Authority::new();
     for driver in DRIVERS {
-        let (bed, _endpoint, connections) = ending_here(driver, &authority.identity(&["a.test"]));
+        let (bed, _endpoint, connections) = terminating(driver, &authority.identity(&["a.test"]));
         for (versions, agreed) in OFFERS {
             let mut client = bed.connect("a.test", &authority.client(versions)).expect("handshake");
             assert_eq!(client.conn.protocol_version(), Some(agreed));
@@ -53,7 +55,7 @@ fn negotiates_tls12_and_hybrid_tls13() {
 fn early_data_from_either_side_arrives() {
     let authority = Authority::new();
     for driver in DRIVERS {
-        let (bed, _endpoint, connections) = ending_here(driver, &authority.identity(&["a.test"]));
+        let (bed, _endpoint, connections) = terminating(driver, &authority.identity(&["a.test"]));
         for (versions, _) in OFFERS {
             // Written before the handshake: they go out with its last flight.
             let socket = bed.dial();
@@ -75,7 +77,7 @@ fn early_data_from_either_side_arrives() {
 fn sessions_are_resumed() {
     let authority = Authority::new();
     for driver in DRIVERS {
-        let (bed, _endpoint, connections) = ending_here(driver, &authority.identity(&["a.test"]));
+        let (bed, _endpoint, connections) = terminating(driver, &authority.identity(&["a.test"]));
         for (versions, _) in OFFERS {
             let trust = authority.client(versions);
             for kind in [HandshakeKind::Full, HandshakeKind::Resumed] {
@@ -104,7 +106,7 @@ fn rotation_affects_only_new_sessions() {
                 &[route],
             )]
         };
-        let bed = TlsBed::start(config(driver), &listeners(&old, "1"));
+        let bed = TlsTestBed::start(config(driver), &listeners(&old, "1"));
         let mut before = bed.connect("a.test", &trust).expect("handshake");
         assert_eq!(before.conn.peer_certificates(), Some(&old.chain[..]));
         bed.activate(2, &listeners(&new, "2"));
@@ -128,7 +130,7 @@ fn certificate_is_chosen_by_name() {
             .map(|(place, identity)| identity.secret(&format!("test/{place}"), "1"))
             .collect();
         let route = route("", &[endpoint.share()], None);
-        let bed = TlsBed::start(config(driver), &[listener("", terminate(&secrets), &[route])]);
+        let bed = TlsTestBed::start(config(driver), &[listener("", terminate(&secrets), &[route])]);
         for (name, place) in [
             ("default.test", 0),
             ("b.wild.test", 1),
@@ -168,7 +170,7 @@ fn tls_modes_share_one_port() {
                 &[route("there.test", &[secure.share()], None)],
             ),
         ];
-        let bed = TlsBed::start(config(driver), &listeners);
+        let bed = TlsTestBed::start(config(driver), &listeners);
         for (name, identity, word) in [("here.test", &here, b"plain"), ("there.test", &there, b"there")] {
             let mut client = bed.connect(name, &trust).expect("handshake");
             assert_eq!(client.conn.peer_certificates(), Some(&identity.chain[..]));
@@ -186,7 +188,7 @@ fn unusable_certificate_fails_handshakes() {
         broken.key = b"nothing".to_vec();
         let endpoint = Endpoint::echo();
         let route = route("", &[endpoint.share()], None);
-        let bed = TlsBed::start(
+        let bed = TlsTestBed::start(
             config(driver),
             &[listener("", terminate(&[Arc::new(broken)]), &[route])],
         );
@@ -202,7 +204,7 @@ fn unusable_certificate_fails_handshakes() {
 fn aborted_handshakes_close_session() {
     let authority = Authority::new();
     for driver in DRIVERS {
-        let (bed, _endpoint, _connections) = ending_here(driver, &authority.identity(&["a.test"]));
+        let (bed, _endpoint, _connections) = terminating(driver, &authority.identity(&["a.test"]));
         // The client does not trust the authority.
         assert!(bed.connect("a.test", &Authority::new().client(&VERSIONS)).is_err());
         bed.bed.wait_sessions(0);
@@ -226,7 +228,7 @@ fn aborted_handshakes_close_session() {
 fn half_close_propagates_both_ways() {
     let authority = Authority::new();
     for driver in DRIVERS {
-        let (bed, _endpoint, connections) = ending_here(driver, &authority.identity(&["a.test"]));
+        let (bed, _endpoint, connections) = terminating(driver, &authority.identity(&["a.test"]));
         for (versions, _) in OFFERS {
             let trust = authority.client(versions);
             let pair = || {
@@ -236,7 +238,7 @@ fn half_close_propagates_both_ways() {
             // close_notify becomes FIN; the socket of the client stays open.
             let (mut client, mut server) = pair();
             client.write_all(b"last words").expect("write");
-            say_goodbye(&mut client.conn, &mut client.sock);
+            send_close_notify(&mut client.conn, &mut client.sock);
             assert_eq!(read_to_end(&server), (b"last words".to_vec(), End::Fin));
             let answer = pattern(7, 200_000);
             server.write_all(&answer).expect("write");
@@ -253,7 +255,7 @@ fn half_close_propagates_both_ways() {
             client.read_to_end(&mut bytes).expect("close_notify");
             assert_eq!(bytes, b"bye");
             client.write_all(b"more").expect("write");
-            say_goodbye(&mut client.conn, &mut client.sock);
+            send_close_notify(&mut client.conn, &mut client.sock);
             assert_eq!(read_to_end(&server), (b"more".to_vec(), End::Fin));
             bed.bed.wait_sessions(0);
         }
@@ -264,7 +266,7 @@ fn half_close_propagates_both_ways() {
 fn fin_without_close_notify_is_reset() {
     let authority = Authority::new();
     for driver in DRIVERS {
-        let (bed, _endpoint, connections) = ending_here(driver, &authority.identity(&["a.test"]));
+        let (bed, _endpoint, connections) = terminating(driver, &authority.identity(&["a.test"]));
         let mut client = bed.connect("a.test", &authority.client(&VERSIONS)).expect("handshake");
         let server = connections.next();
         client.write_all(b"cut").expect("write");
@@ -283,13 +285,13 @@ fn fin_without_close_notify_is_reset() {
 fn slow_client_gets_data_and_close_notify() {
     let authority = Authority::new();
     for driver in DRIVERS {
-        let (bed, _endpoint, connections) = ending_here(driver, &authority.identity(&["a.test"]));
+        let (bed, _endpoint, connections) = terminating(driver, &authority.identity(&["a.test"]));
         for length in [100_000, 400_000, 3_000_000] {
             let mut client = bed.connect("a.test", &authority.client(&VERSIONS)).expect("handshake");
             rustix::net::sockopt::set_socket_recv_buffer_size(&client.sock, 64 << 10).expect("SO_RCVBUF");
             let mut server = connections.next();
             let sent = pattern(9, length);
-            say_goodbye(&mut client.conn, &mut client.sock);
+            send_close_notify(&mut client.conn, &mut client.sock);
             std::thread::scope(|scope| {
                 scope.spawn(|| {
                     server.write_all(&sent).expect("write");
@@ -324,7 +326,7 @@ fn bidirectional_bulk_transfer_is_intact() {
         let endpoint = Endpoint::echo();
         let handling = terminate(&[authority.identity(&["a.test"]).secret("test/one", "1")]);
         let route = route("", &[endpoint.share()], None);
-        let bed = TlsBed::start(config(driver), &[listener("", handling, &[route])]);
+        let bed = TlsTestBed::start(config(driver), &[listener("", handling, &[route])]);
         for (versions, _) in OFFERS {
             exchange(
                 bed.connect("a.test", &authority.client(versions)).expect("handshake"),
@@ -385,7 +387,7 @@ pub(crate) fn exchange(mut client: Client, length: usize) {
         .fold(0u64, |sum, byte| sum.wrapping_mul(31).wrapping_add(u64::from(*byte)));
     assert_eq!(sum, expected);
     client.sock.set_nonblocking(false).expect("blocking");
-    say_goodbye(&mut client.conn, &mut client.sock);
+    send_close_notify(&mut client.conn, &mut client.sock);
     assert_eq!(client.read(&mut chunk).expect("close_notify"), 0);
 }
 
@@ -395,9 +397,9 @@ fn missing_endpoint_closes_tls_session() {
     let trust = authority.client(&VERSIONS);
     for driver in DRIVERS {
         let handling = terminate(&[authority.identity(&["a.test", "b.test"]).secret("test/one", "1")]);
-        let down = plans::endpoint(plans::nobody());
+        let down = plans::endpoint(plans::closed_address());
         let routes = [route("a.test", &[], None), route("b.test", &[down], None)];
-        let bed = TlsBed::start(config(driver), &[listener("", handling, &routes)]);
+        let bed = TlsTestBed::start(config(driver), &[listener("", handling, &routes)]);
         assert!(bed.connect("a.test", &trust).is_err());
         if let Ok(client) = bed.connect("b.test", &trust) {
             assert_eq!(read_to_end(&client.sock).1, End::Reset);

@@ -11,16 +11,16 @@ use rustls::ClientConfig;
 use rustls::version::TLS12;
 
 use crate::bed::endpoint::Endpoint;
-use crate::bed::recorder::kept;
+use crate::bed::recorder::recorded;
 use crate::bed::tls::{
-    self, Authority, Client, TlsBed, VERSIONS, client_hello, listener, route, say_goodbye, terminate,
+    self, Authority, Client, TlsTestBed, VERSIONS, client_hello, listener, route, send_close_notify, terminate,
 };
 use crate::bed::watched::logged;
 use crate::bed::{DRIVERS, eventually, plans, read_to_end};
 
 /// A TLS port whose metrics and lines are its own: they carry the name of its test and driver.
 struct Watched {
-    bed: TlsBed,
+    bed: TlsTestBed,
     word: String,
     log: tempfile::NamedTempFile,
 }
@@ -34,7 +34,7 @@ impl Watched {
             listener.name.gateway = word.as_str().into();
         }
         Watched {
-            bed: TlsBed::start(config, &listeners),
+            bed: TlsTestBed::start(config, &listeners),
             word,
             log,
         }
@@ -55,7 +55,7 @@ impl Watched {
             })
             .collect();
         eventually("the metrics", || {
-            let values = kept().values(&format!("gateway={word},"));
+            let values = recorded().values(&format!("gateway={word},"));
             if values == expected {
                 Ok(())
             } else {
@@ -210,7 +210,7 @@ fn unmatched_sni_counts_for_port() {
         });
         let expected: BTreeMap<String, f64> = values.into_iter().flatten().collect();
         eventually("the metrics", || {
-            let values = kept().values(&format!("gateway={},", watched.word));
+            let values = recorded().values(&format!("gateway={},", watched.word));
             if values == expected {
                 Ok(())
             } else {
@@ -231,7 +231,7 @@ fn closed(reason: &'static str) -> Vec<(String, f64)> {
     .into()
 }
 
-fn shaken(side: &'static str, outcome: &'static str) -> Vec<(String, f64)> {
+fn handshake_metrics(side: &'static str, outcome: &'static str) -> Vec<(String, f64)> {
     let mut values = vec![(format!("tls_handshakes_total{{a,side={side},outcome={outcome}}}"), 1.0)];
     if outcome == "ok" {
         values.push((format!("tls_handshake_duration_seconds{{a,side={side}}}"), 1.0));
@@ -249,6 +249,7 @@ fn expect(watched: &Watched, expected: &[Vec<(String, f64)>]) {
 }
 
 #[test]
+#[expect(clippy::too_many_lines, reason = "one scenario per side and outcome")]
 fn handshakes_by_side_and_outcome() {
     let (front, back) = (Authority::new(), Authority::new());
     let secret = front.identity(&["a.test"]).secret("test/one", "1");
@@ -261,7 +262,7 @@ fn handshakes_by_side_and_outcome() {
             [listener("", terminate(std::slice::from_ref(&secret)), &routes)]
         };
         let leave = |mut client: Client| {
-            say_goodbye(&mut client.conn, &mut client.sock);
+            send_close_notify(&mut client.conn, &mut client.sock);
             read_to_end(&client.sock);
         };
         let watched = Watched::start(driver, "both_ok", &here(good.share()), |_| {});
@@ -271,7 +272,7 @@ fn handshakes_by_side_and_outcome() {
                 .connect("a.test", &front.client(&[&TLS12]))
                 .expect("handshake"),
         );
-        let handshakes = [shaken("client", "ok"), shaken("endpoint", "ok")].concat();
+        let handshakes = [handshake_metrics("client", "ok"), handshake_metrics("endpoint", "ok")].concat();
         expect(&watched, &[closed("client_fin"), connected.clone(), handshakes]);
         watched.expect_line(&[
             ("tls_version", "1.2".into()),
@@ -286,10 +287,14 @@ fn handshakes_by_side_and_outcome() {
                 .connect("a.test", &front.client(&VERSIONS))
                 .map(|client| read_to_end(&client.sock)),
         );
-        let handshakes = [shaken("client", "ok"), shaken("endpoint", "certificate")].concat();
+        let handshakes = [
+            handshake_metrics("client", "ok"),
+            handshake_metrics("endpoint", "certificate"),
+        ]
+        .concat();
         expect(&watched, &[closed("handshake_failed"), handshakes]);
         watched.expect_line(&[("connect_errno", serde_json::Value::Null), ("tries", 1.into())]);
-        let failures = kept().values(&format!("endpoint={},cause=handshake_failed", stranger.address()));
+        let failures = recorded().values(&format!("endpoint={},cause=handshake_failed", stranger.address()));
         assert_eq!(failures.values().copied().collect::<Vec<_>>(), [1.0], "{failures:?}");
 
         // The client's side fails.
@@ -300,7 +305,10 @@ fn handshakes_by_side_and_outcome() {
                 .connect("a.test", &Authority::new().client(&[&TLS12]))
                 .is_err()
         );
-        expect(&watched, &[closed("handshake_failed"), shaken("client", "alert")]);
+        expect(
+            &watched,
+            &[closed("handshake_failed"), handshake_metrics("client", "alert")],
+        );
 
         let watched = Watched::start(driver, "slow", &here(good.share()), |config| {
             config.handshake_timeout = Duration::from_millis(100);
@@ -310,7 +318,10 @@ fn handshakes_by_side_and_outcome() {
             .write_all(&client_hello("a.test", &front.client(&VERSIONS)))
             .expect("write");
         read_to_end(&client);
-        expect(&watched, &[closed("hello_timeout"), shaken("client", "timeout")]);
+        expect(
+            &watched,
+            &[closed("hello_timeout"), handshake_metrics("client", "timeout")],
+        );
 
         let mut unfit = Certificate::clone(&secret);
         unfit.chain.clear();
@@ -323,7 +334,10 @@ fn handshakes_by_side_and_outcome() {
         assert!(watched.bed.connect("a.test", &front.client(&VERSIONS)).is_err());
         expect(
             &watched,
-            &[closed("handshake_failed"), shaken("client", "no_certificate")],
+            &[
+                closed("handshake_failed"),
+                handshake_metrics("client", "no_certificate"),
+            ],
         );
     }
 }
@@ -342,7 +356,7 @@ fn byte_counters_count_plaintext() {
             .expect("handshake");
         client.write_all(b"12345").expect("write");
         assert_eq!(tls::read_exactly(&mut client, 5), b"12345");
-        say_goodbye(&mut client.conn, &mut client.sock);
+        send_close_notify(&mut client.conn, &mut client.sock);
         read_to_end(&client.sock);
         watched.expect_line(&[
             ("bytes_to_endpoint", 5.into()),

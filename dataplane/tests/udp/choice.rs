@@ -8,7 +8,7 @@ use guideway_model::flow::FlowKey;
 use guideway_model::node::Protocol;
 use guideway_model::plan::{BackendSettings, Entry, UdpSettings};
 
-use crate::bed::datagrams::{Gate, Nobody, Server, answers, ask, bed, client, mirror};
+use crate::bed::datagrams::{ClosedPort, Server, UdpPort, answers, ask, bed, client, mirror};
 use crate::bed::{DRIVERS, config, plans};
 
 #[test]
@@ -20,16 +20,16 @@ fn new_flows_follow_weights() {
             (Target::Endpoint(servers[0].address()), 70),
             (Target::Endpoint(servers[1].address()), 30),
         ];
-        let gate = Gate::reserve();
-        let _bed = bed(config(driver), &gate, &shares, &UdpSettings::default());
+        let udp_port = UdpPort::reserve();
+        let _bed = bed(config(driver), &udp_port, &shares, &UdpSettings::default());
         let pool = plans::pool(&shares, &BackendSettings::default());
         let mut counts = BTreeMap::new();
         let clients: Vec<_> = (0..CLIENTS).map(|_| client()).collect();
         for client in &clients {
             let name = client.local_addr().expect("address");
-            let hash = FlowKey::five_tuple(Protocol::Udp, gate.port(), name).hash(plans::SEED);
+            let hash = FlowKey::five_tuple(Protocol::Udp, udp_port.port(), name).hash(plans::SEED);
             let expected = pool.table.choose(hash).map(|entry| &pool.entries[usize::from(entry)]);
-            let endpoint = mirror(client, gate.address()).endpoint;
+            let endpoint = mirror(client, udp_port.address()).endpoint;
             assert!(matches!(expected, Some(Entry::Endpoint { address, .. }) if *address == endpoint));
             *counts.entry(endpoint).or_insert(0) += 1;
         }
@@ -44,21 +44,21 @@ fn share_of_an_invalid_backend_is_dropped() {
     for driver in DRIVERS {
         let server = Server::reflecting();
         let shares = [server.share(), (Target::Reject(0), 1)];
-        let gate = Gate::reserve();
-        let bed = bed(config(driver), &gate, &shares, &UdpSettings::default());
+        let udp_port = UdpPort::reserve();
+        let bed = bed(config(driver), &udp_port, &shares, &UdpSettings::default());
         let pool = plans::pool(&shares, &BackendSettings::default());
         let (mut dropped, mut served) = (0, 0);
         for client in (0..30).map(|_| client()).collect::<Vec<_>>() {
             let name = client.local_addr().expect("address");
-            let hash = FlowKey::five_tuple(Protocol::Udp, gate.port(), name).hash(plans::SEED);
+            let hash = FlowKey::five_tuple(Protocol::Udp, udp_port.port(), name).hash(plans::SEED);
             let entry = pool.table.choose(hash).expect("entry");
             match pool.entries[usize::from(entry)] {
                 Entry::Endpoint { .. } => {
-                    mirror(&client, gate.address());
+                    mirror(&client, udp_port.address());
                     served += 1;
                 }
                 Entry::Reject { .. } => {
-                    assert!(!answers(&client, gate.address()));
+                    assert!(!answers(&client, udp_port.address()));
                     dropped += 1;
                 }
             }
@@ -73,17 +73,17 @@ fn share_of_an_invalid_backend_is_dropped() {
 fn refused_first_datagrams_are_retried() {
     const CLIENTS: u64 = 40;
     for driver in DRIVERS {
-        let dead: Vec<Nobody> = (0..10).map(|_| Nobody::at()).collect();
+        let dead: Vec<ClosedPort> = (0..10).map(|_| ClosedPort::at()).collect();
         let live = Server::echo();
         let mut shares: Vec<plans::Share> = dead.iter().map(|dead| plans::endpoint(dead.address())).collect();
         shares.push(live.share());
-        let gate = Gate::reserve();
-        let bed = bed(config(driver), &gate, &shares, &UdpSettings::default());
+        let udp_port = UdpPort::reserve();
+        let bed = bed(config(driver), &udp_port, &shares, &UdpSettings::default());
         let clients: Vec<_> = (0..CLIENTS).map(|_| client()).collect();
         for client in &clients {
             // Two at once, like DNS queries for A and AAAA.
-            for question in [b"A", b"B"] {
-                client.send_to(question, gate.address()).expect("send");
+            for request in [b"A", b"B"] {
+                client.send_to(request, udp_port.address()).expect("send");
             }
             let mut answers = [0; 2];
             for answer in &mut answers {
@@ -106,17 +106,17 @@ fn answered_flow_moves_after_three_errors() {
             (Target::Endpoint(address), 100_000),
             (Target::Endpoint(live.address()), 1),
         ];
-        let gate = Gate::reserve();
-        let bed = bed(config(driver), &gate, &shares, &UdpSettings::default());
+        let udp_port = UdpPort::reserve();
+        let bed = bed(config(driver), &udp_port, &shares, &UdpSettings::default());
         let client = client();
-        exchange(&client, &gate, &first);
+        exchange(&client, &udp_port, &first);
         // Keeps the port reserved while refusing datagrams.
         first.connect(address).expect("connect");
         // On the loopback a refusal is there when the send returns.
-        (0..3).for_each(|_| assert!(!answers(&client, gate.address())));
-        ask(&client, gate.address(), b"?");
+        (0..3).for_each(|_| assert!(!answers(&client, udp_port.address())));
+        ask(&client, udp_port.address(), b"?");
         // And there the client stays, with one flow.
-        let (first, second) = (mirror(&client, gate.address()), mirror(&client, gate.address()));
+        let (first, second) = (mirror(&client, udp_port.address()), mirror(&client, udp_port.address()));
         assert_eq!((first.endpoint, &first), (live.address(), &second));
         assert_eq!(bed.plane.figures().flows, 1);
     }
@@ -129,12 +129,12 @@ fn delivered_datagrams_are_not_retried() {
         let servers = [0, 1].map(|_| UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).expect("bind"));
         let [first, second] = servers.each_ref().map(|server| server.local_addr().expect("address"));
         let shares = [(Target::Endpoint(first), 100_000), (Target::Endpoint(second), 1)];
-        let gate = Gate::reserve();
-        let _bed = bed(config(driver), &gate, &shares, &UdpSettings::default());
+        let udp_port = UdpPort::reserve();
+        let _bed = bed(config(driver), &udp_port, &shares, &UdpSettings::default());
         let client = client();
         let mut taken = [0];
         for number in 0..6 {
-            client.send_to(&[number], gate.address()).expect("send");
+            client.send_to(&[number], udp_port.address()).expect("send");
             servers[0].recv(&mut taken).expect("it comes");
             assert_eq!(taken, [number]);
         }
@@ -143,7 +143,7 @@ fn delivered_datagrams_are_not_retried() {
         let short = std::time::Duration::from_secs(1);
         servers[1].set_read_timeout(Some(short)).expect("set");
         let next = (6..100).find(|number| {
-            client.send_to(&[*number], gate.address()).expect("send");
+            client.send_to(&[*number], udp_port.address()).expect("send");
             servers[1].recv(&mut taken).is_ok()
         });
         assert_eq!(next, Some(taken[0]), "only the last datagram is retried");
@@ -151,24 +151,24 @@ fn delivered_datagrams_are_not_retried() {
 }
 
 /// One request and reply.
-fn exchange(client: &UdpSocket, gate: &Gate, endpoint: &UdpSocket) {
-    client.send_to(b"?", gate.address()).expect("send");
-    let mut question = [0; 9];
-    let (length, from) = endpoint.recv_from(&mut question).expect("question");
-    endpoint.send_to(&question[..length], from).expect("answer");
+fn exchange(client: &UdpSocket, udp_port: &UdpPort, endpoint: &UdpSocket) {
+    client.send_to(b"?", udp_port.address()).expect("send");
+    let mut request = [0; 9];
+    let (length, from) = endpoint.recv_from(&mut request).expect("question");
+    endpoint.send_to(&request[..length], from).expect("answer");
     assert_eq!(client.recv(&mut [0; 9]).expect("an answer in time"), 1);
 }
 
 #[test]
 fn flow_keeps_its_only_endpoint() {
     for driver in DRIVERS {
-        let dead = Nobody::at();
-        let gate = Gate::reserve();
+        let dead = ClosedPort::at();
+        let udp_port = UdpPort::reserve();
         let shares = [plans::endpoint(dead.address())];
-        let bed = bed(config(driver), &gate, &shares, &UdpSettings::default());
+        let bed = bed(config(driver), &udp_port, &shares, &UdpSettings::default());
         let client = client();
         for _ in 0..10 {
-            assert!(!answers(&client, gate.address()));
+            assert!(!answers(&client, udp_port.address()));
         }
         assert_eq!(bed.plane.figures().flows, 1);
     }
@@ -178,21 +178,21 @@ fn flow_keeps_its_only_endpoint() {
 fn reply_resets_error_count() {
     for driver in DRIVERS {
         // Answers one datagram, and refuses two: it is closed while they come.
-        let flaky = Nobody::at();
+        let flaky = ClosedPort::at();
         let address = flaky.address();
         let other = Server::reflecting();
         let shares = [
             (Target::Endpoint(address), 100_000),
             (Target::Endpoint(other.address()), 1),
         ];
-        let gate = Gate::reserve();
-        let bed = bed(config(driver), &gate, &shares, &UdpSettings::default());
+        let udp_port = UdpPort::reserve();
+        let bed = bed(config(driver), &udp_port, &shares, &UdpSettings::default());
         let client = client();
         drop(flaky);
         for _ in 0..5 {
-            exchange(&client, &gate, &UdpSocket::bind(address).expect("the port is ours"));
+            exchange(&client, &udp_port, &UdpSocket::bind(address).expect("the port is ours"));
             for _ in 0..2 {
-                assert!(!answers(&client, gate.address()));
+                assert!(!answers(&client, udp_port.address()));
             }
         }
         assert_eq!(bed.plane.figures().flows, 1);

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use guideway_model::plan::UdpSettings;
 
-use crate::bed::datagrams::{Gate, Server, bed, client, mirror};
-use crate::bed::{DRIVERS, PATIENCE, config, eventually};
+use crate::bed::datagrams::{Server, UdpPort, bed, client, mirror};
+use crate::bed::{DRIVERS, TIMEOUT, config, eventually};
 
 #[test]
 fn idle_flow_closes_and_reopens() {
@@ -15,12 +15,12 @@ fn idle_flow_closes_and_reopens() {
             idle_timeout: Some(Duration::from_millis(100)),
             ..UdpSettings::default()
         };
-        let gate = Gate::reserve();
-        let bed = bed(config(driver), &gate, &[server.share()], &settings);
+        let udp_port = UdpPort::reserve();
+        let bed = bed(config(driver), &udp_port, &[server.share()], &settings);
         let client = client();
-        let first = mirror(&client, gate.address());
+        let first = mirror(&client, udp_port.address());
         bed.wait_sessions(0);
-        let second = mirror(&client, gate.address());
+        let second = mirror(&client, udp_port.address());
         assert_eq!(first.endpoint, second.endpoint);
         bed.wait_sessions(0);
     }
@@ -30,11 +30,11 @@ fn idle_flow_closes_and_reopens() {
 fn node_idle_timeout_is_default() {
     for driver in DRIVERS {
         let server = Server::reflecting();
-        let gate = Gate::reserve();
+        let udp_port = UdpPort::reserve();
         let mut config = config(driver);
         config.udp_idle_timeout = Duration::from_millis(100);
-        let bed = bed(config, &gate, &[server.share()], &UdpSettings::default());
-        mirror(&client(), gate.address());
+        let bed = bed(config, &udp_port, &[server.share()], &UdpSettings::default());
+        mirror(&client(), udp_port.address());
         bed.wait_sessions(0);
     }
 }
@@ -63,10 +63,10 @@ fn datagrams_of_either_side_keep_a_flow_alive() {
             idle_timeout: Some(idle),
             ..UdpSettings::default()
         };
-        let gate = Gate::reserve();
-        let bed = bed(config(driver), &gate, &[server.share()], &settings);
+        let udp_port = UdpPort::reserve();
+        let bed = bed(config(driver), &udp_port, &[server.share()], &settings);
         let client = client();
-        client.send_to(b"talk", gate.address()).expect("send");
+        client.send_to(b"talk", udp_port.address()).expect("send");
         let mut answer = [0; 9];
         loop {
             let length = client.recv(&mut answer).expect("an answer in time");
@@ -87,11 +87,11 @@ fn flow_ends_with_its_last_expected_reply() {
             expected_replies: Some(1),
             ..UdpSettings::default()
         };
-        let gate = Gate::reserve();
-        let bed = bed(config(driver), &gate, &[server.share()], &settings);
+        let udp_port = UdpPort::reserve();
+        let bed = bed(config(driver), &udp_port, &[server.share()], &settings);
         let client = client();
         for _ in 0..5 {
-            mirror(&client, gate.address());
+            mirror(&client, udp_port.address());
             bed.wait_sessions(0);
         }
     }
@@ -113,11 +113,11 @@ fn concurrent_requests_get_both_replies() {
             expected_replies: Some(1),
             ..UdpSettings::default()
         };
-        let gate = Gate::reserve();
-        let bed = bed(config(driver), &gate, &[server.share()], &settings);
+        let udp_port = UdpPort::reserve();
+        let bed = bed(config(driver), &udp_port, &[server.share()], &settings);
         let client = client();
-        for question in [b"A", b"B"] {
-            client.send_to(question, gate.address()).expect("send");
+        for request in [b"A", b"B"] {
+            client.send_to(request, udp_port.address()).expect("send");
         }
         for expected in [b"A", b"B"] {
             let mut answer = [0; 9];
@@ -137,14 +137,14 @@ fn one_way_flow_delivers_and_expires() {
             idle_timeout: Some(Duration::from_millis(200)),
             ..UdpSettings::default()
         };
-        let gate = Gate::reserve();
-        let bed = bed(config(driver), &gate, &[server.share()], &settings);
+        let udp_port = UdpPort::reserve();
+        let bed = bed(config(driver), &udp_port, &[server.share()], &settings);
         let client = client();
         for number in 0..200u8 {
-            client.send_to(&[number], gate.address()).expect("send");
+            client.send_to(&[number], udp_port.address()).expect("send");
         }
         for number in 0..200u8 {
-            assert_eq!(received.recv_timeout(PATIENCE).expect("datagram"), [number]);
+            assert_eq!(received.recv_timeout(TIMEOUT).expect("datagram"), [number]);
         }
         bed.wait_sessions(0);
     }
@@ -154,16 +154,16 @@ fn one_way_flow_delivers_and_expires() {
 fn shutdown_drains_flows_and_opens_none() {
     for driver in DRIVERS {
         let server = Server::reflecting();
-        let gate = Gate::reserve();
-        let bed = bed(config(driver), &gate, &[server.share()], &UdpSettings::default());
+        let udp_port = UdpPort::reserve();
+        let bed = bed(config(driver), &udp_port, &[server.share()], &UdpSettings::default());
         let clients = [client(), client(), client()];
         for client in &clients {
-            mirror(client, gate.address());
+            mirror(client, udp_port.address());
         }
         let report = bed.plane.shutdown(Duration::from_millis(300));
         assert_eq!((report.ended, report.closed), (0, 3));
         eventually("the port to be free", || {
-            std::net::UdpSocket::bind(gate.address()).map(drop)
+            std::net::UdpSocket::bind(udp_port.address()).map(drop)
         });
     }
 }

@@ -5,27 +5,30 @@ use std::net::{SocketAddr, UdpSocket};
 use guideway_model::plan::UdpSettings;
 use rustix::net::{AddressFamily, SocketType, sockopt};
 
-use crate::bed::datagrams::{Gate, Server, bed, client, exactly, mirror};
+use crate::bed::datagrams::{Server, UdpPort, bed, client, exactly, mirror};
 use crate::bed::endpoint::Endpoint;
-use crate::bed::{Bed, DRIVERS, config, dial, plans, read_exactly};
+use crate::bed::{DRIVERS, TestBed, config, dial, plans, read_exactly};
 
 #[test]
 fn occupied_port_is_not_shared() {
     for driver in DRIVERS {
         let server = Server::reflecting();
         for reuse_port in [false, true] {
-            let gate = Gate::reserve();
+            let udp_port = UdpPort::reserve();
             let other = rustix::net::socket(AddressFamily::INET, SocketType::DGRAM, None).expect("socket");
             sockopt::set_socket_reuseport(&other, reuse_port).expect("SO_REUSEPORT");
-            rustix::net::bind(&other, &gate.address()).expect("bind");
-            let bed = Bed::start(config(driver));
-            bed.activate(plans::plan(1, &[plans::listener(gate.key(), Some(&[server.share()]))]));
-            let failure = bed.wait_failed(gate.key());
-            assert_eq!(failure.address, gate.address().to_string());
+            rustix::net::bind(&other, &udp_port.address()).expect("bind");
+            let bed = TestBed::start(config(driver));
+            bed.activate(plans::plan(
+                1,
+                &[plans::listener(udp_port.key(), Some(&[server.share()]))],
+            ));
+            let failure = bed.wait_failed(udp_port.key());
+            assert_eq!(failure.address, udp_port.address().to_string());
             assert!(failure.message.starts_with("EADDRINUSE"), "{}", failure.message);
             drop(other);
             bed.wait_bound();
-            mirror(&client(), gate.address());
+            mirror(&client(), udp_port.address());
         }
     }
 }
@@ -34,11 +37,11 @@ fn occupied_port_is_not_shared() {
 fn listener_port_is_exclusive() {
     for driver in DRIVERS {
         let server = Server::reflecting();
-        let gate = Gate::reserve();
-        let _bed = bed(config(driver), &gate, &[server.share()], &UdpSettings::default());
+        let udp_port = UdpPort::reserve();
+        let _bed = bed(config(driver), &udp_port, &[server.share()], &UdpSettings::default());
         let other = rustix::net::socket(AddressFamily::INET, SocketType::DGRAM, None).expect("socket");
         sockopt::set_socket_reuseaddr(&other, true).expect("SO_REUSEADDR");
-        rustix::net::bind(&other, &gate.address()).expect_err("the port is taken");
+        rustix::net::bind(&other, &udp_port.address()).expect_err("the port is taken");
     }
 }
 
@@ -46,16 +49,16 @@ fn listener_port_is_exclusive() {
 fn tcp_and_udp_listen_on_one_port() {
     for driver in DRIVERS {
         let (server, endpoint) = (Server::reflecting(), Endpoint::named("tcp"));
-        let gate = Gate::reserve();
-        let bed = Bed::start(config(driver));
+        let udp_port = UdpPort::reserve();
+        let bed = TestBed::start(config(driver));
         let listeners = [
-            plans::listener(gate.key(), Some(&[server.share()])),
-            plans::listener(plans::exactly(gate.address()), Some(&[endpoint.share()])),
+            plans::listener(udp_port.key(), Some(&[server.share()])),
+            plans::listener(plans::exactly(udp_port.address()), Some(&[endpoint.share()])),
         ];
         bed.activate(plans::plan(1, &listeners));
         bed.wait_bound();
-        mirror(&client(), gate.address());
-        assert_eq!(read_exactly(&dial(gate.address()), 3), b"tcp");
+        mirror(&client(), udp_port.address());
+        assert_eq!(read_exactly(&dial(udp_port.address()), 3), b"tcp");
         assert_eq!(bed.plane.figures().flows, 1);
     }
 }
@@ -64,18 +67,18 @@ fn tcp_and_udp_listen_on_one_port() {
 fn listener_binds_port_used_by_flow() {
     for driver in DRIVERS {
         let server = Server::reflecting();
-        let gate = Gate::reserve();
-        let bed = bed(config(driver), &gate, &[server.share()], &UdpSettings::default());
+        let udp_port = UdpPort::reserve();
+        let bed = bed(config(driver), &udp_port, &[server.share()], &UdpSettings::default());
         let client = client();
-        let flow = mirror(&client, gate.address());
+        let flow = mirror(&client, udp_port.address());
         let address = SocketAddr::from(([127, 0, 0, 3], flow.source.port()));
         let listener = |key| plans::listener(key, Some(&[server.share()]));
-        bed.activate(plans::plan(2, &[listener(gate.key()), listener(exactly(address))]));
+        bed.activate(plans::plan(2, &[listener(udp_port.key()), listener(exactly(address))]));
         bed.wait_bound();
         let other = UdpSocket::bind("127.0.0.1:0").expect("bind");
-        other.set_read_timeout(Some(crate::bed::PATIENCE)).expect("timeout");
+        other.set_read_timeout(Some(crate::bed::TIMEOUT)).expect("timeout");
         mirror(&other, address);
-        assert_eq!(flow, mirror(&client, gate.address()), "the flow keeps its port");
+        assert_eq!(flow, mirror(&client, udp_port.address()), "the flow keeps its port");
         // The listener shares its port with the flow only.
         let third = rustix::net::socket(AddressFamily::INET, SocketType::DGRAM, None).expect("socket");
         sockopt::set_socket_reuseaddr(&third, true).expect("SO_REUSEADDR");

@@ -6,8 +6,8 @@ use std::sync::mpsc::sync_channel;
 use guideway_model::node::{BindAddress, Protocol, SocketKey};
 use guideway_model::plan::UdpSettings;
 
-use crate::bed::datagrams::{Gate, Server, ask, bed, client, client_on, echo, exactly, free_port};
-use crate::bed::{Bed, DRIVERS, PATIENCE, config, pattern, plans};
+use crate::bed::datagrams::{Server, UdpPort, ask, bed, client, client_on, echo, exactly, free_port};
+use crate::bed::{DRIVERS, TIMEOUT, TestBed, config, pattern, plans};
 
 const V6: IpAddr = IpAddr::V6(Ipv6Addr::LOCALHOST);
 
@@ -15,7 +15,7 @@ const V6: IpAddr = IpAddr::V6(Ipv6Addr::LOCALHOST);
 fn replies_use_original_destination_address() {
     for driver in DRIVERS {
         let endpoint = Server::echo();
-        let bed = Bed::start(config(driver));
+        let bed = TestBed::start(config(driver));
         let port = free_port(Ipv4Addr::UNSPECIFIED.into());
         let everywhere = SocketKey {
             protocol: Protocol::Udp,
@@ -43,13 +43,13 @@ fn relay_crosses_address_families() {
     for driver in DRIVERS {
         let servers = [Server::echo(), Server::serve_on(V6, echo)];
         for server in &servers {
-            let bed = Bed::start(config(driver));
-            let gate = Gate::reserve();
+            let bed = TestBed::start(config(driver));
+            let udp_port = UdpPort::reserve();
             let v6 = SocketAddr::new(V6, free_port(V6));
-            let listeners = [gate.key(), exactly(v6)].map(|key| plans::listener(key, Some(&[server.share()])));
+            let listeners = [udp_port.key(), exactly(v6)].map(|key| plans::listener(key, Some(&[server.share()])));
             bed.activate(plans::plan(1, &listeners));
             bed.wait_bound();
-            assert_eq!(ask(&client(), gate.address(), b"four"), b"four");
+            assert_eq!(ask(&client(), udp_port.address(), b"four"), b"four");
             assert_eq!(ask(&client_on(V6), v6, b"six"), b"six");
         }
     }
@@ -59,7 +59,7 @@ fn relay_crosses_address_families() {
 fn datagrams_of_every_size_pass() {
     for driver in DRIVERS {
         let endpoint = Server::serve_on(V6, echo);
-        let bed = Bed::start(config(driver));
+        let bed = TestBed::start(config(driver));
         let v6 = SocketAddr::new(V6, free_port(V6));
         bed.activate(plans::plan(
             1,
@@ -84,10 +84,10 @@ fn ten_thousand_numbered_datagrams_keep_their_order_both_ways() {
             sender.send(bytes.to_vec()).expect("room");
             echo(socket, bytes, from);
         });
-        let gate = Gate::reserve();
-        let _bed = bed(config(driver), &gate, &[endpoint.share()], &UdpSettings::default());
+        let udp_port = UdpPort::reserve();
+        let _bed = bed(config(driver), &udp_port, &[endpoint.share()], &UdpSettings::default());
         let client = client();
-        client.connect(gate.address()).expect("connect");
+        client.connect(udp_port.address()).expect("connect");
         let mut answer = [0; 2000];
         // Varying lengths mix GSO batches with single datagrams.
         let datagram = |number: u32| {
@@ -105,7 +105,7 @@ fn ten_thousand_numbered_datagrams_keep_their_order_both_ways() {
             }
         }
         for number in 0..COUNT {
-            let bytes = arrived.recv_timeout(PATIENCE).expect("arrived");
+            let bytes = arrived.recv_timeout(TIMEOUT).expect("arrived");
             assert!(bytes == datagram(number), "arrival {number}");
         }
     }
@@ -116,13 +116,13 @@ fn flows_of_many_clients_do_not_mix() {
     for driver in DRIVERS {
         let servers = [Server::echo(), Server::echo(), Server::echo()];
         let shares: Vec<plans::Share> = servers.iter().map(Server::share).collect();
-        let gate = Gate::reserve();
-        let bed = bed(config(driver), &gate, &shares, &UdpSettings::default());
+        let udp_port = UdpPort::reserve();
+        let bed = bed(config(driver), &udp_port, &shares, &UdpSettings::default());
         let clients: Vec<_> = (0..300).map(|_| client()).collect();
         for round in 0..5u8 {
             for (number, client) in (0u16..).zip(&clients) {
                 let [high, low] = number.to_be_bytes();
-                client.send_to(&[round, high, low], gate.address()).expect("send");
+                client.send_to(&[round, high, low], udp_port.address()).expect("send");
             }
             for (number, client) in (0u16..).zip(&clients) {
                 let [high, low] = number.to_be_bytes();

@@ -60,10 +60,10 @@ pub struct Closing {
     pub to_endpoint: u64,
     /// `None` if replies bypass the node.
     pub to_client: Option<u64>,
-    /// Of a UDP flow: to the endpoint, to the client.
+    /// Datagrams of a UDP flow to the endpoint and to the client.
     pub datagrams: Option<[u64; 2]>,
     /// The session's duration.
-    pub lasted: Duration,
+    pub duration: Duration,
     /// The close reason.
     pub reason: CloseReason,
 }
@@ -160,7 +160,7 @@ impl Line {
                 bytes_to_client: closing.to_client,
                 datagrams_to_endpoint: closing.datagrams.map(|[to_endpoint, _]| to_endpoint),
                 datagrams_to_client: closing.datagrams.map(|[_, to_client]| to_client),
-                duration_ms: u64::try_from(closing.lasted.as_millis()).unwrap_or(u64::MAX),
+                duration_ms: u64::try_from(closing.duration.as_millis()).unwrap_or(u64::MAX),
                 reason: closing.reason.word(),
             }),
         };
@@ -232,7 +232,7 @@ mod tests {
                 to_endpoint: 0,
                 to_client: Some(0),
                 datagrams: None,
-                lasted: Duration::from_micros(12_900),
+                duration: Duration::from_micros(12_900),
                 reason: CloseReason::ConnectFailed,
             }),
         };

@@ -9,7 +9,7 @@ use metrics::{Counter, Label};
 
 use crate::counters::{Names, add, count, listener_labels};
 use crate::drops::DropReason;
-use crate::failure_counters::{FailureBoard, Symptoms};
+use crate::failure_counters::{FailureCounts, FailureRegistry};
 use crate::metrics as list;
 use crate::side::Side;
 
@@ -30,14 +30,14 @@ const CAUSES: [(DropReason, Cause); 7] = [
 #[derive(Debug)]
 pub struct DatagramCounters {
     names: Arc<Names>,
-    taken: [Cell<u64>; 2],
+    received: [Cell<u64>; 2],
     /// Client datagrams that arrived before their flow's first reply.
     unanswered: Cell<u64>,
     handed_over: Cell<u64>,
     dropped: [Cell<u64>; REASONS],
     /// Whether endpoints are expected to reply.
     two_way: bool,
-    symptoms: Symptoms,
+    failure_counts: FailureCounts,
     dirty: Cell<bool>,
     handles: OnceCell<Handles>,
 }
@@ -46,42 +46,42 @@ pub struct DatagramCounters {
 #[derive(Debug)]
 pub struct UdpCounters {
     dirty: Vec<Rc<DatagramCounters>>,
-    board: Arc<FailureBoard>,
+    registry: Arc<FailureRegistry>,
 }
 
 impl UdpCounters {
-    pub(crate) fn new(board: &Arc<FailureBoard>) -> UdpCounters {
+    pub(crate) fn new(registry: &Arc<FailureRegistry>) -> UdpCounters {
         UdpCounters {
             dirty: Vec::new(),
-            board: Arc::clone(board),
+            registry: Arc::clone(registry),
         }
     }
 
     /// Counts datagrams received from one side.
     #[inline]
-    pub fn taken(&mut self, tally: &Rc<DatagramCounters>, from: Side, datagrams: u64) {
-        add(&tally.taken[from.index()], datagrams);
-        self.mark(tally);
+    pub fn received(&mut self, counters: &Rc<DatagramCounters>, from: Side, datagrams: u64) {
+        add(&counters.received[from.index()], datagrams);
+        self.mark(counters);
     }
 
     /// Counts client datagrams that arrived before their flow's first reply.
     #[inline]
-    pub fn unanswered(&mut self, tally: &Rc<DatagramCounters>, datagrams: u64) {
-        add(&tally.unanswered, datagrams);
-        self.mark(tally);
+    pub fn unanswered(&mut self, counters: &Rc<DatagramCounters>, datagrams: u64) {
+        add(&counters.unanswered, datagrams);
+        self.mark(counters);
     }
 
     /// Counts datagrams passed to the worker that owns their flow.
-    pub fn handed_over(&mut self, tally: &Rc<DatagramCounters>, datagrams: u64) {
-        add(&tally.handed_over, datagrams);
-        self.mark(tally);
+    pub fn handed_over(&mut self, counters: &Rc<DatagramCounters>, datagrams: u64) {
+        add(&counters.handed_over, datagrams);
+        self.mark(counters);
     }
 
     /// Counts dropped datagrams.
     #[inline]
-    pub fn dropped(&mut self, tally: &Rc<DatagramCounters>, reason: DropReason, datagrams: u64) {
-        add(&tally.dropped[reason.index()], datagrams);
-        self.mark(tally);
+    pub fn dropped(&mut self, counters: &Rc<DatagramCounters>, reason: DropReason, datagrams: u64) {
+        add(&counters.dropped[reason.index()], datagrams);
+        self.mark(counters);
     }
 
     /// Whether there is anything to flush.
@@ -92,15 +92,15 @@ impl UdpCounters {
 
     /// Flushes all changes to the recorder.
     pub fn flush(&mut self) {
-        for tally in self.dirty.drain(..) {
-            tally.flush(&self.board);
+        for counters in self.dirty.drain(..) {
+            counters.flush(&self.registry);
         }
     }
 
     #[inline]
-    fn mark(&mut self, tally: &Rc<DatagramCounters>) {
-        if !tally.dirty.replace(true) {
-            self.dirty.push(Rc::clone(tally));
+    fn mark(&mut self, counters: &Rc<DatagramCounters>) {
+        if !counters.dirty.replace(true) {
+            self.dirty.push(Rc::clone(counters));
         }
     }
 }
@@ -110,12 +110,12 @@ impl DatagramCounters {
     pub fn new(names: Arc<Names>, two_way: bool) -> DatagramCounters {
         DatagramCounters {
             names,
-            taken: Default::default(),
+            received: Default::default(),
             unanswered: Cell::default(),
             handed_over: Cell::default(),
             dropped: Default::default(),
             two_way,
-            symptoms: Symptoms::default(),
+            failure_counts: FailureCounts::default(),
             dirty: Cell::default(),
             handles: OnceCell::new(),
         }
@@ -126,27 +126,27 @@ impl DatagramCounters {
         self.two_way
     }
 
-    fn flush(&self, board: &FailureBoard) {
+    fn flush(&self, registry: &FailureRegistry) {
         self.dirty.set(false);
         let unanswered = self.unanswered.take();
-        let [requests, replies] = &self.taken;
-        self.symptoms.of(Basis::Requests, requests.get());
+        let [requests, replies] = &self.received;
+        self.failure_counts.count_basis(Basis::Requests, requests.get());
         if self.two_way {
-            self.symptoms.of(Basis::FirstRequests, unanswered);
-            self.symptoms.of(Basis::Replies, replies.get());
+            self.failure_counts.count_basis(Basis::FirstRequests, unanswered);
+            self.failure_counts.count_basis(Basis::Replies, replies.get());
         }
         for (reason, cause) in CAUSES {
             let dropped = self.dropped[reason.index()].get();
             if dropped > 0 {
-                self.symptoms.saw_often(cause, dropped);
+                self.failure_counts.add_cause(cause, dropped);
                 if cause.basis() == Basis::Sessions {
-                    self.symptoms.of(Basis::Sessions, dropped);
+                    self.failure_counts.count_basis(Basis::Sessions, dropped);
                 }
             }
         }
-        self.symptoms.flush(&self.names, board);
+        self.failure_counts.flush(&self.names, registry);
         let handles = self.handles.get_or_init(|| Handles::register(&self.names));
-        for (handle, cell) in handles.taken.iter().zip(&self.taken) {
+        for (handle, cell) in handles.received.iter().zip(&self.received) {
             count(handle, cell);
         }
         count(&handles.handed_over, &self.handed_over);
@@ -166,16 +166,16 @@ impl DatagramCounters {
 
 #[derive(Debug)]
 struct Handles {
-    taken: [Counter; 2],
+    received: [Counter; 2],
     handed_over: Counter,
     dropped: [OnceCell<Counter>; REASONS],
 }
 
 impl Handles {
     fn register(names: &Names) -> Handles {
-        let taken = |word| metrics::counter!(list::DATAGRAMS.name, labelled(names, "direction", word));
+        let received = |word| metrics::counter!(list::DATAGRAMS.name, labelled(names, "direction", word));
         Handles {
-            taken: [taken("to_endpoint"), taken("to_client")],
+            received: [received("to_endpoint"), received("to_client")],
             handed_over: metrics::counter!(list::DATAGRAMS_HANDED_OVER.name, listener_labels(names)),
             dropped: Default::default(),
         }
@@ -211,15 +211,15 @@ mod tests {
             }),
             route: "default/dns".into(),
         });
-        let board = Arc::new(FailureBoard::new());
-        let mut tallies = UdpCounters::new(&board);
-        let tally = Rc::new(DatagramCounters::new(names, true));
-        tallies.taken(&tally, Side::Endpoint, 5);
+        let registry = Arc::new(FailureRegistry::new());
+        let mut worker = UdpCounters::new(&registry);
+        let counters = Rc::new(DatagramCounters::new(names, true));
+        worker.received(&counters, Side::Endpoint, 5);
         for (reason, _) in CAUSES {
-            tallies.dropped(&tally, reason, 2);
+            worker.dropped(&counters, reason, 2);
         }
-        tallies.flush();
-        let counts = board.counts().into_values().next().expect("the listener is tracked");
+        worker.flush();
+        let counts = registry.counts().into_values().next().expect("the listener is tracked");
         let seen = |cause: Cause| counts.seen[cause.index()];
         assert_eq!((seen(Cause::NoRoute), seen(Cause::NoEndpoints)), (2, 4));
         assert_eq!(

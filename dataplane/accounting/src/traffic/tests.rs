@@ -9,7 +9,7 @@ use super::*;
 use crate::close_reason::CloseReason;
 use crate::counters::Counters;
 use crate::external::{ExternalBatch, ExternalEvent, ExternalSession};
-use crate::failure_counters::FailureBoard;
+use crate::failure_counters::FailureRegistry;
 
 fn names(route: &str) -> Arc<Names> {
     Arc::new(Names {
@@ -40,80 +40,80 @@ fn route(name: &str) -> RouteName {
     }
 }
 
-fn close(board: &TrafficBoard, route: &str, reason: CloseReason, count: usize) {
+fn close(registry: &TrafficRegistry, route: &str, reason: CloseReason, count: usize) {
     let (counters, names) = (TrafficCounters::default(), names(route));
     for _ in 0..count {
         counters.record(ClosedRecord::new(Protocol::Tcp, address(1), reason));
-        counters.flush(&names, None, board, now());
+        counters.flush(&names, None, registry, now());
     }
 }
 
-fn closed(board: &TrafficBoard, field: ClosedField) -> Vec<ClosedSession> {
+fn closed(registry: &TrafficRegistry, field: ClosedField) -> Vec<ClosedSession> {
     let query = ClosedQuery {
         tests: vec![(field, true)],
         before: None,
         limit: usize::MAX,
     };
-    board.closed_sessions(NodeId(1), &query)
+    registry.closed_sessions(NodeId(1), &query)
 }
 
-fn stats(board: &TrafficBoard, key: Key) -> Option<Stats> {
+fn stats(registry: &TrafficRegistry, key: Key) -> Option<Stats> {
     let query = StatsQuery {
         keys: vec![key],
         history: None,
     };
-    board.stats(&query, now()).remove(0)
+    registry.stats(&query, now()).remove(0)
 }
 
 #[test]
 fn successes_denials_and_other_routes_do_not_evict_a_failure() {
-    let board = TrafficBoard::new();
-    close(&board, "db", CloseReason::ConnectFailed, 5);
-    close(&board, "db", CloseReason::ClientFin, 2 * CAPACITY);
-    close(&board, "db", CloseReason::AclDenied, 2 * CAPACITY);
-    close(&board, "noisy", CloseReason::NoEndpoint, 2 * CAPACITY);
+    let registry = TrafficRegistry::new();
+    close(&registry, "db", CloseReason::ConnectFailed, 5);
+    close(&registry, "db", CloseReason::ClientFin, 2 * CAPACITY);
+    close(&registry, "db", CloseReason::AclDenied, 2 * CAPACITY);
+    close(&registry, "noisy", CloseReason::NoEndpoint, 2 * CAPACITY);
     assert_eq!(
-        closed(&board, ClosedField::Reason("connect_failed".to_owned())).len(),
+        closed(&registry, ClosedField::Reason("connect_failed".to_owned())).len(),
         5
     );
     for reason in ["client_fin", "acl_denied", "no_endpoint"] {
-        let kept = closed(&board, ClosedField::Reason(reason.to_owned())).len();
+        let kept = closed(&registry, ClosedField::Reason(reason.to_owned())).len();
         assert!((CAPACITY / 2..=CAPACITY).contains(&kept), "{reason}: {kept}");
     }
 }
 
 #[test]
 fn closed_sessions_are_bounded_with_more_routes_than_records() {
-    let board = TrafficBoard::new();
+    let registry = TrafficRegistry::new();
     for number in 0..=CAPACITY {
-        close(&board, &number.to_string(), CloseReason::NoEndpoint, 1);
+        close(&registry, &number.to_string(), CloseReason::NoEndpoint, 1);
     }
-    assert!(closed(&board, ClosedField::Error(true)).len() <= CAPACITY);
-    let kept = |number: usize| closed(&board, ClosedField::Route(NameMatch(number.to_string()))).len();
+    assert!(closed(&registry, ClosedField::Error(true)).len() <= CAPACITY);
+    let kept = |number: usize| closed(&registry, ClosedField::Route(NameMatch(number.to_string()))).len();
     assert_eq!((kept(0), kept(CAPACITY)), (0, 1));
 }
 
 #[test]
 fn endpoints_leave_room_for_routes_and_idle_ones_are_evicted() {
-    let (board, names, start) = (TrafficBoard::new(), names("db"), now());
+    let (registry, names, start) = (TrafficRegistry::new(), names("db"), now());
     let count = |endpoint: Option<SocketAddr>, now: UnixMillis| {
         let counters = TrafficCounters::default();
         counters.count(|delta| delta.totals.sessions += 1);
-        counters.flush(&names, endpoint, &board, now);
+        counters.flush(&names, endpoint, &registry, now);
     };
     for port in (1..).take(MAX_SERIES) {
         count(Some(address(port)), start);
     }
-    assert_eq!(lock(&board.table).series.len(), MAX_SERIES_FOR_ENDPOINTS);
+    assert_eq!(lock(&registry.table).series.len(), MAX_SERIES_FOR_ENDPOINTS);
     count(None, start);
-    assert!(stats(&board, Key::Route(route("db"))).is_some());
+    assert!(stats(&registry, Key::Route(route("db"))).is_some());
     count(Some(address(60_000)), UnixMillis(start.0 + SWEEP_INTERVAL_MS));
-    assert!(stats(&board, Key::Endpoint(route("db"), address(60_000))).is_some());
+    assert!(stats(&registry, Key::Endpoint(route("db"), address(60_000))).is_some());
 }
 
 #[test]
 fn external_sessions_count_across_batches() {
-    let (board, names) = (Arc::new(TrafficBoard::new()), names("db"));
+    let (registry, names) = (Arc::new(TrafficRegistry::new()), names("db"));
     let report = |endpoint: Option<SocketAddr>, events: &[ExternalEvent]| {
         let session = ExternalSession {
             socket: names.socket,
@@ -124,15 +124,15 @@ fn external_sessions_count_across_batches() {
             source: None,
             endpoint,
         };
-        let counters = Counters::new(&Arc::new(FailureBoard::new()), &Arc::default(), &board);
+        let counters = Counters::new(&Arc::new(FailureRegistry::new()), &Arc::default(), &registry);
         let mut batch = ExternalBatch::new(counters, None, false);
         for event in events {
             batch.count(&[(session.clone(), *event)]);
         }
         batch.finish();
     };
-    let figures = |key: Key| {
-        let stats = stats(&board, key).expect("counted");
+    let usage = |key: Key| {
+        let stats = stats(&registry, key).expect("counted");
         (stats.active, stats.sessions, stats.bytes, stats.errors, stats.denials)
     };
     let endpoint = || Key::Endpoint(route("db"), address(80));
@@ -140,7 +140,7 @@ fn external_sessions_count_across_batches() {
 
     let transferred = ExternalEvent::Transferred { to_endpoint, to_client };
     report(Some(address(80)), &[ExternalEvent::Opened, transferred]);
-    assert_eq!(figures(endpoint()), (1, 1, [70, 0], 0, 0));
+    assert_eq!(usage(endpoint()), (1, 1, [70, 0], 0, 0));
 
     let closed_event = ExternalEvent::Closed {
         reason: CloseReason::BackendRst,
@@ -151,16 +151,16 @@ fn external_sessions_count_across_batches() {
     report(Some(address(80)), &[closed_event]);
     let reason = CloseReason::AclDenied;
     report(None, &[ExternalEvent::Denied { reason }]);
-    assert_eq!(figures(endpoint()), (0, 1, [70, 0], 1, 0));
+    assert_eq!(usage(endpoint()), (0, 1, [70, 0], 1, 0));
     for key in [
         Key::Cluster,
         Key::Namespace("shop".to_owned()),
         Key::Listener((*names.listener).clone()),
         Key::Route(route("db")),
     ] {
-        assert_eq!(figures(key), (0, 2, [70, 0], 1, 1));
+        assert_eq!(usage(key), (0, 2, [70, 0], 1, 1));
     }
-    let failed = closed(&board, ClosedField::Error(true));
+    let failed = closed(&registry, ClosedField::Error(true));
     assert_eq!(failed.len(), 1);
     assert_eq!(failed[0].failed_endpoints, [address(80)]);
     assert_eq!(failed[0].bytes_from_endpoint, None);

@@ -74,8 +74,8 @@ impl ExternalReporter {
             } else {
                 ejection::Event::NotAccepted
             };
-            let conduct = shared.ejections.conduct(route, pool, endpoint, passive);
-            shared.ejections.tell(&conduct, event, shared.clock.now());
+            let passive_check = shared.ejections.passive_check(route, pool, endpoint, passive);
+            shared.ejections.record(&passive_check, event, shared.clock.now());
         }
         if let Some(check) = upstream.check.clone().filter(|_| !was_accepted) {
             shared.suspect(Watched { endpoint, check });

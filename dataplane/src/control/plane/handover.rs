@@ -18,7 +18,7 @@ use crate::core::affinity::Pools;
 use crate::io::clock::Clock;
 pub use crate::state::handover::format::FORMAT;
 use crate::state::handover::format::{self, BufferId, Half, Payload};
-use crate::state::handover::{Exported, Incoming, Inherited, Order};
+use crate::state::handover::{Exported, HandoverCommand, Incoming, Inherited};
 use crate::state::{Shared, WorkerCommand, affinity};
 
 /// How long a worker may take to answer. The watchdog ends a process whose worker is stuck for as long.
@@ -54,7 +54,7 @@ impl DataPlane {
         Export {
             shared: Arc::clone(&self.shared),
             shard: 0,
-            seat: 0,
+            worker: 0,
             slot: 0,
             copied: BTreeSet::new(),
         }
@@ -97,7 +97,7 @@ impl DataPlane {
 pub struct Export {
     shared: Arc<Shared>,
     shard: usize,
-    seat: usize,
+    worker: usize,
     slot: u32,
     copied: BTreeSet<BufferId>,
 }
@@ -114,13 +114,16 @@ impl Export {
                 return Ok(Some(format::encode(&Payload::Affinity(entries))));
             }
         }
-        let Some(seat) = self.shared.seats.get(self.seat) else {
+        let Some(worker) = self.shared.workers.get(self.worker) else {
             return Ok(None);
         };
         let (reply, answer) = sync_channel(1);
-        seat.order(WorkerCommand::Handover(Order::Copy { from: self.slot, reply }));
+        worker.send(WorkerCommand::Handover(HandoverCommand::Copy {
+            from: self.slot,
+            reply,
+        }));
         let (buffers, next) = answer.recv_timeout(WORKER_TIMEOUT).map_err(|_| ExportError)?;
-        (self.seat, self.slot) = next.map_or((self.seat + 1, 0), |slot| (self.seat, slot));
+        (self.worker, self.slot) = next.map_or((self.worker + 1, 0), |slot| (self.worker, slot));
         self.copied.extend(buffers.ids);
         Ok(Some(buffers.payload))
     }
@@ -132,11 +135,15 @@ impl Export {
     pub fn freeze(self) -> Result<Frozen, ExportError> {
         let copied = Arc::new(self.copied);
         let (mut answers, mut commits) = (Vec::new(), Vec::new());
-        for seat in &self.shared.seats {
+        for worker in &self.shared.workers {
             let (reply, answer) = sync_channel(1);
             let (sender, commit) = sync_channel(1);
             let copied = Arc::clone(&copied);
-            seat.order(WorkerCommand::Handover(Order::Freeze { copied, reply, commit }));
+            worker.send(WorkerCommand::Handover(HandoverCommand::Freeze {
+                copied,
+                reply,
+                commit,
+            }));
             answers.push(answer);
             commits.push(sender);
         }
@@ -180,7 +187,7 @@ impl Frozen {
         parts
     }
 
-    /// What the parts hold.
+    /// The numbers of exported and remaining sessions.
     pub fn counts(&self) -> Counts {
         self.workers.iter().fold(Counts::default(), |sum, worker| Counts {
             connections: sum.connections + worker.connections,
@@ -258,7 +265,7 @@ impl Import {
     pub fn adopt(self) {
         // The channel has room, and the control thread lives as long as the data plane.
         self.commit.try_send(self.inherited).ok();
-        self.shared.inbox.ring();
+        self.shared.inbox.notify();
         self.done.recv().ok();
     }
 }

@@ -11,7 +11,7 @@ use guideway_model::session::{LocalSessionId, SessionDetail, SessionRow};
 
 use super::DataPlane;
 use crate::core::close_reason::CloseReason;
-use crate::state::inspect::{self, Piece, Question};
+use crate::state::inspect::{self, Chunk, Query};
 
 /// The result of a query, which may be partial.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -29,8 +29,8 @@ impl DataPlane {
         if let Some(external) = self.external() {
             external.visit(&mut visit);
         }
-        self.ask_all(Question::List, |piece| {
-            if let Piece::Rows(rows) = piece {
+        self.query_all(Query::List, |chunk| {
+            if let Chunk::Rows(rows) = chunk {
                 rows.into_iter().for_each(&mut visit);
             }
         })
@@ -53,8 +53,8 @@ impl DataPlane {
         if addresses.is_empty() {
             return Answer { found, silent: 0 };
         }
-        let silent = self.ask_all(Question::At(Arc::new(addresses)), |piece| {
-            if let Piece::Rows(rows) = piece {
+        let silent = self.query_all(Query::At(Arc::new(addresses)), |chunk| {
+            if let Chunk::Rows(rows) = chunk {
                 found.extend(rows);
             }
         });
@@ -68,14 +68,14 @@ impl DataPlane {
             return Answer { found, silent: 0 };
         }
         let mut found = None;
-        let question = (usize::from(id.seat), Question::Detail(id));
-        let silent = inspect::ask(&self.shared, vec![question], |piece| {
-            if let Piece::Detail(detail) = piece {
+        let query = (usize::from(id.seat), Query::Detail(id));
+        let silent = inspect::query_workers(&self.shared, vec![query], |chunk| {
+            if let Chunk::Detail(detail) = chunk {
                 found = Some(*detail);
             }
         });
         // An unknown worker index means no such session, not a timeout.
-        let exists = usize::from(id.seat) < self.shared.seats.len();
+        let exists = usize::from(id.seat) < self.shared.workers.len();
         Answer {
             found,
             silent: if exists { silent } else { 0 },
@@ -85,19 +85,19 @@ impl DataPlane {
     /// Resets sessions and returns how many were still active. Blocks. Sessions of a worker that times out are not
     /// counted.
     pub fn close_sessions(&self, ids: &[LocalSessionId], reason: CloseReason) -> Answer<usize> {
-        let mut by_seat: BTreeMap<usize, Vec<LocalSessionId>> = BTreeMap::new();
+        let mut by_worker: BTreeMap<usize, Vec<LocalSessionId>> = BTreeMap::new();
         for id in ids {
-            by_seat.entry(usize::from(id.seat)).or_default().push(*id);
+            by_worker.entry(usize::from(id.seat)).or_default().push(*id);
         }
-        by_seat.retain(|seat, _| *seat < self.shared.seats.len());
-        let questions = by_seat.into_iter();
-        let questions = questions.map(|(seat, ids)| (seat, Question::Close(ids, reason)));
+        by_worker.retain(|worker, _| *worker < self.shared.workers.len());
+        let queries = by_worker.into_iter();
+        let queries = queries.map(|(worker, ids)| (worker, Query::Close(ids, reason)));
         let mut found = self.external().map_or(0, |external| {
             let forwarded = ids.iter().filter(|id| id.forwarding() != ForwardingMode::Proxy);
             forwarded.filter(|id| external.close(**id, reason)).count()
         });
-        let silent = inspect::ask(&self.shared, questions.collect(), |piece| {
-            if let Piece::Closed(count) = piece {
+        let silent = inspect::query_workers(&self.shared, queries.collect(), |chunk| {
+            if let Chunk::Closed(count) = chunk {
                 found += count;
             }
         });
@@ -115,8 +115,8 @@ impl DataPlane {
                 }
             });
         }
-        let silent = self.ask_all(Question::Count(Arc::new(wanted)), |piece| {
-            if let Piece::Counts(counts) = piece {
+        let silent = self.query_all(Query::Count(Arc::new(wanted)), |chunk| {
+            if let Chunk::Counts(counts) = chunk {
                 for (endpoint, count) in counts {
                     *found.entry(endpoint).or_default() += count;
                 }
@@ -130,9 +130,9 @@ impl DataPlane {
         self.shared.accounting.watch_sessions()
     }
 
-    fn ask_all(&self, question: Question, take: impl FnMut(Piece)) -> usize {
-        let seats = 0..self.shared.seats.len();
-        let questions = seats.map(|seat| (seat, question.clone()));
-        inspect::ask(&self.shared, questions.collect(), take)
+    fn query_all(&self, query: Query, take: impl FnMut(Chunk)) -> usize {
+        let workers = 0..self.shared.workers.len();
+        let queries = workers.map(|worker| (worker, query.clone()));
+        inspect::query_workers(&self.shared, queries.collect(), take)
     }
 }

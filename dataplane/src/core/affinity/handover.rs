@@ -70,6 +70,6 @@ impl Affinities {
         self.serial = self.serial.max(entry.serial);
         self.table.insert(entry.hash, key.index);
         self.idle.insert((Micros(entry.ends), key.index));
-        self.judge(key, pools.get(&entry.pool).map(Arc::as_ref), disputes);
+        self.update_pin(key, pools.get(&entry.pool).map(Arc::as_ref), disputes);
     }
 }

@@ -155,7 +155,7 @@ fn lenient_parser_agrees_with_rustls_and_needs_a_whole_hello() {
 #[test]
 fn lenient_parser_reads_names_that_rustls_refuses() {
     let bytes = written("aaaaaaa.test", &both(), &[], None);
-    let place = bytes
+    let position = bytes
         .windows(12)
         .position(|text| text == b"aaaaaaa.test")
         .expect("the name");
@@ -165,7 +165,7 @@ fn lenient_parser_reads_names_that_rustls_refuses() {
         (b"evil\x1b[2J.com", None),
     ] {
         let mut bytes = bytes.clone();
-        bytes[place..place + 12].copy_from_slice(sent);
+        bytes[position..position + 12].copy_from_slice(sent);
         let hello = Hello::parse_leniently(&bytes).expect("a ClientHello");
         assert_eq!(hello.name.as_deref(), expected);
     }
@@ -190,7 +190,7 @@ fn oversized_hello_is_rejected_early() {
         let mut reader = HelloReader::default();
         let refused = bytes.chunks(1000).position(|piece| reader.read(piece).is_err());
         assert!(
-            refused.is_some_and(|place| place <= HELLO_BYTES / 1000),
+            refused.is_some_and(|position| position <= HELLO_BYTES / 1000),
             "{length}: {refused:?}"
         );
     }
@@ -204,7 +204,10 @@ fn oversized_hello_is_rejected_early() {
         .collect();
     let mut reader = HelloReader::default();
     let refused = tiny.chunks(100).position(|piece| reader.read(piece).is_err());
-    assert!(refused.is_some_and(|place| place <= HELLO_BYTES / 100), "{refused:?}");
+    assert!(
+        refused.is_some_and(|position| position <= HELLO_BYTES / 100),
+        "{refused:?}"
+    );
 }
 
 proptest! {
@@ -220,9 +223,9 @@ proptest! {
     ) {
         let mut bytes = written("shop.test", &both(), &["h2"], hello);
         bytes.extend_from_slice(&more);
-        for (place, value) in &changes {
-            let place = place.index(bytes.len());
-            bytes[place] = *value;
+        for (position, value) in &changes {
+            let position = position.index(bytes.len());
+            bytes[position] = *value;
         }
         let mut cuts: Vec<usize> = cuts.iter().map(|cut| cut.index(bytes.len())).collect();
         cuts.sort_unstable();

@@ -29,107 +29,107 @@ fn rate(amount: u64, burst: u64) -> Bucket {
     })
 }
 
-fn enter(bookings: &mut Bookings<()>, number: u32, allowance: &Allowance, second: u64) -> Result<Key, Denied> {
-    bookings.enter(booker(number), hash(number), allowance, Micros(second * SECOND))
+fn enter(table: &mut Bookings<()>, number: u32, allowance: &Allowance, second: u64) -> Result<Key, Denied> {
+    table.enter(booker(number), hash(number), allowance, Micros(second * SECOND))
 }
 
 #[test]
 fn per_client_session_limit_is_enforced() {
-    let mut bookings = Bookings::new(10);
+    let mut table = Bookings::new(10);
     let allowance = Allowance {
         sessions: Some(2),
         rate: None,
     };
-    let first = enter(&mut bookings, 1, &allowance, 1).expect("the first");
-    enter(&mut bookings, 1, &allowance, 1).expect("the second");
-    assert_eq!(enter(&mut bookings, 1, &allowance, 1), Err(Denied::Sessions));
-    enter(&mut bookings, 2, &allowance, 1).expect("another client");
-    bookings.leave(first, 0, Micros(SECOND));
-    let again = enter(&mut bookings, 1, &allowance, 1).expect("one has ended");
-    bookings.leave(again, 0, Micros(SECOND));
-    bookings.leave(first, 0, Micros(SECOND));
-    assert_eq!(bookings.len(), 1, "the first client's entry is removed");
+    let first = enter(&mut table, 1, &allowance, 1).expect("the first");
+    enter(&mut table, 1, &allowance, 1).expect("the second");
+    assert_eq!(enter(&mut table, 1, &allowance, 1), Err(Denied::Sessions));
+    enter(&mut table, 2, &allowance, 1).expect("another client");
+    table.leave(first, 0, Micros(SECOND));
+    let again = enter(&mut table, 1, &allowance, 1).expect("one has ended");
+    table.leave(again, 0, Micros(SECOND));
+    table.leave(first, 0, Micros(SECOND));
+    assert_eq!(table.len(), 1, "the first client's entry is removed");
     // Each listener tracks a client separately.
     let other = Booker { scope: 2, ..booker(2) };
     let limit = Allowance {
         sessions: Some(1),
         rate: None,
     };
-    bookings
+    table
         .enter(other, hash(2), &limit, Micros(0))
         .expect("another listener");
 }
 
 #[test]
 fn entry_lives_until_bucket_refills() {
-    let mut bookings = Bookings::new(10);
+    let mut table = Bookings::new(10);
     let allowance = Allowance {
         sessions: None,
         rate: Some(rate(1, 3)),
     };
     for _ in 0..3 {
-        let place = enter(&mut bookings, 1, &allowance, 10).expect("within the burst");
-        bookings.leave(place, 0, Micros(10 * SECOND));
+        let place = enter(&mut table, 1, &allowance, 10).expect("within the burst");
+        table.leave(place, 0, Micros(10 * SECOND));
     }
-    assert_eq!(enter(&mut bookings, 1, &allowance, 10), Err(Denied::Rate));
-    assert!(!bookings.expire(Micros(12 * SECOND), 9));
-    assert_eq!(bookings.len(), 1);
-    let place = enter(&mut bookings, 1, &allowance, 12).expect("two tokens have refilled");
-    assert!(!bookings.expire(Micros(99 * SECOND), 9), "a live one stays");
-    assert_eq!(bookings.len(), 1);
-    bookings.leave(place, 0, Micros(12 * SECOND));
-    assert!(!bookings.expire(Micros(14 * SECOND), 9));
-    assert!(bookings.is_empty());
+    assert_eq!(enter(&mut table, 1, &allowance, 10), Err(Denied::Rate));
+    assert!(!table.expire(Micros(12 * SECOND), 9));
+    assert_eq!(table.len(), 1);
+    let place = enter(&mut table, 1, &allowance, 12).expect("two tokens have refilled");
+    assert!(!table.expire(Micros(99 * SECOND), 9), "a live one stays");
+    assert_eq!(table.len(), 1);
+    table.leave(place, 0, Micros(12 * SECOND));
+    assert!(!table.expire(Micros(14 * SECOND), 9));
+    assert!(table.is_empty());
 }
 
 #[test]
 fn source_flood_evicts_own_entries() {
     const CAPACITY: usize = 100;
-    let mut bookings = Bookings::new(CAPACITY);
+    let mut table = Bookings::new(CAPACITY);
     let allowance = Allowance {
         sessions: Some(50),
         rate: Some(rate(1, 20)),
     };
     // One client exhausts its rate and another holds a session; both then stay quiet.
     for _ in 0..20 {
-        let place = enter(&mut bookings, 1, &allowance, 1).expect("within the burst");
-        bookings.leave(place, 0, Micros(SECOND));
+        let place = enter(&mut table, 1, &allowance, 1).expect("within the burst");
+        table.leave(place, 0, Micros(SECOND));
     }
-    enter(&mut bookings, 2, &allowance, 1).expect("a session");
+    enter(&mut table, 2, &allowance, 1).expect("a session");
     for number in 10..50_010 {
         for _ in 0..2 {
-            let place = enter(&mut bookings, number, &allowance, 1).expect("a new source");
-            bookings.leave(place, 0, Micros(SECOND));
+            let place = enter(&mut table, number, &allowance, 1).expect("a new source");
+            table.leave(place, 0, Micros(SECOND));
         }
-        assert!(bookings.len() <= CAPACITY + 1);
+        assert!(table.len() <= CAPACITY + 1);
     }
-    assert_eq!(enter(&mut bookings, 1, &allowance, 1), Err(Denied::Rate));
-    assert!(bookings.find(booker(2), hash(2)).is_some());
-    assert!(bookings.take_shed() > 49_000);
-    assert_eq!(bookings.take_shed(), 0);
+    assert_eq!(enter(&mut table, 1, &allowance, 1), Err(Denied::Rate));
+    assert!(table.find(booker(2), hash(2)).is_some());
+    assert!(table.take_shed() > 49_000);
+    assert_eq!(table.take_shed(), 0);
 }
 
 #[test]
 fn client_data_lives_until_expiry() {
-    let mut bookings: Bookings<u32> = Bookings::new(10);
+    let mut table: Bookings<u32> = Bookings::new(10);
     let nothing = Allowance::default();
-    let place = bookings.enter(booker(1), hash(1), &nothing, Micros(0)).expect("enter");
-    assert_eq!(bookings.kept(place, || 7), Some(7));
-    bookings.leave(place, nanos(Micros(2 * SECOND)), Micros(SECOND));
-    let place = bookings
+    let place = table.enter(booker(1), hash(1), &nothing, Micros(0)).expect("enter");
+    assert_eq!(table.kept(place, || 7), Some(7));
+    table.leave(place, nanos(Micros(2 * SECOND)), Micros(SECOND));
+    let place = table
         .enter(booker(1), hash(1), &nothing, Micros(SECOND))
         .expect("enter");
-    assert_eq!(bookings.kept(place, || 8), Some(7));
-    bookings.leave(place, nanos(Micros(2 * SECOND)), Micros(SECOND));
-    assert!(!bookings.expire(Micros(2 * SECOND), 9));
-    assert!(bookings.is_empty());
-    assert_eq!(bookings.kept(place, || 9), None);
+    assert_eq!(table.kept(place, || 8), Some(7));
+    table.leave(place, nanos(Micros(2 * SECOND)), Micros(SECOND));
+    assert!(!table.expire(Micros(2 * SECOND), 9));
+    assert!(table.is_empty());
+    assert_eq!(table.kept(place, || 9), None);
 }
 
 /// Compares random operations with an unbounded map.
 #[test]
 fn random_operations_match_reference_map() {
-    let mut bookings: Bookings<()> = Bookings::new(1000);
+    let mut table: Bookings<()> = Bookings::new(1000);
     let bucket = rate(5, 10);
     let allowance = Allowance {
         sessions: Some(4),
@@ -146,7 +146,7 @@ fn random_operations_match_reference_map() {
         if state % 5 < 2 && !live.is_empty() {
             let place = usize::try_from((state >> 8) % live.len() as u64).expect("small");
             let (number, key) = live.swap_remove(place);
-            bookings.leave(key, 0, now);
+            table.leave(key, 0, now);
             oracle.get_mut(&number).expect("known").0 -= 1;
             continue;
         }
@@ -160,15 +160,15 @@ fn random_operations_match_reference_map() {
                 Ok(())
             }
         };
-        let entered = bookings.enter(booker(number), hash(number), &allowance, now);
+        let entered = table.enter(booker(number), hash(number), &allowance, now);
         live.extend(entered.ok().map(|key| (number, key)));
         assert_eq!(entered.map(drop), expected);
-        bookings.expire(now, 2);
+        table.expire(now, 2);
     }
     for (_, key) in live {
-        bookings.leave(key, 0, Micros(1 << 40));
+        table.leave(key, 0, Micros(1 << 40));
     }
-    bookings.expire(Micros(1 << 40), usize::MAX);
-    assert!(bookings.is_empty() && bookings.idle.is_empty() && bookings.table.is_empty());
-    assert_eq!(bookings.take_shed(), 0);
+    table.expire(Micros(1 << 40), usize::MAX);
+    assert!(table.is_empty() && table.idle.is_empty() && table.table.is_empty());
+    assert_eq!(table.take_shed(), 0);
 }

@@ -91,8 +91,8 @@ fn failure_percentage_triggers_ejection() {
     // The same number, but over two windows.
     machine.spare();
     let mut tell = |event, now| machine.on(event, &passive(), now);
-    for place in 0..JUDGED / 2 {
-        let now = at(if place < 3 { 10 } else { 11 });
+    for position in 0..JUDGED / 2 {
+        let now = at(if position < 3 { 10 } else { 11 });
         assert_eq!(tell(Event::Accepted, now), None);
         assert_eq!(tell(Event::NotAccepted, now), None);
     }
@@ -102,9 +102,9 @@ fn failure_percentage_triggers_ejection() {
 fn skipped_ejection_resets_counts() {
     let mut machine = Machine::default();
     let mut causes = [None; 4];
-    for (place, cause) in causes.iter_mut().enumerate() {
+    for (position, cause) in causes.iter_mut().enumerate() {
         *cause = machine.on(Event::Reset, &passive(), at(1));
-        if place == 2 {
+        if position == 2 {
             machine.spare();
         }
     }

@@ -199,8 +199,8 @@ impl Life {
             .map(|(from, to)| (from.after(timeouts.idle), to))
             .find(|(due, next)| next.is_none_or(|next| *due < *next));
         ends.extend(silent.map(|(due, _)| (due, Expiry::Idle)));
-        if let (Some(patience), Some(asked)) = (timeouts.first_byte, self.client.first()) {
-            let due = asked.after(patience);
+        if let (Some(timeout), Some(asked)) = (timeouts.first_byte, self.client.first()) {
+            let due = asked.after(timeout);
             if self.endpoint.first().is_none_or(|answer| *answer > due) {
                 ends.push((due, Expiry::FirstByte));
             }

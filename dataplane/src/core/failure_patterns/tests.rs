@@ -160,9 +160,9 @@ fn close_reasons_map_to_causes() {
 
 #[test]
 fn proxy_header_causes_take_precedence() {
-    let mut resentful = course(&[&HELLO], &[], CloseReason::BackendRst);
-    resentful.marks.set(Marks::HEADER_REFUSED);
-    assert_eq!(of_course(&resentful), Some(Cause::EndpointRefusesProxyHeader));
+    let mut rejected = course(&[&HELLO], &[], CloseReason::BackendRst);
+    rejected.marks.set(Marks::HEADER_REFUSED);
+    assert_eq!(of_course(&rejected), Some(Cause::EndpointRefusesProxyHeader));
     for (reason, cause) in [
         (CloseReason::ProxyTlsInstead, Cause::TlsInsteadOfProxyHeader),
         (CloseReason::ProxyMissing, Cause::NoProxyHeader),

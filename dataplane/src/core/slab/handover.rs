@@ -32,10 +32,10 @@ impl<T> Slab<T> {
         }
         let chunk = &mut self.chunks[number];
         if chunk.slots.is_empty() {
-            chunk.take_memory();
+            chunk.map();
             self.room[number / WORD] |= 1 << (number % WORD);
             self.empty += 1;
-            self.held += 1;
+            self.mapped += 1;
         }
         let next = chunk.slots[offset].next_free;
         if chunk.free as usize == offset {

@@ -45,9 +45,9 @@ impl<T> Pages<T> {
         let Some(first) = mapped.ok().and_then(|address| NonNull::new(address.cast::<T>())) else {
             handle_alloc_error(layout)
         };
-        for place in 0..length {
+        for position in 0..length {
             // SAFETY: there is room for `length` values, and a page begins at a multiple of any alignment.
-            unsafe { first.add(place).write(make(place)) };
+            unsafe { first.add(position).write(make(position)) };
         }
         Pages { first, length }
     }

@@ -153,11 +153,11 @@ mod tests {
                 probes: Some(probes),
             })
         };
-        let most = Tuning {
+        let max = Tuning {
             keepalive: keepalive(Duration::MAX, u32::MAX),
             user_timeout: Some(Duration::MAX),
         };
-        most.tune(&tuned).expect("tune");
+        max.tune(&tuned).expect("tune");
         assert_eq!(read_back(&tuned), (true, 32_767, 32_767, 127, 0x7fff_ffff));
         let least = Tuning {
             keepalive: keepalive(Duration::ZERO, 0),

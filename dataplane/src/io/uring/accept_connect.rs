@@ -21,7 +21,7 @@ const CONNECTS: u8 = 128;
 #[derive(Debug)]
 pub(crate) struct Accepted {
     /// The accept's user data.
-    pub(crate) word: u64,
+    pub(crate) user_data: u64,
     /// The new socket or the error; `ECANCELED` after cancellation.
     pub(crate) socket: Result<OwnedFd, Errno>,
     /// Whether the multishot accept continues.
@@ -33,7 +33,7 @@ pub(crate) struct Accepted {
 pub(crate) struct Connecting(u8);
 
 /// Accepts and connects that are in progress.
-pub(super) struct Openings {
+pub(super) struct ConnectState {
     /// The user data of active accepts, whose results are file descriptors.
     accepting: BTreeSet<u64>,
     accepted: Vec<Accepted>,
@@ -43,9 +43,9 @@ pub(super) struct Openings {
     free: Vec<Connecting>,
 }
 
-impl Openings {
-    pub(super) fn new() -> Openings {
-        Openings {
+impl ConnectState {
+    pub(super) fn new() -> ConnectState {
+        ConnectState {
             accepting: BTreeSet::new(),
             accepted: Vec::new(),
             names: vec![Name::EMPTY; CONNECTS.into()].into(),
@@ -63,12 +63,12 @@ impl Openings {
 
     /// Consumes a completion if it belongs to an accept.
     pub(super) fn take(&mut self, entry: &cqueue::Entry) -> bool {
-        let (word, more) = (entry.user_data(), cqueue::more(entry.flags()));
-        if !self.accepting.contains(&word) {
+        let (user_data, more) = (entry.user_data(), cqueue::more(entry.flags()));
+        if !self.accepting.contains(&user_data) {
             return false;
         }
         if !more {
-            self.accepting.remove(&word);
+            self.accepting.remove(&user_data);
         }
         let socket = match entry.result() {
             // SAFETY: an accept completes with a new descriptor that nobody else knows of, and each completion is
@@ -76,7 +76,11 @@ impl Openings {
             descriptor @ 0.. => Ok(unsafe { OwnedFd::from_raw_fd(descriptor) }),
             failure => Err(Errno::from_raw_os_error(-failure)),
         };
-        self.accepted.push(Accepted { word, socket, more });
+        self.accepted.push(Accepted {
+            user_data,
+            socket,
+            more,
+        });
         true
     }
 }
@@ -88,35 +92,35 @@ impl Ring {
     pub(crate) const MOST_ACCEPTED: u32 = COMPLETIONS;
 
     /// Queues a multishot accept; see [`Ring::accepted`]. Until it fails or is cancelled, the socket listens even if
-    /// closed, and `word` must stay unique.
-    pub(crate) fn accept(&mut self, listener: &OwnedFd, word: u64) -> Result<(), Full> {
+    /// closed, and `user_data` must stay unique.
+    pub(crate) fn accept(&mut self, listener: &OwnedFd, user_data: u64) -> Result<(), Full> {
         let entry = opcode::AcceptMulti::new(types::Fd(listener.as_raw_fd()))
             .flags(libc::SOCK_NONBLOCK | libc::SOCK_CLOEXEC)
             .build()
-            .user_data(word);
+            .user_data(user_data);
         // SAFETY: an accept without an address refers to no memory.
         unsafe { self.push(&entry) }?;
-        self.openings.accepting.insert(word);
+        self.connect_state.accepting.insert(user_data);
         Ok(())
     }
 
     /// Whether [`Ring::accepted`] has something.
     pub(crate) fn has_accepted(&self) -> bool {
-        !self.openings.accepted.is_empty()
+        !self.connect_state.accepted.is_empty()
     }
 
     /// Drains the reaped accept completions in order.
     pub(crate) fn accepted(&mut self) -> impl Iterator<Item = Accepted> {
-        self.openings.accepted.drain(..)
+        self.connect_state.accepted.drain(..)
     }
 
     /// Queues a connect and a linked send of up to [`Ring::FIRST_BYTES`]. One completion follows: `sent` with the byte
-    /// count, or `word` if `first` is empty or the connect fails. The socket must stay open until then. A cancelled
-    /// connect continues outside the ring, without the send.
+    /// count, or `user_data` if `first` is empty or the connect fails. The socket must stay open until then. A
+    /// cancelled connect continues outside the ring, without the send.
     pub(crate) fn connect(
         &mut self,
         socket: &OwnedFd,
-        (endpoint, word): (SocketAddr, u64),
+        (endpoint, user_data): (SocketAddr, u64),
         (first, sent): (&[u8], u64),
     ) -> Result<Connecting, Full> {
         let first = &first[..first.len().min(Ring::FIRST_BYTES)];
@@ -124,13 +128,15 @@ impl Ring {
         if self.room() < 2 {
             return Err(Full);
         }
-        let connecting = self.openings.free.pop().ok_or(Full)?;
-        let (place, socket) = (usize::from(connecting.0), types::Fd(socket.as_raw_fd()));
+        let connecting = self.connect_state.free.pop().ok_or(Full)?;
+        let (index, socket) = (usize::from(connecting.0), types::Fd(socket.as_raw_fd()));
         let (name, name_length) = Name::of(endpoint);
-        self.openings.names[place] = name;
-        let name = self.openings.names[place].0.as_ptr().cast();
-        let connect = opcode::Connect::new(socket, name, name_length).build().user_data(word);
-        let bytes = &mut self.openings.first[place * Ring::FIRST_BYTES..][..first.len()];
+        self.connect_state.names[index] = name;
+        let name = self.connect_state.names[index].0.as_ptr().cast();
+        let connect = opcode::Connect::new(socket, name, name_length)
+            .build()
+            .user_data(user_data);
+        let bytes = &mut self.connect_state.first[index * Ring::FIRST_BYTES..][..first.len()];
         bytes.copy_from_slice(first);
         let send = opcode::Send::new(socket, bytes.as_ptr(), length).flags(WHOLE).build();
         let entries: &[_] = match first {
@@ -151,6 +157,6 @@ impl Ring {
 
     /// Frees a connect's slot after its completion.
     pub(crate) fn end_connect(&mut self, connecting: Connecting) {
-        self.openings.free.push(connecting);
+        self.connect_state.free.push(connecting);
     }
 }

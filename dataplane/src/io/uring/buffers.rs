@@ -12,7 +12,7 @@ use io_uring::types::BufRingEntry;
 use rustix::param::page_size;
 
 use crate::io::memory;
-use crate::io::recv_batch::LONGEST;
+use crate::io::recv_batch::MAX_DATAGRAM;
 use crate::io::sockaddr::{Control, Name};
 
 /// A group of equally sized buffers.
@@ -46,7 +46,7 @@ pub(super) const STREAMS: Group = Group {
 /// What the kernel writes before a datagram: four lengths, an address, control messages.
 const HEAD: usize = 16 + 32 + Control::ROOM;
 const _: () = assert!(
-    DATAGRAMS.length as usize == LONGEST + HEAD,
+    DATAGRAMS.length as usize == MAX_DATAGRAM + HEAD,
     "a buffer holds the head and the longest datagram"
 );
 
@@ -129,7 +129,7 @@ impl Buffers {
             return;
         };
         let address = bytes.as_mut_ptr().expose_provenance() as u64;
-        // SAFETY: the place is in the list, which nobody else refers to: the kernel reads an entry only after the tail
+        // SAFETY: the index is in bounds and the entry is not aliased: the kernel reads an entry only after the tail
         // has passed it, and has read this one before it named the buffer that is given back.
         let entry = unsafe { &mut *self.list.as_ptr().add(usize::from(self.tail % count)) };
         entry.set_addr(address);
@@ -166,13 +166,13 @@ impl Buffers {
         control_room: usize,
     ) -> Option<BufferPosition> {
         let start = usize::from(buffer) * self.group.stride();
-        let end = start + (length as usize).min(LONGEST + HEAD);
+        let end = start + (length as usize).min(MAX_DATAGRAM + HEAD);
         let written = self.bytes.get(start..end)?;
-        let said = |field: usize| {
+        let claimed = |field: usize| {
             let bytes = written.get(4 * field..)?.first_chunk::<4>()?;
             Some(u32::from_ne_bytes(*bytes) as usize)
         };
-        let (name_length, control_length) = (said(0)?, said(1)?);
+        let (name_length, control_length) = (claimed(0)?, claimed(1)?);
         let name_at = 16;
         let control_at = name_at + name_room;
         let bytes_at = control_at + control_room;
@@ -224,16 +224,16 @@ mod tests {
         let mut buffers = Buffers::new(DATAGRAMS);
         let last = DATAGRAMS.count - 1;
         for length in [0, 1, 15, 16, 47, 48, 143, 144, 145, u32::MAX] {
-            for said in [0, 1, 28, 32, 33, 96, 97, u32::MAX] {
+            for claimed in [0, 1, 28, 32, 33, 96, 97, u32::MAX] {
                 let start = usize::from(last) * DATAGRAMS.stride();
                 for field in 0..4 {
                     let at = start + 4 * field;
-                    buffers.bytes[at..at + 4].copy_from_slice(&said.to_ne_bytes());
+                    buffers.bytes[at..at + 4].copy_from_slice(&claimed.to_ne_bytes());
                 }
-                let place = buffers.message(last, length, 32, Control::ROOM);
-                if let Some(place) = place {
-                    assert!(place.bytes.end <= buffers.bytes.len(), "{place:?}");
-                    assert!(place.bytes.len() <= LONGEST, "{place:?}");
+                let position = buffers.message(last, length, 32, Control::ROOM);
+                if let Some(position) = position {
+                    assert!(position.bytes.end <= buffers.bytes.len(), "{position:?}");
+                    assert!(position.bytes.len() <= MAX_DATAGRAM, "{position:?}");
                 }
             }
         }

@@ -24,7 +24,7 @@ pub(crate) struct Full;
 pub(crate) struct Sent {
     pub(crate) flow: Key,
     /// The listener socket of a reply; `None` toward the endpoint.
-    pub(crate) door: Option<Key>,
+    pub(crate) listener: Option<Key>,
     /// `None` on a connected socket.
     pub(crate) to: Option<SocketAddr>,
     /// The source address; `None` unless the socket is bound to a wildcard.
@@ -43,17 +43,17 @@ pub(crate) enum Datagrams {
 }
 
 impl Datagrams {
-    pub(crate) fn of(places: &[Range<usize>]) -> Datagrams {
-        match places {
-            [place] => Datagrams::One(place.clone()),
-            places => Datagrams::Many(places.into()),
+    pub(crate) fn of(ranges: &[Range<usize>]) -> Datagrams {
+        match ranges {
+            [range] => Datagrams::One(range.clone()),
+            ranges => Datagrams::Many(ranges.into()),
         }
     }
 
-    pub(crate) fn places(&self) -> &[Range<usize>] {
+    pub(crate) fn ranges(&self) -> &[Range<usize>] {
         match self {
-            Datagrams::One(place) => std::slice::from_ref(place),
-            Datagrams::Many(places) => places,
+            Datagrams::One(range) => std::slice::from_ref(range),
+            Datagrams::Many(ranges) => ranges,
         }
     }
 }
@@ -97,8 +97,8 @@ impl Outgoing {
     ) -> Result<(squeue::Entry, u32), Full> {
         let number = self.sent.len();
         let slot = self.slots.get_mut(number).ok_or(Full)?;
-        let places = sent.datagrams.places();
-        if self.vectors.len() + places.len() > VECTORS {
+        let ranges = sent.datagrams.ranges();
+        if self.vectors.len() + ranges.len() > VECTORS {
             return Err(Full);
         }
         let (mut name, mut name_length) = (std::ptr::null_mut::<libc::c_void>(), 0);
@@ -106,10 +106,10 @@ impl Outgoing {
             (slot.name, name_length) = Name::of(to);
             name = std::ptr::from_mut(&mut slot.name.0).cast();
         }
-        let bytes = |place: &Range<usize>| buffers.bytes().get(place.clone()).unwrap_or_default();
-        let entry = match places {
-            [place] if sent.from.is_none() => {
-                let bytes = bytes(place);
+        let bytes = |range: &Range<usize>| buffers.bytes().get(range.clone()).unwrap_or_default();
+        let entry = match ranges {
+            [range] if sent.from.is_none() => {
+                let bytes = bytes(range);
                 let length = u32::try_from(bytes.len()).map_err(|_| Full)?;
                 opcode::Send::new(socket, bytes.as_ptr(), length)
                     .flags(FLAGS)
@@ -117,10 +117,10 @@ impl Outgoing {
                     .dest_addr_len(name_length)
                     .build()
             }
-            places => {
+            ranges => {
                 let first = self.vectors.len();
-                for place in places {
-                    let bytes = bytes(place);
+                for range in ranges {
+                    let bytes = bytes(range);
                     self.vectors.push(libc::iovec {
                         // The kernel only reads from it.
                         iov_base: bytes.as_ptr().cast_mut().cast(),
@@ -138,7 +138,7 @@ impl Outgoing {
                 slot.header.msg_name = name;
                 slot.header.msg_namelen = name_length;
                 slot.header.msg_iov = self.vectors[first..].as_mut_ptr();
-                slot.header.msg_iovlen = places.len();
+                slot.header.msg_iovlen = ranges.len();
                 if slot.control.length > 0 {
                     slot.header.msg_control = slot.control.bytes.as_mut_ptr().cast();
                     slot.header.msg_controllen = slot.control.length;

@@ -7,7 +7,7 @@ use metrics::Counter;
 use rustix::io::Errno;
 
 use crate::io::token::Token;
-use crate::io::uring::{Completion, Ring, Telling};
+use crate::io::uring::{Completion, Metadata, Ring};
 
 /// A ring and the completions that were taken from it.
 #[derive(Debug)]
@@ -27,8 +27,8 @@ pub(crate) struct Reactor {
 /// The state of the ring's poll on the epoll instance.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Watch {
-    Unasked,
-    Asked,
+    Unarmed,
+    Armed,
     /// It has events.
     Ready,
 }
@@ -40,7 +40,7 @@ impl Reactor {
             pending: Vec::new(),
             streams: Vec::new(),
             failed: Vec::new(),
-            watch: Watch::Unasked,
+            watch: Watch::Unarmed,
             exhausted,
         }
     }
@@ -52,11 +52,11 @@ impl Reactor {
 
     /// Submits what is queued and waits, at most this long, for a completion or an event in `epoll`.
     pub(crate) fn wait(&mut self, epoll: &OwnedFd, longest: Duration) {
-        if self.watch == Watch::Unasked {
+        if self.watch == Watch::Unarmed {
             while self.ring.watch(epoll, Token::Wake.encode()).is_err() {
                 self.enter();
             }
-            self.watch = Watch::Asked;
+            self.watch = Watch::Armed;
         }
         // The ring may have been entered in the middle of the round, and have reported something then.
         let has_come = self.watch == Watch::Ready || self.has_completions();
@@ -67,7 +67,7 @@ impl Reactor {
     pub(crate) fn take_epoll_ready(&mut self) -> bool {
         let is_ready = self.watch == Watch::Ready;
         if is_ready {
-            self.watch = Watch::Unasked;
+            self.watch = Watch::Unarmed;
         }
         is_ready
     }
@@ -92,7 +92,7 @@ impl Reactor {
         self.ring.reap(&mut self.pending);
         let (failed, watch, exhausted) = (&mut self.failed, &mut self.watch, &self.exhausted);
         let streams = &mut self.streams;
-        let is_own = |completion: &mut Completion| match Token::decode(completion.word) {
+        let is_own = |completion: &mut Completion| match Token::decode(completion.user_data) {
             Token::Sent(number) => {
                 failed.extend(completion.result.err().map(|errno| (number, errno)));
                 true
@@ -116,14 +116,14 @@ impl Reactor {
     }
 
     /// Queues a multishot receive, submitting first if the queue is full.
-    pub(crate) fn receive(&mut self, socket: &OwnedFd, telling: Telling, word: u64) {
-        while self.ring.receive(socket, telling, word).is_err() {
+    pub(crate) fn receive(&mut self, socket: &OwnedFd, metadata: Metadata, user_data: u64) {
+        while self.ring.receive(socket, metadata, user_data).is_err() {
             self.enter();
         }
     }
 
-    pub(crate) fn cancel(&mut self, word: u64) {
-        while self.ring.cancel(word).is_err() {
+    pub(crate) fn cancel(&mut self, user_data: u64) {
+        while self.ring.cancel(user_data).is_err() {
             self.enter();
         }
     }

@@ -32,26 +32,32 @@ impl Ring {
 
     /// Queues a multishot receive, which runs until EOF, an error, cancellation or buffer exhaustion. The socket must
     /// stay open until its final completion.
-    pub(crate) fn receive_stream(&mut self, socket: &OwnedFd, word: u64) -> Result<(), Full> {
+    pub(crate) fn receive_stream(&mut self, socket: &OwnedFd, user_data: u64) -> Result<(), Full> {
         let entry = opcode::RecvMulti::new(types::Fd(socket.as_raw_fd()), STREAMS.number)
             .build()
-            .user_data(word);
+            .user_data(user_data);
         // SAFETY: the bytes go to buffers of the group, which live as long as the ring.
         unsafe { self.push(&entry) }
     }
 
     /// Queues a send of a received buffer. Only a short or failed send produces a completion. Until submission, the
     /// socket must stay open and the buffer must not be recycled.
-    pub(crate) fn send_stream(&mut self, socket: &OwnedFd, buffer: u16, length: u32, word: u64) -> Result<(), Full> {
+    pub(crate) fn send_stream(
+        &mut self,
+        socket: &OwnedFd,
+        buffer: u16,
+        length: u32,
+        user_data: u64,
+    ) -> Result<(), Full> {
         let bytes = self.streams.first(buffer, length);
         let length = u32::try_from(bytes.len()).map_err(|_| Full)?;
         let entry = opcode::Send::new(types::Fd(socket.as_raw_fd()), bytes.as_ptr(), length)
             .flags(WHOLE)
             .build()
             .flags(Flags::SKIP_SUCCESS)
-            .user_data(word);
+            .user_data(user_data);
         // SAFETY: the bytes lie in `streams`, which lives as long as the ring, and stay as they are until their buffer
-        // is given back, which `Ring::give_back_streams` allows only after the kernel has taken the entry; it is done
+        // is given back, which `Ring::recycle_streams` allows only after the kernel has taken the entry; it is done
         // with them then, since the send may not wait.
         unsafe { self.push(&entry) }
     }
@@ -62,7 +68,7 @@ impl Ring {
     }
 
     /// Gives buffers back to the kernel. Only after the ring has been entered since the last send of their bytes.
-    pub(crate) fn give_back_streams(&mut self, buffers: &mut Vec<u16>) {
+    pub(crate) fn recycle_streams(&mut self, buffers: &mut Vec<u16>) {
         self.lent -= buffers.len();
         self.streams.give_all(buffers.drain(..));
     }

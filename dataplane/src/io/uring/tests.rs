@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use super::*;
 use crate::core::slab::Key;
 
-const DOOR: u64 = 7;
+const RECEIVE: u64 = 7;
 const SENT: u64 = 1 << 32;
 
 /// A ring, where the kernel has one.
@@ -13,7 +13,7 @@ fn ring() -> Option<Ring> {
     Ring::new().ok()
 }
 
-fn door() -> (OwnedFd, SocketAddr) {
+fn udp_listener() -> (OwnedFd, SocketAddr) {
     let socket = UdpSocket::bind("127.0.0.1:0").expect("door");
     let address = socket.local_addr().expect("address");
     (socket.into(), address)
@@ -31,25 +31,25 @@ fn completions(ring: &mut Ring, count: usize) -> Vec<Completion> {
     taken
 }
 
-fn reply(to: SocketAddr, places: &[std::ops::Range<usize>], segment: Option<u16>) -> Sent {
+fn reply(to: SocketAddr, ranges: &[std::ops::Range<usize>], segment: Option<u16>) -> Sent {
     Sent {
         flow: Key {
             index: 0,
             generation: 0,
         },
-        door: None,
+        listener: None,
         to: Some(to),
         from: None,
         segment,
-        datagrams: Datagrams::of(places),
+        datagrams: Datagrams::of(ranges),
     }
 }
 
 #[test]
 fn datagrams_are_received_and_echoed() {
     let Some(mut ring) = ring() else { return };
-    let (door, address) = door();
-    ring.receive(&door, Telling::Sender, DOOR).expect("room");
+    let (listener, address) = udp_listener();
+    ring.receive(&listener, Metadata::Sender, RECEIVE).expect("room");
     let client = UdpSocket::bind("127.0.0.1:0").expect("client");
     for length in [0, 1, 1472, 65_507] {
         client.send_to(&vec![b'x'; length], address).expect("send");
@@ -59,15 +59,15 @@ fn datagrams_are_received_and_echoed() {
         if !completion.more {
             // An empty datagram ends a multishot receive.
             assert_eq!(length, 0, "{completion:?}");
-            ring.receive(&door, Telling::Sender, DOOR).expect("room");
+            ring.receive(&listener, Metadata::Sender, RECEIVE).expect("room");
         }
         let buffer = completion.buffer.expect("a buffer");
-        let place = ring.received(buffer, completion.result.expect("bytes"), Telling::Sender);
-        let place = place.expect("a valid message");
-        assert_eq!(place.sender, client.local_addr().ok());
-        assert_eq!(place.bytes.len(), length);
-        let sent = reply(client.local_addr().expect("address"), &[place.bytes], None);
-        ring.send(&door, &sent, |number| SENT + u64::from(number))
+        let position = ring.received(buffer, completion.result.expect("bytes"), Metadata::Sender);
+        let position = position.expect("a valid message");
+        assert_eq!(position.sender, client.local_addr().ok());
+        assert_eq!(position.bytes.len(), length);
+        let sent = reply(client.local_addr().expect("address"), &[position.bytes], None);
+        ring.send(&listener, &sent, |number| SENT + u64::from(number))
             .expect("room");
         ring.enter(Duration::ZERO);
         assert_eq!(ring.queued(), 0);
@@ -84,8 +84,8 @@ fn buffer_exhaustion_loses_no_datagrams() {
     // More than there are buffers, and fewer than a socket of the default size holds.
     const COUNT: usize = 160;
     let Some(mut ring) = ring() else { return };
-    let (door, address) = door();
-    ring.receive(&door, Telling::Sender, DOOR).expect("room");
+    let (listener, address) = udp_listener();
+    ring.receive(&listener, Metadata::Sender, RECEIVE).expect("room");
     let client = UdpSocket::bind("127.0.0.1:0").expect("client");
     for number in 0..COUNT {
         client.send_to(&number.to_be_bytes(), address).expect("send");
@@ -96,13 +96,13 @@ fn buffer_exhaustion_loses_no_datagrams() {
         for completion in completions(&mut ring, 1) {
             if !completion.more {
                 exhausted += u32::from(completion.result == Err(Errno::NOBUFS));
-                ring.receive(&door, Telling::Sender, DOOR).expect("room");
+                ring.receive(&listener, Metadata::Sender, RECEIVE).expect("room");
             }
             let (Ok(length), Some(buffer)) = (completion.result, completion.buffer) else {
                 continue;
             };
-            let place = ring.received(buffer, length, Telling::Sender).expect("a datagram");
-            assert_eq!(ring.bytes()[place.bytes], next.to_be_bytes(), "in order");
+            let position = ring.received(buffer, length, Metadata::Sender).expect("a datagram");
+            assert_eq!(ring.bytes()[position.bytes], next.to_be_bytes(), "in order");
             next += 1;
             buffers.push(buffer);
         }
@@ -118,9 +118,9 @@ fn buffer_exhaustion_loses_no_datagrams() {
 #[test]
 fn buffers_in_use_are_not_released() {
     let Some(mut ring) = ring() else { return };
-    let (door, address) = door();
+    let (listener, address) = udp_listener();
     let client = UdpSocket::bind("127.0.0.1:0").expect("client");
-    ring.receive(&door, Telling::Sender, DOOR).expect("room");
+    ring.receive(&listener, Metadata::Sender, RECEIVE).expect("room");
     for _ in 0..2 {
         client.send_to(&[7; 60_000], address).expect("send");
         ring.enter(Duration::from_secs(30));
@@ -129,19 +129,19 @@ fn buffers_in_use_are_not_released() {
         let completion = completions(&mut ring, 1)[0];
         ring.release();
         let buffer = completion.buffer.expect("a buffer");
-        let place = ring.received(buffer, completion.result.expect("bytes"), Telling::Sender);
-        let place = place.expect("a datagram").bytes;
-        assert!(ring.bytes()[place.clone()] == [7; 60_000]);
+        let position = ring.received(buffer, completion.result.expect("bytes"), Metadata::Sender);
+        let position = position.expect("a datagram").bytes;
+        assert!(ring.bytes()[position.clone()] == [7; 60_000]);
         ring.give_back(&mut vec![buffer]);
         ring.release();
-        assert!(ring.bytes()[place].contains(&0));
+        assert!(ring.bytes()[position].contains(&0));
     }
 }
 
 #[test]
 fn only_failed_sends_post_completions() {
     let Some(mut ring) = ring() else { return };
-    let (door, _) = door();
+    let (listener, _) = udp_listener();
     let client = UdpSocket::bind("127.0.0.1:0").expect("client");
     let to = client.local_addr().expect("address");
     // The GSO batch succeeds, and the broadcast fails without `SO_BROADCAST`.
@@ -152,12 +152,13 @@ fn only_failed_sends_post_completions() {
         None,
     );
     for sent in [&good, &bad, &good] {
-        ring.send(&door, sent, |number| SENT + u64::from(number)).expect("room");
+        ring.send(&listener, sent, |number| SENT + u64::from(number))
+            .expect("room");
     }
-    let told = completions(&mut ring, 1);
-    assert_eq!(told.len(), 1, "{told:?}");
-    assert_eq!(told[0].word, SENT + 1);
-    assert_eq!(told[0].result, Err(Errno::ACCESS));
+    let completed = completions(&mut ring, 1);
+    assert_eq!(completed.len(), 1, "{completed:?}");
+    assert_eq!(completed[0].user_data, SENT + 1);
+    assert_eq!(completed[0].result, Err(Errno::ACCESS));
     assert_eq!(ring.sent(1), Some(&bad));
     let mut bytes = [0; 100];
     for length in [10, 10, 5, 10, 10, 5] {
@@ -168,19 +169,19 @@ fn only_failed_sends_post_completions() {
 #[test]
 fn cancelled_receive_posts_final_completion() {
     let Some(mut ring) = ring() else { return };
-    let (door, _) = door();
-    ring.receive(&door, Telling::Control, DOOR).expect("room");
-    ring.cancel(DOOR).expect("room");
-    let told = completions(&mut ring, 1);
-    assert_eq!(told.len(), 1, "{told:?}");
-    assert_eq!((told[0].word, told[0].more), (DOOR, false));
-    assert_eq!(told[0].result, Err(Errno::CANCELED));
+    let (listener, _) = udp_listener();
+    ring.receive(&listener, Metadata::Control, RECEIVE).expect("room");
+    ring.cancel(RECEIVE).expect("room");
+    let completed = completions(&mut ring, 1);
+    assert_eq!(completed.len(), 1, "{completed:?}");
+    assert_eq!((completed[0].user_data, completed[0].more), (RECEIVE, false));
+    assert_eq!(completed[0].result, Err(Errno::CANCELED));
 }
 
 #[test]
 fn full_queue_rejects_until_submitted() {
     let Some(mut ring) = ring() else { return };
-    let (door, _) = door();
+    let (listener, _) = udp_listener();
     let client = UdpSocket::bind("127.0.0.1:0").expect("client");
     let sent = reply(
         client.local_addr().expect("address"),
@@ -188,14 +189,14 @@ fn full_queue_rejects_until_submitted() {
         None,
     );
     let mut count = 0;
-    while ring.send(&door, &sent, |number| SENT + u64::from(number)).is_ok() {
+    while ring.send(&listener, &sent, |number| SENT + u64::from(number)).is_ok() {
         count += 1;
         assert!(count <= SUBMISSIONS, "the queue has a bound");
     }
     assert_eq!(count, SUBMISSIONS);
     ring.enter(Duration::ZERO);
     ring.clear();
-    ring.send(&door, &sent, |number| SENT + u64::from(number))
+    ring.send(&listener, &sent, |number| SENT + u64::from(number))
         .expect("room again");
 }
 
@@ -213,7 +214,7 @@ fn stream_is_echoed_until_eof() {
     use std::io::{Read, Write};
     let Some(mut ring) = ring() else { return };
     let (near, mut far) = connection();
-    ring.receive_stream(&near, DOOR).expect("room");
+    ring.receive_stream(&near, RECEIVE).expect("room");
     for length in [1, 64, 4095, 4096] {
         far.write_all(&vec![b'x'; length]).expect("write");
         let [completion] = completions(&mut ring, 1)[..] else {
@@ -225,7 +226,7 @@ fn stream_is_echoed_until_eof() {
         assert_eq!(received == Ring::MESSAGE_BYTES, length == 4096);
         ring.send_stream(&near, buffer, received, SENT).expect("room");
         ring.enter(Duration::ZERO);
-        ring.give_back_streams(&mut vec![buffer]);
+        ring.recycle_streams(&mut vec![buffer]);
         let mut back = vec![0; length];
         far.read_exact(&mut back).expect("an answer");
         assert_eq!(back, vec![b'x'; length]);
@@ -234,7 +235,7 @@ fn stream_is_echoed_until_eof() {
     let [end] = completions(&mut ring, 1)[..] else {
         panic!("one end")
     };
-    assert_eq!((end.word, end.result, end.more), (DOOR, Ok(0), false));
+    assert_eq!((end.user_data, end.result, end.more), (RECEIVE, Ok(0), false));
 }
 
 #[test]
@@ -242,28 +243,28 @@ fn short_send_reports_byte_count() {
     use std::io::{Read, Write};
     let Some(mut ring) = ring() else { return };
     let (near, mut far) = connection();
-    ring.receive_stream(&near, DOOR).expect("room");
+    ring.receive_stream(&near, RECEIVE).expect("room");
     far.write_all(&[b'x'; 4096]).expect("write");
     let [completion] = completions(&mut ring, 1)[..] else {
         panic!("one completion")
     };
     let buffer = completion.buffer.expect("buffer");
-    let (mut sent, mut told) = (0, Vec::new());
-    while told.is_empty() {
+    let (mut sent, mut completed) = (0, Vec::new());
+    while completed.is_empty() {
         ring.send_stream(&near, buffer, 4096, SENT).expect("room");
         ring.enter(Duration::ZERO);
-        ring.reap(&mut told);
-        sent += if told.is_empty() { 4096 } else { 0 };
+        ring.reap(&mut completed);
+        sent += if completed.is_empty() { 4096 } else { 0 };
     }
-    assert_eq!((told[0].word, told[0].more), (SENT, false));
-    match told[0].result {
+    assert_eq!((completed[0].user_data, completed[0].more), (SENT, false));
+    match completed[0].result {
         Ok(part) => {
-            assert!(part < 4096, "{told:?}");
+            assert!(part < 4096, "{completed:?}");
             sent += u64::from(part);
         }
         Err(errno) => assert_eq!(errno, Errno::AGAIN),
     }
-    ring.cancel(DOOR).expect("room");
+    ring.cancel(RECEIVE).expect("room");
     let [last] = completions(&mut ring, 1)[..] else {
         panic!("expected one final completion")
     };
@@ -306,7 +307,7 @@ fn multishot_accept_handles_reset_clients() {
             let accepted = next_accepted(&mut ring);
             crate::io::sockets::reset_on_close(&client);
             drop(client);
-            assert_eq!((accepted.word, accepted.more), (7, true));
+            assert_eq!((accepted.user_data, accepted.more), (7, true));
             assert_eq!(
                 crate::io::sockets::peer_address(&accepted.socket.expect("a socket")),
                 Ok(from)
@@ -323,9 +324,9 @@ fn connect_and_its_first_bytes_complete_once() {
     let Some(mut ring) = ring() else { return };
     let (listener, open) = listener("127.0.0.1");
     // Bound but not listening.
-    let deaf = crate::io::sockets::stream(open).expect("socket");
-    rustix::net::bind(&deaf, &SocketAddr::new(open.ip(), 0)).expect("bind");
-    let closed = crate::io::sockets::local_address(&deaf);
+    let unlistening = crate::io::sockets::stream(open).expect("socket");
+    rustix::net::bind(&unlistening, &SocketAddr::new(open.ip(), 0)).expect("bind");
+    let closed = crate::io::sockets::local_address(&unlistening);
     let refused = (1, Err(Errno::CONNREFUSED));
     for (address, first, expected) in [
         (closed, "hello", refused),
@@ -337,11 +338,11 @@ fn connect_and_its_first_bytes_complete_once() {
         let connecting = ring
             .connect(&socket, (address, 1), (first.as_bytes(), 2))
             .expect("room");
-        let told: Vec<_> = completions(&mut ring, 1)
+        let completed: Vec<_> = completions(&mut ring, 1)
             .iter()
-            .map(|told| (told.word, told.result))
+            .map(|completed| (completed.user_data, completed.result))
             .collect();
-        assert_eq!(told, [expected]);
+        assert_eq!(completed, [expected]);
         ring.end_connect(connecting);
         drop(socket);
         if address == open {

@@ -81,8 +81,8 @@ impl FlowCounts {
             }),
         };
         // Clients of one network differ in their last bits.
-        let place = octets.wrapping_mul(0x9e37_79b1) >> 28;
-        self.clients[place as usize % SHARDS]
+        let index = octets.wrapping_mul(0x9e37_79b1) >> 28;
+        self.clients[index as usize % SHARDS]
             .lock()
             .unwrap_or_else(PoisonError::into_inner)
     }
@@ -94,15 +94,15 @@ pub(crate) struct Registry(Mutex<BTreeMap<SocketKey, Weak<FlowCounts>>>);
 
 impl Registry {
     /// The flow counts of a listener, shared by all workers.
-    pub(crate) fn census(&self, listener: SocketKey) -> Arc<FlowCounts> {
+    pub(crate) fn flow_counts(&self, listener: SocketKey) -> Arc<FlowCounts> {
         let mut registry = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some(census) = registry.get(&listener).and_then(Weak::upgrade) {
-            return census;
+        if let Some(flow_counts) = registry.get(&listener).and_then(Weak::upgrade) {
+            return flow_counts;
         }
-        registry.retain(|_, census| census.strong_count() > 0);
-        let census = Arc::new(FlowCounts::new());
-        registry.insert(listener, Arc::downgrade(&census));
-        census
+        registry.retain(|_, flow_counts| flow_counts.strong_count() > 0);
+        let flow_counts = Arc::new(FlowCounts::new());
+        registry.insert(listener, Arc::downgrade(&flow_counts));
+        flow_counts
     }
 }
 
@@ -128,39 +128,41 @@ mod tests {
 
     #[test]
     fn client_and_listener_limits_are_enforced() {
-        let census = FlowCounts::new();
+        let flow_counts = FlowCounts::new();
         let (limits, prefix) = (limits(5, 3), ClientPrefix::default());
-        let admitted = |last| (0..10).filter(|_| census.admit(client(last), limits)).count();
+        let admitted = |last| (0..10).filter(|_| flow_counts.admit(client(last), limits)).count();
         assert_eq!([admitted(1), admitted(2), admitted(3)], [3, 2, 0]);
-        census.leave(client(1), prefix);
+        flow_counts.leave(client(1), prefix);
         assert_eq!([admitted(1), admitted(2)], [1, 0]);
         for (last, count) in [(1, 3), (2, 2)] {
             for _ in 0..count {
-                census.leave(client(last), prefix);
+                flow_counts.leave(client(last), prefix);
             }
         }
-        assert_eq!(census.flows.load(Ordering::Acquire), 0);
+        assert_eq!(flow_counts.flows.load(Ordering::Acquire), 0);
         assert!(
-            census
+            flow_counts
                 .clients
                 .iter()
                 .all(|shard| shard.lock().expect("shard").is_empty())
         );
-        assert!(!census.admit(client(1), self::limits(5, 0)));
-        assert!(census.shard(client(1)).is_empty());
+        assert!(!flow_counts.admit(client(1), self::limits(5, 0)));
+        assert!(flow_counts.shard(client(1)).is_empty());
     }
 
     #[test]
     fn addresses_in_one_prefix_share_limit() {
-        let census = FlowCounts::new();
+        let flow_counts = FlowCounts::new();
         let host = |last: u16| IpAddr::from([0x2001, 0xdb8, 1, 2, 3, 4, 5, last]);
-        let admitted = (0..100).filter(|last| census.admit(host(*last), limits(10, 3))).count();
+        let admitted = (0..100)
+            .filter(|last| flow_counts.admit(host(*last), limits(10, 3)))
+            .count();
         assert_eq!(admitted, 3);
         let neighbour = IpAddr::from([0x2001, 0xdb8, 1, 3, 0, 0, 0, 1]);
-        assert!(census.admit(neighbour, limits(10, 3)));
+        assert!(flow_counts.admit(neighbour, limits(10, 3)));
         // Closing a flow frees capacity for any address in the prefix.
-        census.leave(host(0), ClientPrefix::default());
-        assert!(census.admit(host(7), limits(10, 3)));
+        flow_counts.leave(host(0), ClientPrefix::default());
+        assert!(flow_counts.admit(host(7), limits(10, 3)));
     }
 
     #[test]
@@ -171,12 +173,12 @@ mod tests {
             address: BindAddress::NodeDefault,
             port,
         };
-        let (one, other) = (registry.census(listener(1)), registry.census(listener(1)));
+        let (one, other) = (registry.flow_counts(listener(1)), registry.flow_counts(listener(1)));
         assert!(Arc::ptr_eq(&one, &other));
         let limits = limits(1, 1);
         assert!(one.admit(client(1), limits) && !other.admit(client(2), limits));
         drop((one, other));
-        registry.census(listener(2));
+        registry.flow_counts(listener(2));
         assert_eq!(registry.0.lock().expect("registry").len(), 1);
     }
 }

@@ -17,7 +17,7 @@ pub(crate) struct Directory {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Owner {
     /// The calling worker.
-    Asker,
+    Caller,
     /// Another worker, by index.
     Other(usize),
 }
@@ -32,13 +32,13 @@ impl Default for Directory {
 
 impl Directory {
     /// Returns a flow's owner, assigning it to the caller if it has none.
-    pub(crate) fn claim(&self, id: FlowId, hash: u64, asker: usize) -> Owner {
-        let Ok(seat) = u16::try_from(asker) else {
-            return Owner::Asker;
+    pub(crate) fn claim(&self, id: FlowId, hash: u64, caller: usize) -> Owner {
+        let Ok(worker) = u16::try_from(caller) else {
+            return Owner::Caller;
         };
-        let owner = *self.shard(hash).entry(id).or_insert(seat);
-        if owner == seat {
-            Owner::Asker
+        let owner = *self.shard(hash).entry(id).or_insert(worker);
+        if owner == worker {
+            Owner::Caller
         } else {
             Owner::Other(usize::from(owner))
         }
@@ -50,8 +50,8 @@ impl Directory {
 
     fn shard(&self, hash: u64) -> MutexGuard<'_, BTreeMap<FlowId, u16>> {
         // The table of a thread uses the lower half of the hash.
-        let place = usize::try_from((hash >> 32) % SHARDS as u64).unwrap_or(0);
-        self.shards[place].lock().unwrap_or_else(PoisonError::into_inner)
+        let index = usize::try_from((hash >> 32) % SHARDS as u64).unwrap_or(0);
+        self.shards[index].lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -65,11 +65,11 @@ mod tests {
         for port in 1..500 {
             let id = FlowId::new(([192, 0, 2, 1], port).into(), ([192, 0, 2, 2], 53).into());
             let hash = u64::from(port) << 32;
-            assert_eq!(directory.claim(id, hash, 1), Owner::Asker);
-            assert_eq!(directory.claim(id, hash, 1), Owner::Asker);
+            assert_eq!(directory.claim(id, hash, 1), Owner::Caller);
+            assert_eq!(directory.claim(id, hash, 1), Owner::Caller);
             assert_eq!(directory.claim(id, hash, 0), Owner::Other(1));
             directory.release(id, hash);
-            assert_eq!(directory.claim(id, hash, 0), Owner::Asker);
+            assert_eq!(directory.claim(id, hash, 0), Owner::Caller);
         }
     }
 }

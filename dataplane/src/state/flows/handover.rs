@@ -24,15 +24,15 @@ pub(crate) struct Handed {
 
 /// One worker's inbound FIFO queue.
 #[derive(Debug)]
-pub(crate) struct Ring {
+pub(crate) struct HandoverQueue {
     sender: SyncSender<Handed>,
     receiver: Mutex<Receiver<Handed>>,
 }
 
-impl Ring {
-    pub(crate) fn new() -> Ring {
+impl HandoverQueue {
+    pub(crate) fn new() -> HandoverQueue {
         let (sender, receiver) = sync_channel(DEPTH);
-        Ring {
+        HandoverQueue {
             sender,
             receiver: Mutex::new(receiver),
         }
@@ -58,7 +58,7 @@ mod tests {
 
     #[test]
     fn queue_is_fifo_and_bounded() {
-        let ring = Ring::new();
+        let queue = HandoverQueue::new();
         let handed = |number: usize| Handed {
             listener: SocketKey {
                 protocol: Protocol::Udp,
@@ -70,13 +70,13 @@ mod tests {
             segment: None,
         };
         for number in 0..DEPTH {
-            assert!(ring.push(handed(number)));
+            assert!(queue.push(handed(number)));
         }
-        assert!(!ring.push(handed(DEPTH)));
+        assert!(!queue.push(handed(DEPTH)));
         for number in 0..DEPTH {
-            assert_eq!(ring.pop(), Some(handed(number)));
+            assert_eq!(queue.pop(), Some(handed(number)));
         }
-        assert_eq!(ring.pop(), None);
-        assert!(ring.push(handed(0)));
+        assert_eq!(queue.pop(), None);
+        assert!(queue.push(handed(0)));
     }
 }

@@ -197,8 +197,8 @@ impl Ports {
             IpAddr::V4(address) => address.octets()[3],
             IpAddr::V6(address) => address.octets()[15],
         };
-        let place = (usize::from(address) + usize::from(endpoint.port())) % SHARDS;
-        self.shards[place].lock().unwrap_or_else(PoisonError::into_inner)
+        let index = (usize::from(address) + usize::from(endpoint.port())) % SHARDS;
+        self.shards[index].lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -47,36 +47,36 @@ impl SourceTable {
     }
 
     /// The number of tracked clients, and the capacity for those without sessions.
-    pub(crate) fn figures(&self) -> [usize; 2] {
-        let used = (0..self.shards.len()).map(|place| self.shard(place).len()).sum();
+    pub(crate) fn usage(&self) -> [usize; 2] {
+        let used = (0..self.shards.len()).map(|slot| self.shard(slot).len()).sum();
         [used, self.capacity]
     }
 
     /// Counts a client's new session; returns the hash and key of its entry.
-    pub(crate) fn enter(&self, booker: Booker, allowance: &Allowance, now: Micros) -> Result<(u64, Key), Denied> {
-        let hash = self.hash(booker);
-        let place = self.of(hash).enter(booker, hash, allowance, now)?;
-        Ok((hash, place))
+    pub(crate) fn enter(&self, client_key: Booker, allowance: &Allowance, now: Micros) -> Result<(u64, Key), Denied> {
+        let hash = self.hash(client_key);
+        let slot = self.of(hash).enter(client_key, hash, allowance, now)?;
+        Ok((hash, slot))
     }
 
     /// The client's datagram rate meter.
-    pub(crate) fn meter(&self, hash: u64, place: Key) -> Option<Arc<Meter>> {
-        self.of(hash).kept(place, Arc::default)
+    pub(crate) fn meter(&self, hash: u64, slot: Key) -> Option<Arc<Meter>> {
+        self.of(hash).kept(slot, Arc::default)
     }
 
-    /// Counts a closed session. The entry is kept at least until `matters`, when its meter has refilled.
-    pub(crate) fn leave(&self, hash: u64, place: Key, matters: Full, now: Micros) {
-        self.of(hash).leave(place, matters, now);
+    /// Counts a closed session. The entry is kept at least until `keep_until`, when its meter has refilled.
+    pub(crate) fn leave(&self, hash: u64, slot: Key, keep_until: Full, now: Micros) {
+        self.of(hash).leave(slot, keep_until, now);
     }
 
-    fn hash(&self, booker: Booker) -> u64 {
+    fn hash(&self, client_key: Booker) -> u64 {
         let mut bytes = [0; 20];
-        let octets = match booker.client {
+        let octets = match client_key.client {
             IpAddr::V4(client) => client.to_ipv6_mapped().octets(),
             IpAddr::V6(client) => client.octets(),
         };
         bytes[..16].copy_from_slice(&octets);
-        bytes[16..].copy_from_slice(&booker.scope.to_ne_bytes());
+        bytes[16..].copy_from_slice(&client_key.scope.to_ne_bytes());
         guideway_maglev::hash(self.seed, &bytes)
     }
 
@@ -85,18 +85,18 @@ impl SourceTable {
         self.shard(usize::try_from((hash >> 32) % self.shards.len() as u64).unwrap_or(0))
     }
 
-    fn shard(&self, place: usize) -> MutexGuard<'_, Bookings<Arc<Meter>>> {
-        self.shards[place].lock().unwrap_or_else(PoisonError::into_inner)
+    fn shard(&self, slot: usize) -> MutexGuard<'_, Bookings<Arc<Meter>>> {
+        self.shards[slot].lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 /// Expires idle clients whose buckets have refilled.
 pub(crate) fn tick(shared: &Shared, now: Micros) {
     let table = &shared.guards.table;
-    for place in 0..table.shards.len() {
+    for slot in 0..table.shards.len() {
         let mut more = true;
         while more {
-            let mut shard = table.shard(place);
+            let mut shard = table.shard(slot);
             more = shard.expire(now, SLICE);
             let shed = shard.take_shed();
             drop(shard);

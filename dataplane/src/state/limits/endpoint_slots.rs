@@ -14,14 +14,14 @@ use crate::state::Shared;
 
 /// The sessions of one endpoint through one route, over all workers of this node.
 #[derive(Debug, Default)]
-pub(crate) struct Places {
+pub(crate) struct SlotCounts {
     taken: AtomicU64,
     waiting: AtomicU64,
 }
 
 /// The slot counts of each limited endpoint, kept while a worker or a session refers to them.
 #[derive(Debug, Default)]
-pub(crate) struct Endpoints(Mutex<BTreeMap<(PoolId, SocketAddr), Weak<Places>>>);
+pub(crate) struct Endpoints(Mutex<BTreeMap<(PoolId, SocketAddr), Weak<SlotCounts>>>);
 
 impl Endpoints {
     /// An endpoint's connection limit, if it has one. Its counts are shared by all workers.
@@ -31,19 +31,19 @@ impl Endpoints {
         endpoint: SocketAddr,
         settings: &BackendSettings,
     ) -> Option<EndpointLimit> {
-        let most = settings.max_connections?;
+        let max = settings.max_connections?;
         let mut known = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let key = (pool.clone(), endpoint);
-        let places = known.get(&key).and_then(Weak::upgrade).unwrap_or_else(|| {
-            known.retain(|_, places| places.strong_count() > 0);
-            let places = Arc::new(Places::default());
-            known.insert(key, Arc::downgrade(&places));
-            places
+        let slots = known.get(&key).and_then(Weak::upgrade).unwrap_or_else(|| {
+            known.retain(|_, slots| slots.strong_count() > 0);
+            let slots = Arc::new(SlotCounts::default());
+            known.insert(key, Arc::downgrade(&slots));
+            slots
         });
         Some(EndpointLimit {
-            places,
-            most,
-            most_waiting: settings.max_waiting,
+            slots,
+            max,
+            max_waiting: settings.max_waiting,
         })
     }
 }
@@ -51,11 +51,11 @@ impl Endpoints {
 /// One endpoint's connection limit.
 #[derive(Clone, Debug)]
 pub(crate) struct EndpointLimit {
-    pub(crate) places: Arc<Places>,
+    pub(crate) slots: Arc<SlotCounts>,
     /// Maximum sessions.
-    pub(crate) most: u32,
+    pub(crate) max: u32,
     /// Maximum waiting sessions.
-    pub(crate) most_waiting: u32,
+    pub(crate) max_waiting: u32,
 }
 
 /// A session's slot at an endpoint, or its position in the wait queue.
@@ -63,7 +63,7 @@ pub(crate) struct EndpointLimit {
 pub(crate) struct EndpointSlot {
     shared: Arc<Shared>,
     limit: EndpointLimit,
-    waits: bool,
+    is_waiting: bool,
 }
 
 /// The endpoint is at its limit, and its wait queue is full.
@@ -73,70 +73,70 @@ pub(crate) struct Full;
 impl EndpointSlot {
     /// Acquires a slot or joins the wait queue.
     pub(crate) fn take(shared: &Arc<Shared>, limit: &EndpointLimit) -> Result<Box<EndpointSlot>, Full> {
-        let mut place = Box::new(EndpointSlot {
+        let mut slot = Box::new(EndpointSlot {
             shared: Arc::clone(shared),
             limit: limit.clone(),
-            waits: false,
+            is_waiting: false,
         });
-        let places = &limit.places;
+        let slots = &limit.slots;
         // New sessions must not overtake waiting ones.
-        if places.waiting.load(Ordering::SeqCst) == 0 && places.enter(limit.most) {
-            return Ok(place);
+        if slots.waiting.load(Ordering::SeqCst) == 0 && slots.enter(limit.max) {
+            return Ok(slot);
         }
         // `SeqCst` here and on release: either the release sees this waiter, or this waiter sees the free slot.
-        let waiting = places.waiting.fetch_add(1, Ordering::SeqCst);
+        let waiting = slots.waiting.fetch_add(1, Ordering::SeqCst);
         shared.metrics.sessions_waiting.increment(1);
-        place.waits = true;
-        let is_full = waiting >= u64::from(limit.most_waiting);
-        if (waiting == 0 || is_full) && place.seat() {
-            return Ok(place);
+        slot.is_waiting = true;
+        let is_full = waiting >= u64::from(limit.max_waiting);
+        if (waiting == 0 || is_full) && slot.try_acquire() {
+            return Ok(slot);
         }
-        if is_full { Err(Full) } else { Ok(place) }
+        if is_full { Err(Full) } else { Ok(slot) }
     }
 
     /// Whether the session has yet to wait.
-    pub(crate) fn waits(&self) -> bool {
-        self.waits
+    pub(crate) fn is_waiting(&self) -> bool {
+        self.is_waiting
     }
 
     /// Tries to acquire a slot for a waiting session.
-    pub(crate) fn seat(&mut self) -> bool {
-        if self.waits && self.limit.places.enter(self.limit.most) {
-            self.wait_no_more();
+    pub(crate) fn try_acquire(&mut self) -> bool {
+        if self.is_waiting && self.limit.slots.enter(self.limit.max) {
+            self.leave_queue();
         }
-        !self.waits
+        !self.is_waiting
     }
 
     /// Whether the slot belongs to this limit.
     pub(crate) fn is_for(&self, limit: Option<&EndpointLimit>) -> bool {
-        limit.is_some_and(|limit| Arc::ptr_eq(&self.limit.places, &limit.places))
+        limit.is_some_and(|limit| Arc::ptr_eq(&self.limit.slots, &limit.slots))
     }
 
-    fn wait_no_more(&mut self) {
-        self.waits = false;
-        self.limit.places.waiting.fetch_sub(1, Ordering::SeqCst);
+    fn leave_queue(&mut self) {
+        self.is_waiting = false;
+        self.limit.slots.waiting.fetch_sub(1, Ordering::SeqCst);
         self.shared.metrics.sessions_waiting.decrement(1);
     }
 }
 
 impl Drop for EndpointSlot {
     fn drop(&mut self) {
-        if self.waits {
-            return self.wait_no_more();
+        if self.is_waiting {
+            return self.leave_queue();
         }
-        let places = &self.limit.places;
-        places.taken.fetch_sub(1, Ordering::SeqCst);
-        if places.waiting.load(Ordering::SeqCst) > 0 {
-            for seat in &self.shared.seats {
-                seat.rouse();
+        let slots = &self.limit.slots;
+        slots.taken.fetch_sub(1, Ordering::SeqCst);
+        if slots.waiting.load(Ordering::SeqCst) > 0 {
+            for worker in &self.shared.workers {
+                worker.wake();
             }
         }
     }
 }
 
-impl Places {
-    fn enter(&self, most: u32) -> bool {
-        let free = |taken| (taken < u64::from(most)).then_some(taken + 1);
+impl SlotCounts {
+    fn enter(&self, max: u32) -> bool {
+        let free = |taken| (taken < u64::from(max)).then_some(taken + 1);
         self.taken
             .fetch_update(Ordering::SeqCst, Ordering::SeqCst, free)
             .is_ok()

@@ -47,11 +47,11 @@ impl Meter {
     }
 }
 
-/// Takes up to `most` tokens; `None` if the bucket is empty.
-fn take_most(full: &AtomicU64, bucket: &Bucket, now: Micros, most: u64) -> Option<u64> {
+/// Takes up to `max` tokens; `None` if the bucket is empty.
+fn take_most(full: &AtomicU64, bucket: &Bucket, now: Micros, max: u64) -> Option<u64> {
     let mut taken = 0;
     let take = |full| {
-        taken = bucket.room(full, now).min(most);
+        taken = bucket.room(full, now).min(max);
         (taken > 0).then(|| bucket.take(full, now, taken)).flatten()
     };
     full.fetch_update(Ordering::AcqRel, Ordering::Acquire, take).ok()?;

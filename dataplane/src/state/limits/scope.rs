@@ -30,9 +30,9 @@ pub(crate) struct Scope {
 }
 
 impl Scope {
-    /// Counts a session, unless there are already `most`.
-    pub(crate) fn enter(scope: &Arc<Scope>, most: u32) -> Option<Arc<Scope>> {
-        if scope.sessions.fetch_add(1, Ordering::AcqRel) >= u64::from(most) {
+    /// Counts a session, unless there are already `max`.
+    pub(crate) fn enter(scope: &Arc<Scope>, max: u32) -> Option<Arc<Scope>> {
+        if scope.sessions.fetch_add(1, Ordering::AcqRel) >= u64::from(max) {
             scope.leave();
             return None;
         }

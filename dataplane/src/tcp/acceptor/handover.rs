@@ -1,4 +1,4 @@
-//! Hands listening sockets to another process. They have been [recalled](Acceptors::recall) from the ring.
+//! Hands listening sockets to another process. They have been [recalled](Acceptors::cancel_multishot) from the ring.
 
 use std::collections::BTreeMap;
 
@@ -12,9 +12,9 @@ use crate::state::handover::format::WorkerState;
 
 impl Acceptors {
     pub(crate) fn export(&self, state: &mut WorkerState, outgoing: &mut Outgoing) {
-        for acceptor in self.places.iter().flatten() {
+        for acceptor in self.sockets.iter().flatten() {
             state.listeners.push((acceptor.key, outgoing.add(&acceptor.socket)));
-            for socket in acceptor.rush.iter().flat_map(|rush| &rush.waiting) {
+            for socket in acceptor.multishot.iter().flat_map(|multishot| &multishot.waiting) {
                 state.accepted.push((acceptor.key, outgoing.add(socket)));
             }
         }
@@ -22,22 +22,22 @@ impl Acceptors {
 
     /// Forgets every socket, and leaves its accept queue to the new process.
     pub(crate) fn release_exported(&mut self) {
-        for mut acceptor in self.places.drain(..).flatten() {
+        for mut acceptor in self.sockets.drain(..).flatten() {
             // Closing does not remove a socket from epoll while another process has it open.
             epoll::delete(&*self.epoll, &acceptor.socket).ok();
-            if let Some(rush) = &mut acceptor.rush {
+            if let Some(multishot) = &mut acceptor.multishot {
                 // Dropped with the rest, they would be reset.
-                rush.waiting.clear();
+                multishot.waiting.clear();
             }
         }
         self.paused.clear();
-        self.rushed.clear();
+        self.multishot_indexes.clear();
         (self.plan, self.first_free) = (None, 0);
     }
 
     /// What each listening socket serves.
     pub(crate) fn services(&self) -> BTreeMap<SocketKey, Service> {
-        let acceptors = self.places.iter().flatten();
+        let acceptors = self.sockets.iter().flatten();
         acceptors
             .map(|acceptor| (acceptor.key, acceptor.service.clone()))
             .collect()

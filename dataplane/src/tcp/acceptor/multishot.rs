@@ -20,14 +20,14 @@ use crate::state::Shared;
 use crate::tcp::sessions::Sessions;
 
 /// Multishot mode ends after this long without a burst.
-const CALM: Duration = Duration::from_millis(20);
+const BURST_TIMEOUT: Duration = Duration::from_millis(20);
 
 /// The state of a listening socket that accepts through the ring instead of epoll.
 #[derive(Debug)]
 pub(super) struct MultishotAccept {
     stage: Stage,
     /// The time of the last burst; `None` once cancellation is requested.
-    crowded: Option<Micros>,
+    last_burst: Option<Micros>,
     /// Accepted connections that have no session yet.
     pub(super) waiting: VecDeque<OwnedFd>,
 }
@@ -45,9 +45,10 @@ impl MultishotAccept {
         matches!(self.stage, Stage::Accepting | Stage::Cancelled)
     }
 
-    fn goes_on(&self, sessions: &Sessions) -> bool {
-        let is_recent = |crowded| sessions.clock.now().since(crowded) < CALM || sessions.streams.is_all_for_ring();
-        self.crowded.is_some_and(is_recent)
+    fn should_continue(&self, sessions: &Sessions) -> bool {
+        let is_recent =
+            |last_burst| sessions.clock.now().since(last_burst) < BURST_TIMEOUT || sessions.streams.always_uses_ring();
+        self.last_burst.is_some_and(is_recent)
     }
 }
 
@@ -60,146 +61,154 @@ impl Drop for MultishotAccept {
 
 impl Acceptors {
     /// Switches a socket to multishot accept if `count` connections make a burst.
-    pub(super) fn consider(&mut self, place: u32, count: usize, sessions: &Sessions) {
-        if let Some(Some(acceptor)) = self.places.get_mut(place as usize)
-            && acceptor.rush.is_none()
-            && sessions.streams.is_crowd(count)
+    pub(super) fn consider(&mut self, index: u32, count: usize, sessions: &Sessions) {
+        if let Some(Some(acceptor)) = self.sockets.get_mut(index as usize)
+            && acceptor.multishot.is_none()
+            && sessions.streams.is_burst(count)
             && has_descriptors(&self.shared)
         {
-            acceptor.rush = Some(MultishotAccept {
+            acceptor.multishot = Some(MultishotAccept {
                 stage: Stage::Wanted,
-                crowded: Some(sessions.clock.now()),
+                last_burst: Some(sessions.clock.now()),
                 waiting: VecDeque::new(),
             });
-            self.rushed.push(place);
-            self.watch(place, EventFlags::empty());
+            self.multishot_indexes.push(index);
+            self.watch(index, EventFlags::empty());
         }
     }
 
-    pub(crate) fn has_rush(&self) -> bool {
-        !self.rushed.is_empty()
+    pub(crate) fn has_multishot(&self) -> bool {
+        !self.multishot_indexes.is_empty()
     }
 
     /// Whether the worker has to wait in the ring.
     pub(crate) fn waits_in_ring(&self) -> bool {
-        self.rushed
+        self.multishot_indexes
             .iter()
-            .filter_map(|place| self.rush(*place))
+            .filter_map(|index| self.multishot(*index))
             .any(MultishotAccept::is_in_ring)
     }
 
     /// Whether accepted connections are ready to become sessions.
     pub(crate) fn has_waiting(&self) -> bool {
-        self.rushed.iter().any(|place| self.due(*place) > 0)
+        self.multishot_indexes.iter().any(|index| self.due(*index) > 0)
     }
 
     /// Starts sessions for the connections that the ring has accepted.
     #[inline(never)]
-    pub(crate) fn carry(&mut self, ring: &mut Ring, sessions: &mut Sessions) {
+    pub(crate) fn handle_completions(&mut self, ring: &mut Ring, sessions: &mut Sessions) {
         for accepted in ring.accepted() {
-            if let Token::Listener(place) = Token::decode(accepted.word)
-                && let Some(Some(acceptor)) = self.places.get_mut(place as usize)
-                && let Some(rush) = &mut acceptor.rush
+            if let Token::Listener(index) = Token::decode(accepted.user_data)
+                && let Some(Some(acceptor)) = self.sockets.get_mut(index as usize)
+                && let Some(multishot) = &mut acceptor.multishot
             {
                 match accepted.socket {
-                    Ok(socket) => rush.waiting.push_back(socket),
+                    Ok(socket) => multishot.waiting.push_back(socket),
                     Err(Errno::CANCELED) => {}
                     // A persistent error recurs in the accept system call, and is handled there.
                     Err(errno) => self.shared.metrics.accept_error(errno),
                 }
                 if !accepted.more {
-                    rush.stage = Stage::Over;
+                    multishot.stage = Stage::Over;
                     self.shared.metrics.ring_listeners.decrement(1.0);
                 }
             }
         }
-        for index in 0..self.rushed.len() {
-            self.take_due(self.rushed[index], sessions);
+        for position in 0..self.multishot_indexes.len() {
+            self.take_due(self.multishot_indexes[position], sessions);
         }
     }
 
     /// Starts or cancels multishot accepts, and returns finished sockets to epoll.
     #[inline(never)]
-    pub(crate) fn hand_over(&mut self, ring: &mut Ring, sessions: &Sessions) {
-        for index in (0..self.rushed.len()).rev() {
-            let place = self.rushed[index];
-            let Some(Some(acceptor)) = self.places.get_mut(place as usize) else {
+    pub(crate) fn queue_submissions(&mut self, ring: &mut Ring, sessions: &Sessions) {
+        for position in (0..self.multishot_indexes.len()).rev() {
+            let index = self.multishot_indexes[position];
+            let Some(Some(acceptor)) = self.sockets.get_mut(index as usize) else {
                 continue;
             };
-            let Some(rush) = &mut acceptor.rush else { continue };
-            let word = Token::Listener(place).encode();
-            let goes_on = rush.goes_on(sessions) && has_descriptors(&self.shared);
-            rush.stage = match rush.stage {
-                Stage::Wanted if goes_on && ring.accept(&acceptor.socket, word).is_ok() => {
+            let Some(multishot) = &mut acceptor.multishot else {
+                continue;
+            };
+            let user_data = Token::Listener(index).encode();
+            let should_continue = multishot.should_continue(sessions) && has_descriptors(&self.shared);
+            multishot.stage = match multishot.stage {
+                Stage::Wanted if should_continue && ring.accept(&acceptor.socket, user_data).is_ok() => {
                     self.shared.metrics.ring_listeners.increment(1.0);
                     Stage::Accepting
                 }
                 Stage::Wanted => Stage::Over,
-                Stage::Accepting if !goes_on => {
+                Stage::Accepting if !should_continue => {
                     // The submission queue may be full in every round, so the cancellation cannot wait.
                     ring.make_room(1);
-                    ring.cancel(word).map_or(Stage::Accepting, |()| Stage::Cancelled)
+                    ring.cancel(user_data).map_or(Stage::Accepting, |()| Stage::Cancelled)
                 }
                 stage => stage,
             };
-            if rush.stage == Stage::Over && rush.waiting.is_empty() {
-                acceptor.rush = None;
-                self.rushed.swap_remove(index);
-                if !self.is_paused(place) {
-                    self.watch(place, EventFlags::IN);
+            if multishot.stage == Stage::Over && multishot.waiting.is_empty() {
+                acceptor.multishot = None;
+                self.multishot_indexes.swap_remove(position);
+                if !self.is_paused(index) {
+                    self.watch(index, EventFlags::IN);
                 }
             }
         }
     }
 
     /// Cancels multishot accept on the sockets that will close; returns `false` until all have stopped.
-    pub(crate) fn recall(&mut self, closes: impl Fn(SocketKey) -> bool) -> bool {
-        let mut are_back = true;
-        for place in &self.rushed {
-            if let Some(Some(acceptor)) = self.places.get_mut(*place as usize)
-                && let Some(rush) = acceptor.rush.as_mut().filter(|_| closes(acceptor.key))
+    pub(crate) fn cancel_multishot(&mut self, closes: impl Fn(SocketKey) -> bool) -> bool {
+        let mut all_stopped = true;
+        for index in &self.multishot_indexes {
+            if let Some(Some(acceptor)) = self.sockets.get_mut(*index as usize)
+                && let Some(multishot) = acceptor.multishot.as_mut().filter(|_| closes(acceptor.key))
             {
-                rush.crowded = None;
-                are_back &= !rush.is_in_ring();
+                multishot.last_burst = None;
+                all_stopped &= !multishot.is_in_ring();
             }
         }
-        are_back
+        all_stopped
     }
 
-    pub(super) fn rush(&self, place: u32) -> Option<&MultishotAccept> {
-        self.places.get(place as usize)?.as_ref()?.rush.as_ref()
+    pub(super) fn multishot(&self, index: u32) -> Option<&MultishotAccept> {
+        self.sockets.get(index as usize)?.as_ref()?.multishot.as_ref()
     }
 
     /// The number of pending connections to start in this round.
-    fn due(&self, place: u32) -> usize {
-        let rush = self.rush(place).filter(|_| !self.is_paused(place));
-        rush.map_or(0, |rush| rush.waiting.len().min(BATCH))
+    fn due(&self, index: u32) -> usize {
+        let multishot = self.multishot(index).filter(|_| !self.is_paused(index));
+        multishot.map_or(0, |multishot| multishot.waiting.len().min(BATCH))
     }
 
-    fn take_due(&mut self, place: u32, sessions: &mut Sessions) {
-        let due = self.due(place);
-        let Some(Some(acceptor)) = self.places.get_mut(place as usize) else {
+    fn take_due(&mut self, index: u32, sessions: &mut Sessions) {
+        let due = self.due(index);
+        let Some(Some(acceptor)) = self.sockets.get_mut(index as usize) else {
             return;
         };
-        let (taken, _) = if acceptor.rush.as_ref().is_some_and(|rush| rush.goes_on(sessions)) {
-            sessions.in_rush(|sessions| take(&self.shared, acceptor, due, sessions))
+        let (end, _) = if acceptor
+            .multishot
+            .as_ref()
+            .is_some_and(|multishot| multishot.should_continue(sessions))
+        {
+            sessions.in_burst(|sessions| take(&self.shared, acceptor, due, sessions))
         } else {
             take(&self.shared, acceptor, due, sessions)
         };
-        match &mut acceptor.rush {
-            Some(rush) if !rush.waiting.is_empty() => {
-                if rush.crowded.take().is_some() {
+        match &mut acceptor.multishot {
+            Some(multishot) if !multishot.waiting.is_empty() => {
+                if multishot.last_burst.take().is_some() {
                     self.shared.metrics.ring_accepts_recalled.increment(1);
                 }
             }
-            Some(rush) if sessions.streams.is_crowd(due) => rush.crowded = rush.crowded.and(Some(sessions.clock.now())),
+            Some(multishot) if sessions.streams.is_burst(due) => {
+                multishot.last_burst = multishot.last_burst.and(Some(sessions.clock.now()))
+            }
             Some(_) | None => {}
         }
-        self.pause_after(place, taken, sessions.clock.now());
+        self.pause_after(index, end, sessions.clock.now());
     }
 }
 
 /// Whether there are file descriptors for a full multishot batch on every worker.
 fn has_descriptors(shared: &Shared) -> bool {
-    shared.descriptors.spare() >= shared.seats.len() as u64 * u64::from(Ring::MOST_ACCEPTED)
+    shared.descriptors.spare() >= shared.workers.len() as u64 * u64::from(Ring::MOST_ACCEPTED)
 }

@@ -26,7 +26,7 @@ impl Sessions {
             if let Some((key, record)) = self.movable(next) {
                 for (id, bytes) in Side::BOTH
                     .into_iter()
-                    .filter_map(|side| record.buffer(self.seat, key, side))
+                    .filter_map(|side| record.buffer(self.worker_index, key, side))
                 {
                     buffers.push(id, bytes);
                 }
@@ -46,18 +46,18 @@ impl Sessions {
         let mut buffers = Buffers::new();
         let mut profiles = BTreeMap::new();
         for (key, record) in (0..self.records.slots()).filter_map(|index| self.movable(index)) {
-            let account = &record.account;
+            let session = &record.stats;
             let identity = (
-                Rc::as_ptr(&account.listener),
-                account.endpoint.as_ref().map(Rc::as_ptr),
-                Rc::as_ptr(&record.terms),
+                Rc::as_ptr(&session.listener),
+                session.endpoint.as_ref().map(Rc::as_ptr),
+                Rc::as_ptr(&record.session_settings),
             );
             let profile = *profiles.entry(identity).or_insert_with(|| {
                 state.profiles.push(record.profile());
                 state.profiles.len() - 1
             });
             let halves = Side::BOTH.map(|side| {
-                let buffer = record.buffer(self.seat, key, side);
+                let buffer = record.buffer(self.worker_index, key, side);
                 if let Some((id, bytes)) = buffer.filter(|(id, _)| !copied.contains(id)) {
                     buffers.push(id, bytes);
                 }
@@ -70,15 +70,15 @@ impl Sessions {
                 client: record.client.export(outgoing),
                 endpoint: record.endpoint.as_ref().map(|port| port.export(outgoing)),
                 halves,
-                stats: account.export(),
+                stats: session.export(),
                 hello: record.export_hello(),
                 start_tls: record.tls.as_deref().map(Tls::export_start).unwrap_or_default(),
-                proxy_header: record.conveyed().map(|header| format::ProxyHeader {
+                proxy_header: record.proxy_header().map(|header| format::ProxyHeader {
                     peer: header.peer,
                     dialled: header.dialled,
                     tlvs: header.tlvs.as_bytes().to_vec(),
                 }),
-                is_held: record.held.is_some(),
+                is_held: record.affinity_ref.is_some(),
             });
         }
         state.connection_keys = self.records.used_keys();
@@ -106,12 +106,12 @@ impl Sessions {
                     port.unwatch(&self.epoll).ok();
                 }
             }
-            self.shared.buffers.give(record.unrouted().unwrap_or(0));
-            self.dialed -= u64::from(record.endpoint.is_some());
-            for flight in std::mem::take(&mut record.flights) {
-                self.transfer.abandon(flight);
+            self.shared.buffers.release(record.unrouted().unwrap_or(0));
+            self.endpoint_sockets -= u64::from(record.endpoint.is_some());
+            for pending in std::mem::take(&mut record.pending) {
+                self.transfer.abandon(pending);
             }
-            self.gone();
+            self.release_capacity();
         }
     }
 
@@ -126,28 +126,28 @@ impl Sessions {
 
 impl Record {
     /// The buffered bytes from a side.
-    fn buffer(&self, seat: usize, key: Key, from: Side) -> Option<(BufferId, &[u8])> {
-        let Pending::Kept(kept) = &self.flights[from.index()] else {
+    fn buffer(&self, worker_index: usize, key: Key, from: Side) -> Option<(BufferId, &[u8])> {
+        let Pending::Buffered(buffered) = &self.pending[from.index()] else {
             return None;
         };
         let id = BufferId {
-            seat,
+            seat: worker_index,
             key: (key.index, key.generation),
             half: from.index(),
-            received: self.account.bytes[from.index()],
-            length: kept.bytes.len(),
+            received: self.stats.bytes[from.index()],
+            length: buffered.bytes.len(),
         };
-        Some((id, &*kept.bytes))
+        Some((id, &*buffered.bytes))
     }
 
     fn profile(&self) -> Profile {
-        let (names, timeouts) = (&self.account.listener.names, &self.terms.timeouts);
+        let (names, timeouts) = (&self.stats.listener.names, &self.session_settings.timeouts);
         Profile {
             socket: names.socket,
             first_port: names.first_port,
             listener: names.listener.as_ref().clone(),
             route: names.route.as_ref().to_owned(),
-            endpoint: self.account.endpoint.as_ref().map(|endpoint| endpoint.address),
+            endpoint: self.stats.endpoint.as_ref().map(|endpoint| endpoint.address),
             first_byte_timeout: timeouts.first_byte,
             idle_timeout: timeouts.idle,
             write_stall_timeout: timeouts.write_stall,
@@ -157,8 +157,8 @@ impl Record {
     }
 
     fn export_phase(&self) -> Phase {
-        if let Some(held) = self.partial_header() {
-            return Phase::ProxyHeader(held.to_vec());
+        if let Some(buffered) = self.partial_header() {
+            return Phase::ProxyHeader(buffered.to_vec());
         }
         if let Some(Stage::Hello(_, reader)) = self.tls.as_ref().map(|tls| &tls.stage) {
             return Phase::ClientHello(reader.with(&[]));
@@ -168,8 +168,11 @@ impl Record {
     }
 
     fn export_half(&self, from: Side, buffer: Option<BufferId>, outgoing: &mut Outgoing) -> format::Half {
-        match (&self.flights[from.index()], buffer, self.machine.state()) {
-            (Pending::Kept(kept), Some(id), _) => format::Half::Buffered { id, sent: kept.sent },
+        match (&self.pending[from.index()], buffer, self.machine.state()) {
+            (Pending::Buffered(buffered), Some(id), _) => format::Half::Buffered {
+                id,
+                sent: buffered.sent,
+            },
             (Pending::Piped(pipe, bytes), ..) => format::Half::Piped {
                 read: outgoing.add(&pipe.read),
                 write: outgoing.add(&pipe.write),
@@ -214,7 +217,7 @@ impl Port {
         format::Socket {
             descriptor: outgoing.add(&self.socket),
             is_broken: self.ready.any(Ready::BROKEN),
-            has_urgent_data: self.ready.any(Ready::MARKED),
+            has_urgent_data: self.ready.any(Ready::URGENT),
         }
     }
 }

@@ -28,7 +28,7 @@ use crate::state::limits::endpoint_slots::{EndpointLimit, EndpointSlot};
 use crate::tcp::interest::Interest;
 use crate::tcp::pipe::Pipe;
 use crate::tcp::proxy_inbound::{ProxyHeader, ProxyInbound};
-use crate::tcp::record::{Dial, Kept, Pending, Port, Ready, Record};
+use crate::tcp::record::{Buffered, Dial, Pending, Port, Ready, Record};
 use crate::tcp::sessions::Sessions;
 use crate::tcp::start_tls::{ClientStart, SslRequest};
 use crate::tcp::tls_state::{Stage, Tls};
@@ -37,13 +37,13 @@ use crate::telemetry::EndpointCounters;
 /// A [`Profile`] under this process's plan. A session outlives its listener, route and endpoint, so each may be missing
 /// there.
 struct Route {
-    lane: Option<Rc<ListenerState>>,
-    reach: Option<EndpointState>,
+    listener_state: Option<Rc<ListenerState>>,
+    endpoint_state: Option<EndpointState>,
     attempt: Attempt,
     listener: Rc<ListenerCounters>,
     endpoint: Option<Rc<EndpointCounters>>,
     /// With the timeouts that the sessions began with.
-    terms: Rc<SessionSettings>,
+    session_settings: Rc<SessionSettings>,
 }
 
 impl Sessions {
@@ -70,7 +70,7 @@ impl Sessions {
                         .or_insert_with(|| Route::of(profile, saved, service, &self.shared));
                     self.import_routed(saved, socket, route, incoming);
                 }
-                (_, Some(service)) => self.import_greeting(saved, socket, service),
+                (_, Some(service)) => self.import_preread(saved, socket, service),
                 (_, None) => sockets::reset_on_close(&socket),
             }
         }
@@ -79,24 +79,33 @@ impl Sessions {
                 && let Ok(client) = sockets::peer_address(&socket)
             {
                 self.shared.session_adopted();
-                self.take_in(service, socket, client);
+                self.accept(service, socket, client);
             }
         }
     }
 
     /// A session that has not read its PROXY header or ClientHello to the end: its parser gets the same bytes again.
-    fn import_greeting(&mut self, saved: &Connection, socket: OwnedFd, service: &Service) {
-        let (tally, terms, tls) = match service {
-            Service::Opaque(lane) => (&lane.tally, &lane.terms, None),
-            Service::Tls(door) => (&door.tally, &door.terms, Some(Tls::new(door, self.clock.now()))),
+    fn import_preread(&mut self, saved: &Connection, socket: OwnedFd, service: &Service) {
+        let (counters, session_settings, tls) = match service {
+            Service::Opaque(listener_state) => (&listener_state.counters, &listener_state.session_settings, None),
+            Service::Tls(router) => (
+                &router.counters,
+                &router.session_settings,
+                Some(Tls::new(router, self.clock.now())),
+            ),
         };
         let (machine, ops) = Session::greet();
-        let mut record = Record::new(machine, self.ledger.import(tally, &saved.stats), terms, socket);
+        let mut record = Record::new(
+            machine,
+            self.stats.import(counters, &saved.stats),
+            session_settings,
+            socket,
+        );
         record.tls = tls.map(|tls| tls.with_start(saved.start_tls));
-        record.entrance = proxy_header(saved);
-        if let (Phase::ProxyHeader(held), Some(gate)) = (&saved.phase, service.gate()) {
-            record.terms = Rc::clone(&gate.terms);
-            record.entrance = Some(Box::new(ProxyInbound::resume(service, gate, held)));
+        record.proxy_inbound = proxy_header(saved);
+        if let (Phase::ProxyHeader(buffered), Some(proxy_policy)) = (&saved.phase, service.proxy_policy()) {
+            record.session_settings = Rc::clone(&proxy_policy.session_settings);
+            record.proxy_inbound = Some(Box::new(ProxyInbound::resume(service, proxy_policy, buffered)));
         }
         if let (Phase::ClientHello(bytes), Some(tls)) = (&saved.phase, &mut record.tls)
             && let Stage::Hello(_, reader) = &mut tls.stage
@@ -106,18 +115,23 @@ impl Sessions {
             self.shared.buffers.take(reader.taken());
         }
         let key = self.insert_imported(saved, record);
-        self.watch(key, Interest::Arrivals);
+        self.watch(key, Interest::Read);
         self.run(key, ops);
     }
 
     /// A session that has an endpoint, or connects to one.
     fn import_routed(&mut self, saved: &Connection, socket: OwnedFd, route: &Route, incoming: &mut Incoming) {
         let (now, is_relaying) = (self.clock.now(), matches!(saved.phase, Phase::Relaying));
-        let mut account = self.ledger.import(&route.listener, &saved.stats);
-        account.endpoint.clone_from(&route.endpoint);
-        let mut record = Record::new(Session::start(route.attempt).0, account, &route.terms, socket);
+        let mut session = self.stats.import(&route.listener, &saved.stats);
+        session.endpoint.clone_from(&route.endpoint);
+        let mut record = Record::new(
+            Session::start(route.attempt).0,
+            session,
+            &route.session_settings,
+            socket,
+        );
         record.client.import(saved.client);
-        record.entrance = proxy_header(saved);
+        record.proxy_inbound = proxy_header(saved);
         record.tls = saved.hello.as_ref().map(|hello| {
             let mut tls = Tls::at(Stage::Settled, now).with_start(saved.start_tls);
             tls.hello = Some(Arc::new(client_hello(hello)));
@@ -125,12 +139,12 @@ impl Sessions {
         });
         // A connect to an endpoint that has left the pool starts again, since nothing says any more what to send it
         // first.
-        if let Some(endpoint) = saved.endpoint.filter(|_| is_relaying || route.reach.is_some())
+        if let Some(endpoint) = saved.endpoint.filter(|_| is_relaying || route.endpoint_state.is_some())
             && let Some(socket) = incoming.take(endpoint.descriptor)
         {
             record.endpoint.insert(Port::endpoint(socket)).import(endpoint);
-            self.dialed += 1;
-            self.ledger.port_taken(&record.account);
+            self.endpoint_sockets += 1;
+            self.stats.port_taken(&record.stats);
         }
         self.count_against_limits(&mut record, saved, route);
         if is_relaying {
@@ -140,56 +154,63 @@ impl Sessions {
             record.import_half(side, saved.halves[side.index()], incoming, &self.shared);
         }
         let key = self.insert_imported(saved, record);
-        self.timers.time_relay(&mut self.records, key);
+        self.timers.arm_relay(&mut self.records, key);
         // The timer fires at once and computes the real deadline.
         self.timers.rearm(&mut self.records, key, now);
         match saved.halves[Side::Endpoint.index()] {
-            Half::Empty | Half::Ended => self.watch(key, Interest::Arrivals),
-            Half::Buffered { .. } | Half::Piped { .. } | Half::Failed => self.watch_room(key),
+            Half::Empty | Half::Ended => self.watch(key, Interest::Read),
+            Half::Buffered { .. } | Half::Piped { .. } | Half::Failed => self.watch_writable(key),
         }
         if let Phase::Connecting(hash) = saved.phase {
             let event = self.resume_connect(key, hash, route);
-            self.tell_if(key, event);
+            self.handle_event_if_any(key, event);
         }
     }
 
     /// The session was admitted before, so it counts even where a limit is reached.
     fn count_against_limits(&self, record: &mut Record, saved: &Connection, route: &Route) {
-        let Some(lane) = &route.lane else { return };
+        let Some(listener_state) = &route.listener_state else {
+            return;
+        };
         let (client, now) = (saved.stats.client, self.clock.now());
-        let guard = lane.guard(&self.shared);
-        record.pass = guard.and_then(|guard| guard.readmit(client.ip(), &self.shared, now));
+        let guard = listener_state.guard(&self.shared);
+        record.permit = guard.and_then(|guard| guard.readmit(client.ip(), &self.shared, now));
         if saved.is_held {
-            let (_, first) = lane.choose_again(client, &self.shared, now);
-            record.held = first.ok().and_then(|first| first.held);
+            let (_, first) = listener_state.select_endpoint(client, &self.shared, now);
+            record.affinity_ref = first.ok().and_then(|first| first.affinity_ref);
         }
-        if let (Some(held), Some(endpoint), Phase::Relaying) = (&mut record.held, &route.endpoint, &saved.phase) {
-            held.settle(endpoint.address, false, now);
+        if let (Some(affinity_ref), Some(endpoint), Phase::Relaying) =
+            (&mut record.affinity_ref, &route.endpoint, &saved.phase)
+        {
+            affinity_ref.confirm(endpoint.address, false, now);
         }
-        let limit = route.reach.as_ref().and_then(|reach| reach.limit.clone());
+        let limit = route
+            .endpoint_state
+            .as_ref()
+            .and_then(|endpoint_state| endpoint_state.limit.clone());
         if let Some(limit) = limit.filter(|_| record.endpoint.is_some()) {
             let unlimited = EndpointLimit {
-                most: u32::MAX,
-                most_waiting: 0,
+                max: u32::MAX,
+                max_waiting: 0,
                 ..limit
             };
-            record.place = EndpointSlot::take(&self.shared, &unlimited).ok();
+            record.slot = EndpointSlot::take(&self.shared, &unlimited).ok();
         }
     }
 
     /// Waits for the connect that the old process began, or begins one.
     fn resume_connect(&mut self, key: Key, hash: u64, route: &Route) -> Option<Event> {
-        let Some(lane) = &route.lane else {
+        let Some(listener_state) = &route.listener_state else {
             return Some(Event::Killed(CloseReason::NoRoute));
         };
         let record = self.records.get_mut(key)?;
         record.stall = None;
         record.dial = Some(Dial {
-            lane: Rc::clone(lane),
+            listener_state: Rc::clone(listener_state),
             hash,
             attempt: Attempt {
-                number: record.account.tries.max(1),
-                why: record.account.why.unwrap_or(Why::Table),
+                number: record.stats.tries.max(1),
+                why: record.stats.why.unwrap_or(Why::Table),
                 ..route.attempt
             },
         });
@@ -221,46 +242,53 @@ impl Route {
             route: profile.route.as_str().into(),
         };
         let server_name = first.hello.as_ref().and_then(|hello| hello.name.as_deref());
-        let lane = match service {
-            Some(Service::Opaque(lane)) => Some(Rc::clone(lane)),
-            Some(Service::Tls(door)) => door.way(server_name).ok().map(|way| Rc::clone(&way.lane)),
+        let listener_state = match service {
+            Some(Service::Opaque(listener_state)) => Some(Rc::clone(listener_state)),
+            Some(Service::Tls(router)) => router
+                .find_route(server_name)
+                .ok()
+                .map(|sni_route| Rc::clone(&sni_route.listener_state)),
             None => None,
         };
-        let lane = lane.filter(|lane| *lane.tally.names == names);
-        let entry = lane.as_ref().and_then(|lane| lane.pool()?.entry(profile.endpoint?));
+        let listener_state = listener_state.filter(|listener_state| *listener_state.counters.names == names);
+        let entry = listener_state
+            .as_ref()
+            .and_then(|listener_state| listener_state.pool()?.entry(profile.endpoint?));
         let attempt = Attempt::first(Choice {
             entry: entry.unwrap_or(u16::MAX),
             why: Why::Table,
         });
-        let reach = lane.as_ref().and_then(|lane| lane.endpoint(attempt, shared));
-        let listener = match &lane {
-            Some(lane) => Rc::clone(&lane.tally),
+        let endpoint_state = listener_state
+            .as_ref()
+            .and_then(|listener_state| listener_state.endpoint(attempt, shared));
+        let listener = match &listener_state {
+            Some(listener_state) => Rc::clone(&listener_state.counters),
             None => Rc::new(ListenerCounters::new(names)),
         };
-        let endpoint = profile.endpoint.map(|address| match &reach {
-            Some(reach) => Rc::clone(&reach.tally),
+        let endpoint = profile.endpoint.map(|address| match &endpoint_state {
+            Some(endpoint_state) => Rc::clone(&endpoint_state.counters),
             None => Rc::new(EndpointCounters::new(Arc::clone(&listener.names), address, None)),
         });
-        let mut terms = match &reach {
-            Some(reach) => *reach.terms,
+        let mut session_settings = match &endpoint_state {
+            Some(endpoint_state) => *endpoint_state.session_settings,
             None => SessionSettings::new(
                 &ClientSettings::default(),
                 &BackendSettings::default(),
                 &shared.timeouts,
             ),
         };
-        terms.timeouts.first_byte = profile.first_byte_timeout;
-        terms.timeouts.idle = profile.idle_timeout;
-        terms.timeouts.write_stall = profile.write_stall_timeout;
-        terms.timeouts.duration = profile.max_duration;
-        terms.timeouts.hears_keepalive = profile.hears_keepalive;
+        session_settings.timeouts.first_byte = profile.first_byte_timeout;
+        session_settings.timeouts.idle = profile.idle_timeout;
+        session_settings.timeouts.write_stall = profile.write_stall_timeout;
+        session_settings.timeouts.duration = profile.max_duration;
+        session_settings.timeouts.hears_keepalive = profile.hears_keepalive;
         Route {
-            lane,
-            reach,
+            listener_state,
+            endpoint_state,
             attempt,
             listener,
             endpoint,
-            terms: Rc::new(terms),
+            session_settings: Rc::new(session_settings),
         }
     }
 }
@@ -282,7 +310,7 @@ impl Record {
                 self.machine.on(received(false));
                 if let Some(bytes) = incoming.buffers.remove(&id) {
                     shared.buffers.take(bytes.len());
-                    self.flights[from.index()] = Pending::Kept(Box::new(Kept { bytes, sent }));
+                    self.pending[from.index()] = Pending::Buffered(Box::new(Buffered { bytes, sent }));
                 }
             }
             Half::Piped { read, write, bytes } => {
@@ -291,7 +319,7 @@ impl Record {
                 self.machine.on(Event::Filled { from, bulk: true });
                 if let (Some(read), Some(write)) = (incoming.take(read), incoming.take(write)) {
                     shared.pipes.take(1);
-                    self.flights[from.index()] = Pending::Piped(Pipe { read, write }, bytes);
+                    self.pending[from.index()] = Pending::Piped(Pipe { read, write }, bytes);
                 }
             }
         }
@@ -317,7 +345,7 @@ impl Port {
             self.ready.set(Ready::READABLE);
         }
         if saved.has_urgent_data {
-            self.ready.set(Ready::MARKED);
+            self.ready.set(Ready::URGENT);
         }
     }
 }

@@ -20,11 +20,11 @@ impl SessionStats {
             bytes: self.bytes,
             tries: self.tries,
             why: self.why,
-            place: self.place,
+            place: self.table_position,
             connect_errno: self.connect_errno,
             marks: self.marks.bits(),
             quiet_ds: self.quiet_ds,
-            header_sent: self.led,
+            header_sent: self.header_sent,
         }
     }
 }
@@ -32,18 +32,18 @@ impl SessionStats {
 impl TcpStats {
     /// Counts an inherited session as active, but not as accepted.
     pub(in crate::tcp) fn import(&mut self, listener: &Rc<ListenerCounters>, saved: &Stats) -> SessionStats {
-        let mut account = self.await_listener(listener, saved.client);
-        [account.opened, account.dialed] = [saved.opened, saved.dialed].map(Micros);
-        [account.asked, account.touched] = [saved.asked, saved.touched].map(Micros);
-        (account.bytes, account.tries) = (saved.bytes, saved.tries);
-        (account.why, account.place) = (saved.why, saved.place);
-        (account.connect_errno, account.quiet_ds) = (saved.connect_errno, saved.quiet_ds);
-        (account.marks, account.led) = (Marks::from_bits(saved.marks), saved.header_sent);
-        // It was counted in the old process's diagnosis, so there is nothing to take back in this one.
-        account.marks.clear(Marks::COUNTED);
-        if account.marks.any(Marks::CONNECTED) {
-            self.tallies.served(listener, 1);
+        let mut session = self.await_listener(listener, saved.client);
+        [session.opened, session.dialed] = [saved.opened, saved.dialed].map(Micros);
+        [session.asked, session.touched] = [saved.asked, saved.touched].map(Micros);
+        (session.bytes, session.tries) = (saved.bytes, saved.tries);
+        (session.why, session.table_position) = (saved.why, saved.place);
+        (session.connect_errno, session.quiet_ds) = (saved.connect_errno, saved.quiet_ds);
+        (session.marks, session.header_sent) = (Marks::from_bits(saved.marks), saved.header_sent);
+        // It was counted in the old process's diagnosis, so there is nothing to take back in this
+        // one.stats.marks.clear(Marks::COUNTED);
+        if session.marks.any(Marks::CONNECTED) {
+            self.counters.served(listener, 1);
         }
-        account
+        session
     }
 }

@@ -10,12 +10,12 @@ use crate::tcp::sessions::Sessions;
 use crate::tcp::uring::{RingRelay, Streams};
 
 /// The maximum backoff exponent. Each demotion doubles the messages needed for promotion.
-const MOST_RELUCTANT: u8 = 5;
+const MAX_BACKOFF: u8 = 5;
 /// New sessions that bypass the ring after one that started there is demoted. A demotion costs more than the ring
 /// saves, and the next sessions are probably alike: bulk transfers, distant endpoints or resets.
-const PASSED_OVER: u16 = 16;
+const BYPASSES: u16 = 16;
 /// The cap on accumulated bypasses.
-const MOST_PASSED_OVER: u16 = 1024;
+const MAX_BYPASSES: u16 = 1024;
 
 /// The state of a demotion in progress.
 #[derive(Debug, Default)]
@@ -25,26 +25,26 @@ pub(super) struct Demotion {
     /// The event to deliver afterwards.
     pub(super) then: Option<Event>,
     /// Bytes received meanwhile, per direction.
-    pub(super) held: [Vec<u8>; 2],
+    pub(super) buffered: [Vec<u8>; 2],
 }
 
 impl Streams {
     /// Starts demoting a session; `then` is delivered when that is done.
-    pub(in crate::tcp) fn depart(&mut self, records: &mut Slab<Record>, key: Key, then: Option<Event>) {
+    pub(in crate::tcp) fn demote(&mut self, records: &mut Slab<Record>, key: Key, then: Option<Event>) {
         let Some(record) = records.get_mut(key) else {
             return;
         };
-        let Some(carried) = &mut record.carried else { return };
-        match &mut carried.departing {
-            Some(departure) => departure.then = departure.then.or(then),
+        let Some(uring) = &mut record.uring else { return };
+        match &mut uring.demoting {
+            Some(demotion) => demotion.then = demotion.then.or(then),
             None => {
-                carried.departing = Some(Demotion {
+                uring.demoting = Some(Demotion {
                     then,
                     ..Demotion::default()
                 });
-                self.departing.push(key);
-                if std::mem::take(&mut record.inclination.is_native) {
-                    self.passed_over = (self.passed_over + PASSED_OVER).min(MOST_PASSED_OVER);
+                self.demoting.push(key);
+                if std::mem::take(&mut record.promotion.started_in_ring) {
+                    self.bypasses = (self.bypasses + BYPASSES).min(MAX_BYPASSES);
                 }
             }
         }
@@ -52,16 +52,16 @@ impl Streams {
 
     /// Removes a session's ring state, and returns its demotion if one was in progress.
     pub(super) fn leave(&mut self, records: &mut Slab<Record>, key: Key) -> Option<Demotion> {
-        let carried = records.get_mut(key)?.carried.take()?;
+        let uring = records.get_mut(key)?.uring.take()?;
         self.count -= 1;
         self.starved.retain(|(other, _)| *other != key);
-        carried.departing
+        uring.demoting
     }
 }
 
 impl RingRelay<'_> {
     /// Handles a failed or short send.
-    pub(super) fn not_sent(&mut self, number: u32, result: Result<u32, Errno>) {
+    pub(super) fn on_short_send(&mut self, number: u32, result: Result<u32, Errno>) {
         let Some(sending) = self.sessions.streams.sends.get(number as usize).copied() else {
             return;
         };
@@ -74,7 +74,7 @@ impl RingRelay<'_> {
             Ok(_) | Err(Errno::AGAIN) => {
                 let rest = bytes.get(result.unwrap_or(0) as usize..).unwrap_or_default();
                 self.sessions.shared.buffers.take(rest.len());
-                record.flights[half] = Pending::keep(Box::from(rest));
+                record.pending[half] = Pending::keep(Box::from(rest));
             }
             // The peer has failed. A receive still gets any data that it sent first.
             Err(_) => {
@@ -90,33 +90,29 @@ impl RingRelay<'_> {
         });
         self.sessions
             .streams
-            .depart(&mut self.sessions.records, sending.key, None);
+            .demote(&mut self.sessions.records, sending.key, None);
     }
 
     /// Completes the demotions whose receives and sends have finished.
-    pub(super) fn let_go(&mut self) {
+    pub(super) fn finish_demotions(&mut self) {
         let round = self.sessions.streams.round;
-        let mut departing = std::mem::take(&mut self.sessions.streams.departing);
-        departing.retain(|key| {
-            let carried = self
-                .sessions
-                .records
-                .get(*key)
-                .and_then(|record| record.carried.as_ref());
-            let Some(carried) = carried else { return false };
-            let is_back = carried.armed == [false, false] && carried.busy.iter().all(|busy| *busy != round);
-            if is_back {
-                self.come_back(*key);
+        let mut demoting = std::mem::take(&mut self.sessions.streams.demoting);
+        demoting.retain(|key| {
+            let uring = self.sessions.records.get(*key).and_then(|record| record.uring.as_ref());
+            let Some(uring) = uring else { return false };
+            let is_drained = uring.armed == [false, false] && uring.busy.iter().all(|busy| *busy != round);
+            if is_drained {
+                self.return_to_epoll(*key);
             }
-            !is_back
+            !is_drained
         });
         // Keep demotions that started during this loop.
-        departing.append(&mut self.sessions.streams.departing);
-        self.sessions.streams.departing = departing;
+        demoting.append(&mut self.sessions.streams.demoting);
+        self.sessions.streams.demoting = demoting;
     }
 
-    fn come_back(&mut self, key: Key) {
-        let departure = self
+    fn return_to_epoll(&mut self, key: Key) {
+        let demotion = self
             .sessions
             .streams
             .leave(&mut self.sessions.records, key)
@@ -124,10 +120,10 @@ impl RingRelay<'_> {
         let Some(record) = self.sessions.records.get_mut(key) else {
             return;
         };
-        let reluctance = &mut record.inclination.reluctance;
-        *reluctance = (*reluctance + 1).min(MOST_RELUCTANT);
-        for (side, held) in Side::BOTH.into_iter().zip(departure.held) {
-            record.hold(side, held, &self.sessions.shared);
+        let backoff = &mut record.promotion.backoff;
+        *backoff = (*backoff + 1).min(MAX_BACKOFF);
+        for (side, buffered) in Side::BOTH.into_iter().zip(demotion.buffered) {
+            record.append_pending(side, buffered, &self.sessions.shared);
         }
         for side in Side::BOTH {
             if let Some(port) = record.port(side) {
@@ -135,36 +131,36 @@ impl RingRelay<'_> {
                 port.ready.set(Ready::WRITABLE);
             }
         }
-        self.sessions.watch_room(key);
+        self.sessions.watch_writable(key);
         for side in Side::BOTH {
             if let Some(record) = self.sessions.records.get(key) {
                 let ops = record.machine.outstanding(side);
                 self.sessions.run(key, ops);
             }
         }
-        if let Some(event) = departure.then {
-            self.sessions.tell(key, event);
+        if let Some(event) = demotion.then {
+            self.sessions.handle_event(key, event);
         }
     }
 }
 
 impl Record {
     /// Appends the bytes received during demotion to the direction's pending bytes.
-    fn hold(&mut self, from: Side, held: Vec<u8>, shared: &Shared) {
-        if held.is_empty() {
+    fn append_pending(&mut self, from: Side, buffered: Vec<u8>, shared: &Shared) {
+        if buffered.is_empty() {
             return;
         }
-        shared.buffers.take(held.len());
-        let flight = &mut self.flights[from.index()];
-        *flight = match std::mem::take(flight) {
-            Pending::Kept(kept) => {
-                let bytes = [&kept.bytes[kept.sent..], &held].concat();
-                shared.buffers.give(kept.sent);
+        shared.buffers.take(buffered.len());
+        let pending = &mut self.pending[from.index()];
+        *pending = match std::mem::take(pending) {
+            Pending::Buffered(earlier) => {
+                let bytes = [&earlier.bytes[earlier.sent..], &buffered].concat();
+                shared.buffers.release(earlier.sent);
                 Pending::keep(bytes.into_boxed_slice())
             }
-            Pending::Empty | Pending::Scratch(_) | Pending::Sealed(_) | Pending::Piped(..) => {
+            Pending::Empty | Pending::Scratch(_) | Pending::Encrypted(_) | Pending::Piped(..) => {
                 let _ = self.machine.on(Event::Received { from, bulk: false });
-                Pending::keep(held.into_boxed_slice())
+                Pending::keep(buffered.into_boxed_slice())
             }
         };
     }
@@ -182,7 +178,7 @@ impl Sessions {
     pub(crate) fn demote_all(&mut self) {
         for index in 0..self.records.slots() {
             if let Some(key) = self.records.key(index) {
-                self.streams.depart(&mut self.records, key, None);
+                self.streams.demote(&mut self.records, key, None);
             }
         }
     }

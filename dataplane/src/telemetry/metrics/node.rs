@@ -35,7 +35,7 @@ pub(crate) struct NodeMetrics {
     pub(crate) ring_listeners: Gauge,
     pub(crate) ring_sessions: Gauge,
     pub(crate) pins_needed: Gauge,
-    pub(crate) pins_untold: Gauge,
+    pub(crate) pin_changes_waiting: Gauge,
 }
 
 impl NodeMetrics {
@@ -69,7 +69,7 @@ impl NodeMetrics {
             ring_listeners: metrics::gauge!(list::RING_LISTENERS.name),
             ring_sessions: metrics::gauge!(list::RING_SESSIONS.name),
             pins_needed: metrics::gauge!(list::PINS_NEEDED.name),
-            pins_untold: metrics::gauge!(list::PIN_CHANGES_WAITING.name),
+            pin_changes_waiting: metrics::gauge!(list::PIN_CHANGES_WAITING.name),
         }
     }
 

@@ -84,19 +84,22 @@ fn unusable_certificates_are_skipped() {
         certificate
     };
     let provider = rustls::crypto::aws_lc_rs::default_provider();
-    let unfit = |certificate: &Certificate| parse(certificate, &provider).expect_err("unfit");
-    assert!(matches!(unfit(&broken(|one| one.chain.clear())), Unfit::NoChain));
+    let load_error = |certificate: &Certificate| parse(certificate, &provider).expect_err("unfit");
     assert!(matches!(
-        unfit(&broken(|one| one.chain[0].truncate(40))),
-        Unfit::Certificate
+        load_error(&broken(|one| one.chain.clear())),
+        LoadError::NoChain
     ));
     assert!(matches!(
-        unfit(&broken(|one| one.key = b"nothing".to_vec())),
-        Unfit::NoKey(_)
+        load_error(&broken(|one| one.chain[0].truncate(40))),
+        LoadError::Certificate
+    ));
+    assert!(matches!(
+        load_error(&broken(|one| one.key = b"nothing".to_vec())),
+        LoadError::NoKey(_)
     ));
     let mut mixed = broken(|_| {});
     mixed.key.clone_from(&other.key);
-    assert!(matches!(unfit(&mixed), Unfit::Mismatch));
+    assert!(matches!(load_error(&mixed), LoadError::Mismatch));
 
     let alone = listener(&[Arc::new(mixed.clone())]);
     assert!(Credentials::default().renewed(&plan(&alone)).server(&alone).is_none());

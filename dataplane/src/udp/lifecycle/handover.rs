@@ -18,7 +18,7 @@ use crate::core::time::Micros;
 use crate::core::wheel::Link;
 use crate::io::token::Token;
 use crate::io::uring::reactor::Reactor;
-use crate::state::affinity::Held;
+use crate::state::affinity::AffinityRef;
 use crate::state::flows::counts::Limits;
 use crate::state::flows::directory::Owner;
 use crate::state::flows::ports::Lease;
@@ -26,31 +26,31 @@ use crate::state::handover::format::{self, Descriptor, WorkerState};
 use crate::state::handover::{Incoming, Outgoing};
 use crate::telemetry::EndpointCounters;
 use crate::udp::Flows;
-use crate::udp::driver::SOON;
+use crate::udp::driver::POLL_INTERVAL;
 use crate::udp::listener_socket::UdpListenerState;
 use crate::udp::record::{Pin, Record};
 
 impl Flows {
     /// Relays what has been received, stops receiving, and adds listeners and flows to `state`.
     pub(crate) fn export(&mut self, ring: &mut Option<Reactor>, state: &mut WorkerState, outgoing: &mut Outgoing) {
-        while self.is_walking() {
+        while self.is_scanning() {
             self.sweep(ring);
         }
         self.take_handed(ring);
-        self.send_elsewhere(ring);
+        self.send_retries(ring);
         self.sender.send_replies(&mut self.state, &mut self.driver, ring);
         self.cancel_receives(ring);
         let mut listeners = BTreeMap::new();
-        for index in 0..self.state.doors.slots() {
-            if let Some(door) = self.state.doors.tenant(index) {
-                let descriptor = outgoing.add(&door.socket);
-                state.listeners.push((door.listener, descriptor));
+        for index in 0..self.state.listeners.slots() {
+            if let Some(listener) = self.state.listeners.tenant(index) {
+                let descriptor = outgoing.add(&listener.socket);
+                state.listeners.push((listener.key, descriptor));
                 listeners.insert(index, descriptor);
             }
         }
         for key in (0..self.state.records.slots()).filter_map(|index| self.state.records.key(index)) {
             if let Some(record) = self.state.records.get(key)
-                && let Some(listener) = listeners.get(&record.door.index)
+                && let Some(listener) = listeners.get(&record.listener.index)
             {
                 let socket = outgoing.add(&record.socket);
                 state.flows.push(record.export(key, [*listener, socket]));
@@ -79,9 +79,9 @@ impl Flows {
                 unwatch(&record.socket);
             }
         }
-        let doors = std::mem::take(&mut self.state.doors);
-        for door in (0..doors.slots()).filter_map(|index| doors.tenant(index)) {
-            unwatch(&door.socket);
+        let listeners = std::mem::take(&mut self.state.listeners);
+        for listener in (0..listeners.slots()).filter_map(|index| listeners.tenant(index)) {
+            unwatch(&listener.socket);
         }
     }
 
@@ -90,41 +90,43 @@ impl Flows {
         self.state.records.skip_keys(state.flow_keys);
         let numbered = |index| {
             Some((
-                self.state.doors.tenant(index)?.socket.as_raw_fd(),
-                self.state.doors.key(index)?,
+                self.state.listeners.tenant(index)?.socket.as_raw_fd(),
+                self.state.listeners.key(index)?,
             ))
         };
-        let doors: BTreeMap<_, _> = (0..self.state.doors.slots()).filter_map(numbered).collect();
+        let listeners: BTreeMap<_, _> = (0..self.state.listeners.slots()).filter_map(numbered).collect();
         for saved in &state.flows {
-            let door = incoming.number(saved.listener).and_then(|number| doors.get(&number));
-            let (Some(door), Some(socket)) = (door, incoming.take(saved.socket)) else {
+            let listener = incoming
+                .number(saved.listener)
+                .and_then(|number| listeners.get(&number));
+            let (Some(listener), Some(socket)) = (listener, incoming.take(saved.socket)) else {
                 continue;
             };
-            let Some(record) = self.restore(saved, *door, socket) else {
+            let Some(record) = self.restore(saved, *listener, socket) else {
                 continue;
             };
             let unlimited = Limits {
                 flows: u32::MAX,
                 per_client: u32::MAX,
-                ..record.lane.limits
+                ..record.listener_state.limits
             };
-            record.lane.census.admit(saved.client.ip(), unlimited);
+            record.listener_state.flow_counts.admit(saved.client.ip(), unlimited);
             self.state
                 .shared
                 .udp
                 .ports
                 .adopt(record.endpoint.target(), record.lease);
             self.state.shared.flow_adopted();
-            self.state.ledger.imported(&record);
+            self.state.stats.imported(&record);
             let (index, generation) = saved.key;
             let key = self.state.records.insert(record, Some(Key { index, generation }));
             if let Some(record) = self.state.records.get_mut(key) {
                 if saved.needs_header {
-                    record.prepare_proxy_header(&self.state.shared, self.state.seat, key);
+                    record.prepare_proxy_header(&self.state.shared, self.state.worker_index, key);
                 }
-                record.pin_again(None, &self.state.shared);
+                record.refresh_pin(None, &self.state.shared);
             }
-            self.driver.listen_to(&mut self.state, ring, key);
+            self.driver.register_flow(&mut self.state, ring, key);
         }
     }
 
@@ -133,16 +135,16 @@ impl Flows {
     fn cancel_receives(&mut self, ring: &mut Option<Reactor>) {
         let Some(reactor) = ring.as_mut() else { return };
         // Listeners first, because their datagrams open flows.
-        for index in (0..self.state.doors.slots()).filter(|index| self.state.doors.key(*index).is_some()) {
+        for index in (0..self.state.listeners.slots()).filter(|index| self.state.listeners.key(*index).is_some()) {
             reactor.cancel(Token::UdpListener(index).encode());
         }
         let mut ended = std::mem::take(&mut self.driver.ended);
         let is_listener = |token: &&Token| matches!(token, Token::UdpListener(_));
-        while ended.iter().filter(is_listener).count() < self.state.doors.len() {
+        while ended.iter().filter(is_listener).count() < self.state.listeners.len() {
             self.collect_cancelled(ring, &mut ended);
         }
         self.take_handed(ring);
-        self.send_elsewhere(ring);
+        self.send_retries(ring);
         if let Some(reactor) = ring.as_mut() {
             for key in (0..self.state.records.slots()).filter_map(|index| self.state.records.key(index)) {
                 reactor.cancel(Token::Flow(key).encode());
@@ -153,23 +155,23 @@ impl Flows {
         {
             self.collect_cancelled(ring, &mut ended);
         }
-        self.driver.settle(&mut self.state, ring, true);
+        self.driver.submit(&mut self.state, ring, true);
         self.driver.ended = ended;
     }
 
     /// Handles completions, and moves receives that have ended to `ended` before they can be submitted again.
     fn collect_cancelled(&mut self, ring: &mut Option<Reactor>, ended: &mut Vec<Token>) {
         if let Some(reactor) = ring.as_mut().filter(|reactor| reactor.pending.is_empty()) {
-            reactor.enter_for(SOON);
+            reactor.enter_for(POLL_INTERVAL);
         }
         self.collect(ring);
         ended.append(&mut self.driver.ended);
-        self.driver.settle(&mut self.state, ring, true);
+        self.driver.submit(&mut self.state, ring, true);
     }
 
     /// `None` if another worker has opened the flow meanwhile.
-    fn restore(&self, saved: &format::Flow, door: Key, socket: OwnedFd) -> Option<Record> {
-        let lane = Rc::clone(&self.state.doors.get(door)?.lane);
+    fn restore(&self, saved: &format::Flow, listener: Key, socket: OwnedFd) -> Option<Record> {
+        let listener_state = Rc::clone(&self.state.listeners.get(listener)?.listener_state);
         let mut client = saved.client;
         if let SocketAddr::V6(client) = &mut client {
             client.set_scope_id(saved.scope_id);
@@ -177,23 +179,26 @@ impl Flows {
         let id = FlowId::new(client, saved.dialled);
         let id = saved.split.map_or(id, |entry| id.split(entry));
         let hash = id.hash(self.state.shared.udp.seed);
-        if self.state.shared.udp.directory.claim(id, hash, self.state.seat) != Owner::Asker {
+        if self.state.shared.udp.directory.claim(id, hash, self.state.worker_index) != Owner::Caller {
             return None;
         }
-        let entry = lane.serving(saved.endpoint);
+        let entry = listener_state.serving(saved.endpoint);
         let mut attempt = Attempt::first(Choice {
             entry: entry.unwrap_or(u16::MAX),
             why: saved.why,
         });
         attempt.number = saved.tries;
-        let endpoint = match lane.lane.endpoint(attempt, &self.state.shared) {
-            Some(reach) => reach.tally,
+        let endpoint = match listener_state.base.endpoint(attempt, &self.state.shared) {
+            Some(endpoint_state) => endpoint_state.counters,
             None => {
-                let names = Arc::clone(&lane.lane.tally.names);
+                let names = Arc::clone(&listener_state.base.counters.names);
                 Rc::new(EndpointCounters::new(names, saved.endpoint, None))
             }
         };
-        let mut flow = Flow::open(lane.terms(attempt.entry, &self.state.shared), Micros(saved.touched));
+        let mut flow = Flow::open(
+            listener_state.flow_settings(attempt.entry, &self.state.shared),
+            Micros(saved.touched),
+        );
         flow.restore(Micros(saved.heard), saved.datagrams);
         if saved.is_removed || entry.is_none() {
             flow.on(Event::Removed, self.state.clock.now());
@@ -201,47 +206,47 @@ impl Flows {
         let (source, port) = saved.source;
         Some(Record {
             id,
-            counted: lane.limits.client,
+            client_prefix: listener_state.limits.client,
             hash,
             flow,
-            door,
+            listener,
             attempt,
-            place: saved.place,
+            table_position: saved.place,
             endpoint,
             socket,
             lease: Lease { source, port },
             link: Link::default(),
             opened: Micros(saved.opened),
             bytes: saved.bytes,
-            singly: saved.no_gso,
+            no_gso: saved.no_gso,
             gso_verified: [0; 2],
-            together: saved.has_gro,
+            has_gro: saved.has_gro,
             round: self.round.wrapping_sub(2),
             armed: false,
             pin: Pin::None,
             pin_serial: saved.pin_serial,
-            held: self.restore_held(saved, &lane),
-            kept: Last::default(),
-            heading: None,
-            guard: self.restore_guard(saved, &lane),
-            lane,
+            affinity_ref: self.restore_held(saved, &listener_state),
+            saved: Last::default(),
+            proxy_header: None,
+            guard: self.restore_guard(saved, &listener_state),
+            listener_state,
         })
     }
 
-    fn restore_held(&self, saved: &format::Flow, lane: &UdpListenerState) -> Option<Box<Held>> {
+    fn restore_held(&self, saved: &format::Flow, listener_state: &UdpListenerState) -> Option<Box<AffinityRef>> {
         if !saved.is_held {
             return None;
         }
-        let (_, first) = lane
-            .lane
-            .choose_again(saved.client, &self.state.shared, self.state.clock.now());
-        let mut held = first.ok()?.held?;
-        held.settle(saved.endpoint, false, self.state.clock.now());
-        Some(held)
+        let (_, first) = listener_state
+            .base
+            .select_endpoint(saved.client, &self.state.shared, self.state.clock.now());
+        let mut affinity_ref = first.ok()?.affinity_ref?;
+        affinity_ref.confirm(saved.endpoint, false, self.state.clock.now());
+        Some(affinity_ref)
     }
 
-    fn restore_guard(&self, saved: &format::Flow, lane: &UdpListenerState) -> Option<Box<FlowGuard>> {
-        let listener = lane.lane.guard(&self.state.shared)?;
+    fn restore_guard(&self, saved: &format::Flow, listener_state: &UdpListenerState) -> Option<Box<FlowGuard>> {
+        let listener = listener_state.base.guard(&self.state.shared)?;
         let mut guard = FlowGuard::renewed(
             None,
             listener,
@@ -274,18 +279,18 @@ impl Record {
             source: (self.lease.source, self.lease.port),
             tries: self.attempt.number,
             why: self.attempt.why,
-            place: self.place,
+            place: self.table_position,
             opened: self.opened.0,
             touched: self.flow.touched().0,
             heard: self.flow.heard().0,
             bytes: self.bytes,
             datagrams: self.flow.datagrams(),
             is_removed: self.flow.state() == State::Removed,
-            no_gso: self.singly,
-            has_gro: self.together,
+            no_gso: self.no_gso,
+            has_gro: self.has_gro,
             pin_serial: self.pin_serial,
-            is_held: self.held.is_some(),
-            needs_header: self.heading.is_some(),
+            is_held: self.affinity_ref.is_some(),
+            needs_header: self.proxy_header.is_some(),
             amplification: self.guard.as_ref().and_then(|guard| guard.amplification_counters()),
         }
     }

@@ -14,26 +14,31 @@ use crate::core::selection::{Attempt, ConnectFailure};
 use crate::core::slab::Key;
 use crate::io::send_batch;
 use crate::io::uring::reactor::Reactor;
-use crate::listener::First;
+use crate::listener::Selection;
 use crate::udp::listener_socket::UdpListenerState;
 use crate::udp::{Arrival, Flows};
 
 impl Flows {
     /// Queues each datagram of an arrival for the flow of the next endpoint.
     #[inline(never)]
-    pub(super) fn split(&mut self, ring: &mut Option<Reactor>, arrival: &Arrival, lane: &Rc<UdpListenerState>) {
-        for place in send_batch::datagrams(arrival.place.clone(), arrival.segment) {
+    pub(super) fn split(
+        &mut self,
+        ring: &mut Option<Reactor>,
+        arrival: &Arrival,
+        listener_state: &Rc<UdpListenerState>,
+    ) {
+        for range in send_batch::datagrams(arrival.range.clone(), arrival.segment) {
             let mut single = Arrival {
-                door: arrival.door,
+                listener: arrival.listener,
                 id: arrival.id,
-                place,
+                range,
                 segment: None,
                 handed: arrival.handed,
-                returned: arrival.returned,
+                is_retry: arrival.is_retry,
                 guard: None,
             };
-            if let Some(flow) = self.next_flow(ring, &mut single, lane) {
-                self.sender.queue(flow, single.place, None);
+            if let Some(flow) = self.next_flow(ring, &mut single, listener_state) {
+                self.sender.queue(flow, single.range, None);
             }
         }
     }
@@ -43,34 +48,34 @@ impl Flows {
         &mut self,
         ring: &mut Option<Reactor>,
         single: &mut Arrival,
-        lane: &Rc<UdpListenerState>,
+        listener_state: &Rc<UdpListenerState>,
     ) -> Option<Key> {
         loop {
-            let attempt = match lane
-                .lane
+            let attempt = match listener_state
+                .base
                 .choose_for_datagram(&self.state.shared, self.state.clock.now())
             {
                 Ok(attempt) => attempt,
                 Err(reason) => {
-                    self.state.ledger.dropped(lane, DropReason::refused(reason), 1);
+                    self.state.stats.dropped(listener_state, DropReason::refused(reason), 1);
                     return None;
                 }
             };
             single.id = single.id.split(attempt.entry);
             let hash = single.id.hash(self.state.shared.udp.seed);
             if let Some(key) = self.state.records.find(single.id, hash) {
-                if self.check_split(ring, key, attempt, lane) {
-                    return self.meet(ring, single);
+                if self.check_split(ring, key, attempt, listener_state) {
+                    return self.find_or_open(ring, single);
                 }
                 if self.listing().has(key) {
                     continue;
                 }
             }
-            let first = First::free(attempt);
-            let key = self.meet_new(ring, single, hash, Some(Chosen { hash, first }))?;
+            let first = Selection::new(attempt);
+            let key = self.open_or_hand_over(ring, single, hash, Some(Chosen { hash, first }))?;
             if self.state.records.get(key)?.attempt.entry != attempt.entry {
                 // This node could not even connect a socket to the endpoint.
-                lane.lane.suspend(attempt.entry, self.state.clock.now());
+                listener_state.base.suspend(attempt.entry, self.state.clock.now());
             }
             return Some(key);
         }
@@ -79,12 +84,18 @@ impl Flows {
     /// Whether a flow can carry a datagram to the endpoint of `attempt`. One that leads elsewhere, because the pool has
     /// changed, is closed. If its endpoint has refused a datagram, that is suspended, and the flow is ready for the
     /// next try.
-    fn check_split(&mut self, ring: &mut Option<Reactor>, key: Key, attempt: Attempt, lane: &UdpListenerState) -> bool {
+    fn check_split(
+        &mut self,
+        ring: &mut Option<Reactor>,
+        key: Key,
+        attempt: Attempt,
+        listener_state: &UdpListenerState,
+    ) -> bool {
         let now = self.state.clock.now();
         let Some(record) = self.state.records.get_mut(key) else {
             return false;
         };
-        let endpoint = lane.lane.pool().and_then(|pool| pool.address(attempt.entry));
+        let endpoint = listener_state.base.pool().and_then(|pool| pool.address(attempt.entry));
         if endpoint != Some(record.endpoint.address) || record.flow.state() == State::Removed {
             self.close(ring, key, CloseReason::EndpointGone);
             return false;
@@ -94,9 +105,9 @@ impl Flows {
         }
         record.flow.on(Event::Kept, now);
         // The PROXY header was lost with the first datagram.
-        record.prepare_proxy_header(&self.state.shared, self.state.seat, key);
-        lane.lane.suspend(attempt.entry, now);
-        if let Some(suspect) = lane.lane.suspect(attempt, ConnectFailure::Refused) {
+        record.prepare_proxy_header(&self.state.shared, self.state.worker_index, key);
+        listener_state.base.suspend(attempt.entry, now);
+        if let Some(suspect) = listener_state.base.suspect(attempt, ConnectFailure::Refused) {
             self.state.shared.suspect(suspect);
         }
         false

@@ -5,15 +5,15 @@ use std::time::Duration;
 use guideway_dataplane::Driver;
 use guideway_model::plan::{BackendSettings, ClientSettings};
 
-use super::visitor::{Fate, expect_closed, expect_reset, expect_silence, fate};
+use super::clients::{EchoOutcome, expect_closed, expect_reset, expect_silence, try_echo};
 use crate::bed::endpoint::Endpoint;
 use crate::bed::plans::{self, Share};
-use crate::bed::recorder::kept;
-use crate::bed::{Bed, DRIVERS, PATIENCE, Port, config, dial, read_exactly};
+use crate::bed::recorder::recorded;
+use crate::bed::{DRIVERS, Port, TIMEOUT, TestBed, config, dial, read_exactly};
 
-fn start(driver: Driver, shares: &[Share], backend: &BackendSettings) -> (Bed, Port) {
-    kept();
-    let (bed, port) = (Bed::start(config(driver)), Port::reserve());
+fn start(driver: Driver, shares: &[Share], backend: &BackendSettings) -> (TestBed, Port) {
+    recorded();
+    let (bed, port) = (TestBed::start(config(driver)), Port::reserve());
     let client = ClientSettings::default();
     let listener = plans::listener_with(port.loopback_key(), Some(shares), &client, backend);
     bed.activate(plans::plan(1, &[listener]));
@@ -28,7 +28,7 @@ fn waiting_sessions_get_freed_slots() {
         let backend = BackendSettings {
             max_connections: Some(2),
             max_waiting: 3,
-            connect_timeout: Some(PATIENCE),
+            connect_timeout: Some(TIMEOUT),
             ..BackendSettings::default()
         };
         let (bed, port) = start(driver, &[endpoint.share()], &backend);
@@ -69,7 +69,7 @@ fn waiting_session_skips_removed_endpoint() {
         let backend = BackendSettings {
             max_connections: Some(1),
             max_waiting: 1,
-            connect_timeout: Some(PATIENCE),
+            connect_timeout: Some(TIMEOUT),
             ..BackendSettings::default()
         };
         let (bed, port) = start(driver, &[old.share()], &backend);
@@ -100,9 +100,9 @@ fn wait_timeout_causes_redispatch() {
         let (bed, port) = start(driver, &shares, &backend);
         let mut held = [dial(port.address()), dial(port.address())];
         for client in &mut held {
-            assert_eq!(fate(client), Fate::Served);
+            assert_eq!(try_echo(client), EchoOutcome::Served);
         }
-        assert_eq!(fate(&mut dial(port.address())), Fate::Reset);
+        assert_eq!(try_echo(&mut dial(port.address())), EchoOutcome::Reset);
         expect_closed(port.number(), "endpoint_limit", 1.0);
         bed.wait_sessions(2);
     }
@@ -114,18 +114,18 @@ fn full_wait_queue_redispatches_immediately() {
         let endpoints = [Endpoint::echo(), Endpoint::echo()];
         let backend = BackendSettings {
             max_connections: Some(1),
-            connect_timeout: Some(PATIENCE),
+            connect_timeout: Some(TIMEOUT),
             ..BackendSettings::default()
         };
         let shares = [endpoints[0].share(), endpoints[1].share()];
         let (bed, port) = start(driver, &shares, &backend);
         let mut held = [dial(port.address()), dial(port.address())];
         for client in &mut held {
-            assert_eq!(fate(client), Fate::Served);
+            assert_eq!(try_echo(client), EchoOutcome::Served);
         }
-        assert_eq!(fate(&mut dial(port.address())), Fate::Reset);
+        assert_eq!(try_echo(&mut dial(port.address())), EchoOutcome::Reset);
         drop(held);
         bed.wait_sessions(0);
-        assert_eq!(fate(&mut dial(port.address())), Fate::Served);
+        assert_eq!(try_echo(&mut dial(port.address())), EchoOutcome::Served);
     }
 }

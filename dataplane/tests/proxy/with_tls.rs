@@ -9,13 +9,13 @@ use guideway_model::plan::{ClientSettings, Entry, HostPattern, Pool, Route, TlsH
 use rustls::pki_types::ServerName;
 use rustls::{ClientConfig, ClientConnection, ServerConnection, StreamOwned};
 
-use super::scene::{SOURCE, V2, header, incoming, outgoing, read_header};
+use super::fixture::{SOURCE, V2, header, incoming, outgoing, read_header};
 use crate::bed::endpoint::Endpoint;
-use crate::bed::tls::{self, Authority, Client, Identity, TlsBed, VERSIONS, listener, route, terminate};
+use crate::bed::tls::{self, Authority, Client, Identity, TlsTestBed, VERSIONS, listener, route, terminate};
 use crate::bed::{DRIVERS, config, with_deadline};
 
 /// A route whose endpoints get headers.
-fn heading(mut route: (HostPattern, Route)) -> (HostPattern, Route) {
+fn with_proxy_header(mut route: (HostPattern, Route)) -> (HostPattern, Route) {
     let pool: &mut Pool = Arc::make_mut(&mut route.1.pool);
     for entry in &mut pool.entries {
         if let Entry::Endpoint { upstream, .. } = entry {
@@ -30,10 +30,10 @@ fn heading(mut route: (HostPattern, Route)) -> (HostPattern, Route) {
     route
 }
 
-fn start(driver: guideway_dataplane::Driver, handling: TlsHandling, route: (HostPattern, Route)) -> TlsBed {
-    let mut listener = listener("", handling, &[heading(route)]);
+fn start(driver: guideway_dataplane::Driver, handling: TlsHandling, route: (HostPattern, Route)) -> TlsTestBed {
+    let mut listener = listener("", handling, &[with_proxy_header(route)]);
     listener.settings = Arc::new(ClientSettings::clone(&incoming("127.0.0.1", false)));
-    TlsBed::start(config(driver), &[listener])
+    TlsTestBed::start(config(driver), &[listener])
 }
 
 /// Sends a header and makes the handshake.
@@ -49,7 +49,7 @@ fn connect(address: SocketAddr, name: &str, config: &Arc<ClientConfig>) -> Clien
 }
 
 /// An endpoint that reads a header, and reports its contents over TLS.
-fn telling(identity: &Identity) -> Endpoint {
+fn reporting_endpoint(identity: &Identity) -> Endpoint {
     let config = identity.server();
     Endpoint::serve(move |mut socket| {
         let (header, rest) = read_header(&socket);
@@ -92,7 +92,7 @@ fn passthrough_supports_headers_on_both_sides() {
     let authority = Authority::new();
     let trust = authority.client(&VERSIONS);
     for driver in DRIVERS {
-        let endpoint = telling(&authority.identity(&["a.test"]));
+        let endpoint = reporting_endpoint(&authority.identity(&["a.test"]));
         let bed = start(driver, TlsHandling::Passthrough, route("", &[endpoint.share()], None));
         let mut client = connect(bed.address(), "a.test", &trust);
         assert_eq!(read_words(&mut client), format!("{SOURCE} a.test false;"));
@@ -104,7 +104,7 @@ fn header_precedes_upstream_tls() {
     let (front, back) = (Authority::new(), Authority::new());
     let trust = front.client(&VERSIONS);
     for driver in DRIVERS {
-        let endpoint = telling(&back.identity(&["inside.test"]));
+        let endpoint = reporting_endpoint(&back.identity(&["inside.test"]));
         let certificates = [front.identity(&["a.test"]).secret("test/one", "1")];
         let policy = Some(back.policy("inside.test", &[]));
         let bed = start(driver, terminate(&certificates), route("", &[endpoint.share()], policy));

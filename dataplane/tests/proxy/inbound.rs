@@ -9,10 +9,10 @@ use guideway_model::plan::{
     Affinity, AffinityKind, BackendSettings, ClientSettings, GuardSettings, Listener, ListenerService, Replication,
 };
 
-use super::scene::{SOURCE, bed, header, incoming, only_session, wait_closed, waiting};
+use super::fixture::{SOURCE, bed, header, incoming, only_session, wait_closed, waiting};
 use crate::bed::endpoint::Endpoint;
-use crate::bed::recorder::kept;
-use crate::bed::{Bed, DRIVERS, End, Port, config, dial, pattern, plans, read_exactly, read_to_end};
+use crate::bed::recorder::recorded;
+use crate::bed::{DRIVERS, End, Port, TestBed, config, dial, pattern, plans, read_exactly, read_to_end};
 
 #[test]
 fn header_sets_client_and_preserves_payload() {
@@ -67,7 +67,7 @@ fn local_header_keeps_peer_address() {
 
 #[test]
 fn required_header_is_enforced() {
-    kept();
+    recorded();
     let long = [&b"\r\n\r\n\0\r\nQUIT\n\x21\x11\x04\x00"[..], &[0; 64]].concat();
     for driver in DRIVERS {
         let cases: [(&str, &str, &[u8]); 6] = [
@@ -83,7 +83,7 @@ fn required_header_is_enforced() {
             let timeout = if reason == "proxy_timeout" {
                 Duration::from_millis(50)
             } else {
-                crate::bed::PATIENCE
+                crate::bed::TIMEOUT
             };
             let trusting = waiting(trusted, false, timeout);
             let (bed, address) = bed(driver, &[endpoint.share()], &trusting, &BackendSettings::default());
@@ -156,7 +156,7 @@ fn affinity_uses_header_address() {
             &BackendSettings::default(),
         );
         by_client(&mut listener);
-        let bed = Bed::start(config(driver));
+        let bed = TestBed::start(config(driver));
         bed.activate(plans::plan(1, &[listener]));
         bed.wait_bound();
         let ask = |host: u8, source_port: u16| {

@@ -7,23 +7,23 @@ use std::time::Duration;
 use guideway_model::node::SocketKey;
 use guideway_model::pin::PinKey;
 
-use super::scene::{Scene, by_table, client_ip, key, name, needs};
+use super::fixture::{Fixture, by_table, client_ip, key, name, needs};
 use crate::bed::datagrams::{client_on, mirror};
 use crate::bed::endpoint::Endpoint;
 use crate::bed::plans::Phases;
-use crate::bed::{Bed, DRIVERS, Port, config, dial, eventually, read_exactly};
+use crate::bed::{DRIVERS, Port, TestBed, config, dial, eventually, read_exactly};
 
-/// Those of the clients that two active tables would send to different endpoints.
-fn moving(scene: &Scene, clients: &[UdpSocket], one: &Phases<'_>, other: &Phases<'_>) -> BTreeSet<PinKey> {
+/// The clients that two active tables would send to different endpoints.
+fn moving(fixture: &Fixture, clients: &[UdpSocket], one: &Phases<'_>, other: &Phases<'_>) -> BTreeSet<PinKey> {
     let (one, other) = (one.pool(), other.pool());
-    let socket = scene.gate.key();
+    let socket = fixture.udp_port.key();
     let differs = |client: &SocketAddr| by_table(&one, socket, *client) != by_table(&other, socket, *client);
     let clients = clients.iter().map(name).filter(differs);
     clients.map(|client| key(&one, socket, client)).collect()
 }
 
 /// Waits for the scan, which covers the active generation if none is prepared.
-fn eventually_walked(bed: &Bed, generation: u64) {
+fn wait_for_scan(bed: &TestBed, generation: u64) {
     eventually("the pin scan", || {
         let walked = bed.plane.walked();
         if walked == Some(generation) {
@@ -37,18 +37,18 @@ fn eventually_walked(bed: &Bed, generation: u64) {
 #[test]
 fn pins_track_table_differences() {
     for driver in DRIVERS {
-        let scene = Scene::new(config(driver), 3);
-        let (bed, old, new) = (&scene.bed, scene.first(2), scene.first(3));
+        let fixture = Fixture::new(config(driver), 3);
+        let (bed, old, new) = (&fixture.bed, fixture.first(2), fixture.first(3));
         let both = Phases {
-            prepared: Some(&scene.shares),
+            prepared: Some(&fixture.shares),
             ..old.clone()
         };
-        scene.begin(&old);
-        eventually_walked(bed, 1);
-        let (mut clients, mut met) = scene.open(200);
+        fixture.begin(&old);
+        wait_for_scan(bed, 1);
+        let (mut clients, mut met) = fixture.open(200);
         assert_eq!((needs(bed), bed.times_pins_needed()), (BTreeSet::new(), 0));
-        scene.prepare(&both, 2);
-        let expected = moving(&scene, &clients, &old, &new);
+        fixture.prepare(&both, 2);
+        let expected = moving(&fixture, &clients, &old, &new);
         assert!((30..110).contains(&expected.len()));
         assert_eq!(needs(bed), expected);
         bed.wait_pins_needed(0);
@@ -62,19 +62,19 @@ fn pins_track_table_differences() {
         );
         assert_eq!(bed.plane.pin_changes(20), []);
         // A flow that opens during the change is pinned immediately.
-        let more = scene.open(100);
+        let more = fixture.open(100);
         clients.extend(more.0);
         met.extend(more.1);
-        let expected = moving(&scene, &clients, &old, &new);
+        let expected = moving(&fixture, &clients, &old, &new);
         assert_eq!(needs(bed), expected);
         bed.wait_pins_needed(1);
         // The new table is active: the same flows differ from it, and all stay where they are.
-        scene.activate(&new, 3);
-        eventually_walked(bed, 3);
-        scene.assert_stay(&clients, &met);
+        fixture.activate(&new, 3);
+        wait_for_scan(bed, 3);
+        fixture.assert_stay(&clients, &met);
         assert_eq!(needs(bed), expected);
         // And with the old one back, none differs.
-        scene.activate(&old, 4);
+        fixture.activate(&old, 4);
         eventually("pins to be released", || {
             let left = needs(bed).len();
             if left == 0 { Ok(()) } else { Err(format!("{left} left")) }
@@ -89,11 +89,11 @@ fn closing_flow_releases_pin() {
     for driver in DRIVERS {
         let mut config = config(driver);
         config.udp_idle_timeout = Duration::from_secs(2);
-        let scene = Scene::new(config, 2);
-        let (bed, phases) = (&scene.bed, growing(&scene));
-        scene.prepare(&phases, 1);
+        let fixture = Fixture::new(config, 2);
+        let (bed, phases) = (&fixture.bed, growing(&fixture));
+        fixture.prepare(&phases, 1);
         bed.wait_bound();
-        let (_clients, _) = scene.open(50);
+        let (_clients, _) = fixture.open(50);
         assert!(!needs(bed).is_empty());
         bed.wait_sessions(0);
         assert_eq!(needs(bed), BTreeSet::new());
@@ -107,10 +107,10 @@ fn closing_flow_releases_pin() {
 }
 
 /// From one server to two.
-fn growing(scene: &Scene) -> Phases<'_> {
+fn growing(fixture: &Fixture) -> Phases<'_> {
     Phases {
-        prepared: Some(&scene.shares),
-        ..scene.first(1)
+        prepared: Some(&fixture.shares),
+        ..fixture.first(1)
     }
 }
 
@@ -118,10 +118,10 @@ fn growing(scene: &Scene) -> Phases<'_> {
 #[test]
 fn flows_with_one_key_share_pin() {
     for driver in DRIVERS {
-        let scene = Scene::new(config(driver), 2);
-        let (bed, phases) = (&scene.bed, growing(&scene));
-        let mut second = scene.gate.key();
-        let other: SocketAddr = ([127, 0, 0, 3], scene.gate.port()).into();
+        let fixture = Fixture::new(config(driver), 2);
+        let (bed, phases) = (&fixture.bed, growing(&fixture));
+        let mut second = fixture.udp_port.key();
+        let other: SocketAddr = ([127, 0, 0, 3], fixture.udp_port.port()).into();
         second.address = guideway_model::node::BindAddress::Exactly(other.ip());
         let with = |generation, sockets: &[SocketKey]| {
             let listeners: Vec<_> = sockets.iter().map(|socket| phases.listener(*socket)).collect();
@@ -129,16 +129,16 @@ fn flows_with_one_key_share_pin() {
             plan.prepared = Some(100);
             plan
         };
-        bed.prepare(with(1, &[scene.gate.key(), second]));
+        bed.prepare(with(1, &[fixture.udp_port.key(), second]));
         bed.wait_bound();
-        let (clients, _) = scene.open(20);
+        let (clients, _) = fixture.open(20);
         for client in &clients {
             mirror(client, other);
         }
         let needed = needs(bed);
         assert!(!needed.is_empty());
         assert_eq!(bed.plane.figures().flows, 40);
-        bed.activate(with(2, &[scene.gate.key()]));
+        bed.activate(with(2, &[fixture.udp_port.key()]));
         bed.wait_sessions(20);
         assert_eq!(needs(bed), needed);
         bed.activate(with(3, &[]));
@@ -152,15 +152,15 @@ fn flows_with_one_key_share_pin() {
 fn scan_completes_after_all_flows() {
     const CLIENTS: usize = 1500;
     for driver in DRIVERS {
-        let scene = Scene::new(config(driver), 2);
-        scene.begin(&scene.first(1));
+        let fixture = Fixture::new(config(driver), 2);
+        fixture.begin(&fixture.first(1));
         // Several slices of flows on each worker.
-        let (clients, _) = scene.open(CLIENTS);
-        let expected = moving(&scene, &clients, &scene.first(1), &scene.first(2));
+        let (clients, _) = fixture.open(CLIENTS);
+        let expected = moving(&fixture, &clients, &fixture.first(1), &fixture.first(2));
         for generation in 2..8 {
-            scene.prepare(&growing(&scene), generation);
-            assert_eq!(needs(&scene.bed), expected);
-            assert_eq!(scene.bed.walks(100), usize::try_from(generation).expect("few") - 1);
+            fixture.prepare(&growing(&fixture), generation);
+            assert_eq!(needs(&fixture.bed), expected);
+            assert_eq!(fixture.bed.scans(100), usize::try_from(generation).expect("few") - 1);
         }
     }
 }
@@ -170,7 +170,7 @@ fn client_ip_affinity_pins_entries_only() {
     for driver in DRIVERS {
         let endpoints = [Endpoint::named("1"), Endpoint::named("2")];
         let shares = endpoints.each_ref().map(Endpoint::share);
-        let (bed, port) = (Bed::start(config(driver)), Port::reserve());
+        let (bed, port) = (TestBed::start(config(driver)), Port::reserve());
         let socket = port.loopback_key();
         let local: SocketAddr = ([127, 0, 0, 1], 0).into();
         let affinity = client_ip(Duration::from_secs(60));
@@ -216,8 +216,8 @@ fn steady_state_needs_no_pins() {
     for driver in DRIVERS {
         let mut config = config(driver);
         config.max_sessions = Some(usize::from(FLOWS));
-        let scene = Scene::new(config, 3);
-        scene.begin(&scene.first(3));
+        let fixture = Fixture::new(config, 3);
+        fixture.begin(&fixture.first(3));
         let mut open: Vec<UdpSocket> = Vec::new();
         for number in 0..FLOWS {
             if open.len() == 500 {
@@ -226,14 +226,14 @@ fn steady_state_needs_no_pins() {
             // A port that is used again on the same address would be the same flow again.
             let [_, block] = (number / 500 + 1).to_be_bytes();
             let client = client_on([127, 0, block, 1].into());
-            scene.meet(&client);
+            fixture.probe(&client);
             open.push(client);
             if number % 1000 == 0 {
-                assert_eq!(scene.bed.plane.pin_changes(10), []);
+                assert_eq!(fixture.bed.plane.pin_changes(10), []);
             }
         }
-        let plane = &scene.bed.plane;
+        let plane = &fixture.bed.plane;
         assert_eq!(plane.figures().flows, u64::from(FLOWS));
-        assert_eq!((plane.pin_needs(), scene.bed.times_pins_needed()), (Vec::new(), 0));
+        assert_eq!((plane.pin_needs(), fixture.bed.times_pins_needed()), (Vec::new(), 0));
     }
 }

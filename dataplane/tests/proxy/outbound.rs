@@ -6,9 +6,9 @@ use std::net::Shutdown;
 use guideway_dataplane::core::proxy_protocol::{Version, tlv};
 use guideway_model::plan::{ClientSettings, ProxyOut};
 
-use super::scene::{DIALLED, SOURCE, V1, V2, bed, header, incoming, only_session, outgoing, read_header};
+use super::fixture::{DIALLED, SOURCE, V1, V2, bed, header, incoming, only_session, outgoing, read_header};
 use crate::bed::endpoint::Endpoint;
-use crate::bed::recorder::kept;
+use crate::bed::recorder::recorded;
 use crate::bed::{DRIVERS, End, dial, eventually, pattern, plans, read_exactly, read_to_end};
 
 #[test]
@@ -89,7 +89,7 @@ fn bulk_and_many_messages_pass_behind_a_header() {
 fn redispatch_sends_fresh_header() {
     for driver in DRIVERS {
         let (endpoint, connections) = Endpoint::handing_over();
-        let shares = [endpoint.share(), plans::endpoint(plans::nobody())];
+        let shares = [endpoint.share(), plans::endpoint(plans::closed_address())];
         let (_bed, address) = bed(driver, &shares, &ClientSettings::default(), &outgoing(V1));
         // Some of eight clients try the dead endpoint first. Once in 256 runs none does, which weakens the test but
         // does not fail it.
@@ -131,7 +131,7 @@ fn inbound_header_is_forwarded() {
 
 #[test]
 fn rejected_header_is_counted() {
-    kept();
+    recorded();
     for driver in DRIVERS {
         let endpoint = Endpoint::serve(|mut stream| {
             let mut byte = [0];
@@ -144,7 +144,7 @@ fn rejected_header_is_counted() {
             let mut client = dial(address);
             let mut rest = Vec::new();
             client.read_to_end(&mut rest).ok();
-            let values = kept().values(&format!("endpoint={}", endpoint.address()));
+            let values = recorded().values(&format!("endpoint={}", endpoint.address()));
             if values
                 .keys()
                 .any(|name| name.starts_with("proxy_headers_rejected_total"))

@@ -8,13 +8,13 @@ use guideway_model::plan::{BackendSettings, ClientSettings, GuardSettings, Liste
 use rustix::net::{AddressFamily, SocketType};
 
 use crate::bed::plans::{self, Share};
-use crate::bed::recorder::kept;
-use crate::bed::{PATIENCE, dial_by, eventually};
+use crate::bed::recorder::recorded;
+use crate::bed::{TIMEOUT, dial_by, eventually};
 use guideway_model::node::SocketKey;
 
 /// The outcome of an echo attempt.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Fate {
+pub(crate) enum EchoOutcome {
     Served,
     Reset,
 }
@@ -32,14 +32,14 @@ pub(crate) fn dial_from(source: Ipv4Addr, to: SocketAddr) -> TcpStream {
 }
 
 /// Sends one byte to an echo endpoint and waits for the outcome.
-pub(crate) fn fate(client: &mut TcpStream) -> Fate {
+pub(crate) fn try_echo(client: &mut TcpStream) -> EchoOutcome {
     if let Err(error) = client.write_all(b"x") {
         assert!(is_reset(&error), "{error}");
-        return Fate::Reset;
+        return EchoOutcome::Reset;
     }
     match client.read(&mut [0]) {
-        Ok(1) => Fate::Served,
-        Err(error) if is_reset(&error) => Fate::Reset,
+        Ok(1) => EchoOutcome::Served,
+        Err(error) if is_reset(&error) => EchoOutcome::Reset,
         other => panic!("neither served nor reset: {other:?}"),
     }
 }
@@ -66,7 +66,7 @@ pub(crate) fn expect_silence(client: &mut TcpStream) {
         Err(error) if error.kind() == ErrorKind::WouldBlock => {}
         other => panic!("expected silence, got {other:?}"),
     }
-    client.set_read_timeout(Some(PATIENCE)).expect("timeout");
+    client.set_read_timeout(Some(TIMEOUT)).expect("timeout");
 }
 
 /// An ACL with a default action.
@@ -101,7 +101,7 @@ pub(crate) fn listener(key: SocketKey, shares: &[Share], guard: &GuardSettings) 
 pub(crate) fn expect_closed(port: u16, reason: &str, count: f64) {
     let reason = format!("reason={reason}}}");
     eventually(&format!("{count} closed sessions with {reason}"), || {
-        let values = kept().values(&format!("listener=port-{port},"));
+        let values = recorded().values(&format!("listener=port-{port},"));
         let closed = |name: &str| name.starts_with("sessions_closed_total") && name.ends_with(&reason);
         let found: f64 = values
             .iter()

@@ -9,26 +9,26 @@ use guideway_model::node::SocketKey;
 use guideway_model::pin::PinKey;
 use guideway_model::plan::{Affinity, AffinityKind, Entry, Pool, Replication};
 
-use crate::bed::Bed;
-use crate::bed::datagrams::{Gate, Mirror, Server, client, mirror};
+use crate::bed::TestBed;
+use crate::bed::datagrams::{Reflection, Server, UdpPort, client, mirror};
 use crate::bed::plans::{Phases, SEED, Share};
 
 /// The data plane, its listener and its servers.
-pub(crate) struct Scene {
-    pub(crate) bed: Bed,
-    pub(crate) gate: Gate,
+pub(crate) struct Fixture {
+    pub(crate) bed: TestBed,
+    pub(crate) udp_port: UdpPort,
     /// The servers' weights, in order.
     pub(crate) shares: Vec<Share>,
     servers: Vec<Server>,
 }
 
-impl Scene {
+impl Fixture {
     /// With so many servers, and no plan yet.
-    pub(crate) fn new(config: Config, servers: usize) -> Scene {
+    pub(crate) fn new(config: Config, servers: usize) -> Fixture {
         let servers: Vec<Server> = (0..servers).map(|_| Server::reflecting()).collect();
-        Scene {
-            bed: Bed::start(config),
-            gate: Gate::reserve(),
+        Fixture {
+            bed: TestBed::start(config),
+            udp_port: UdpPort::reserve(),
             shares: servers.iter().map(Server::share).collect(),
             servers,
         }
@@ -58,40 +58,40 @@ impl Scene {
     }
 
     pub(crate) fn activate(&self, phases: &Phases<'_>, generation: u64) {
-        self.bed.activate(phases.plan(generation, self.gate.key()));
+        self.bed.activate(phases.plan(generation, self.udp_port.key()));
     }
 
     pub(crate) fn prepare(&self, phases: &Phases<'_>, generation: u64) {
-        self.bed.prepare(phases.plan(generation, self.gate.key()));
+        self.bed.prepare(phases.plan(generation, self.udp_port.key()));
     }
 
     /// The endpoint and source address of a client's flow.
-    pub(crate) fn meet(&self, client: &UdpSocket) -> Mirror {
-        mirror(client, self.gate.address())
+    pub(crate) fn probe(&self, client: &UdpSocket) -> Reflection {
+        mirror(client, self.udp_port.address())
     }
 
     /// Opens flows from new clients, and returns their endpoints and source addresses.
-    pub(crate) fn open(&self, count: usize) -> (Vec<UdpSocket>, Vec<Mirror>) {
+    pub(crate) fn open(&self, count: usize) -> (Vec<UdpSocket>, Vec<Reflection>) {
         let clients: Vec<UdpSocket> = (0..count).map(|_| client()).collect();
-        let met = clients.iter().map(|client| self.meet(client)).collect();
+        let met = clients.iter().map(|client| self.probe(client)).collect();
         (clients, met)
     }
 
     /// Asserts that no flow has moved.
-    pub(crate) fn assert_stay(&self, clients: &[UdpSocket], met: &[Mirror]) {
+    pub(crate) fn assert_stay(&self, clients: &[UdpSocket], met: &[Reflection]) {
         for (client, met) in clients.iter().zip(met) {
-            assert_eq!(self.meet(client), *met);
+            assert_eq!(self.probe(client), *met);
         }
     }
 
     /// Where the active table of a pool sends a client.
     pub(crate) fn by_table(&self, pool: &Pool, client: &UdpSocket) -> SocketAddr {
-        by_table(pool, self.gate.key(), name(client))
+        by_table(pool, self.udp_port.key(), name(client))
     }
 
     /// The pin key of a client's flow.
     pub(crate) fn key(&self, pool: &Pool, client: &UdpSocket) -> PinKey {
-        key(pool, self.gate.key(), name(client))
+        key(pool, self.udp_port.key(), name(client))
     }
 }
 
@@ -125,6 +125,6 @@ pub(crate) fn name(client: &UdpSocket) -> SocketAddr {
 }
 
 /// The keys of all desired pins.
-pub(crate) fn needs(bed: &Bed) -> BTreeSet<PinKey> {
+pub(crate) fn needs(bed: &TestBed) -> BTreeSet<PinKey> {
     bed.plane.pin_needs().into_iter().map(|(key, _)| key).collect()
 }

@@ -12,7 +12,7 @@ use guideway_model::plan::{BackendSettings, ClientSettings, ProxyIn, ProxyOut, P
 use guideway_model::session::SessionRow;
 
 use crate::bed::plans::Share;
-use crate::bed::{Bed, PATIENCE, Port, config, eventually, plans};
+use crate::bed::{Port, TIMEOUT, TestBed, config, eventually, plans};
 
 /// The source address in test headers.
 pub(crate) const SOURCE: &str = "192.0.2.7:4711";
@@ -32,7 +32,7 @@ pub(crate) const V2: ProxyOut = ProxyOut {
 
 /// Settings that trust headers from a CIDR.
 pub(crate) fn incoming(trusted: &str, optional: bool) -> ClientSettings {
-    waiting(trusted, optional, PATIENCE)
+    waiting(trusted, optional, TIMEOUT)
 }
 
 pub(crate) fn waiting(trusted: &str, optional: bool, timeout: Duration) -> ClientSettings {
@@ -60,8 +60,8 @@ pub(crate) fn bed(
     shares: &[Share],
     client: &ClientSettings,
     backend: &BackendSettings,
-) -> (Bed, SocketAddr) {
-    let bed = Bed::start(config(driver));
+) -> (TestBed, SocketAddr) {
+    let bed = TestBed::start(config(driver));
     let port = Port::reserve();
     let listener = plans::listener_with(port.loopback_key(), Some(shares), client, backend);
     bed.activate(plans::plan(1, &[listener]));
@@ -107,14 +107,14 @@ pub(crate) fn read_header(stream: &TcpStream) -> (Header, Vec<u8>) {
     }
 }
 
-fn all(bed: &Bed) -> Vec<SessionRow> {
+fn all(bed: &TestBed) -> Vec<SessionRow> {
     let answer = bed.plane.sessions(|_| true);
     assert_eq!(answer.silent, 0);
     answer.found
 }
 
 /// The only session there is.
-pub(crate) fn only_session(bed: &Bed) -> SessionRow {
+pub(crate) fn only_session(bed: &TestBed) -> SessionRow {
     eventually("one session", || match all(bed).as_slice() {
         [row] => Ok(row.clone()),
         rows => Err(format!("{rows:?}")),
@@ -123,10 +123,10 @@ pub(crate) fn only_session(bed: &Bed) -> SessionRow {
 
 /// How many sessions of a listener have ended for a reason.
 pub(crate) fn wait_closed(port: u16, reason: &str) {
-    let kept = crate::bed::recorder::kept();
+    let recorded = crate::bed::recorder::recorded();
     eventually(&format!("a session closed for {reason}"), || {
         let labels = format!("listener=port-{port},");
-        let values = kept.values(&labels);
+        let values = recorded.values(&labels);
         let wanted = format!("reason={reason}");
         if values
             .iter()
