@@ -7,6 +7,7 @@ pub mod bucket;
 pub mod client_hello;
 pub mod client_limits;
 pub mod close_reason;
+mod compat;
 pub mod desired_pins;
 pub mod drops;
 pub mod ejection;
@@ -31,31 +32,6 @@ pub mod stall;
 pub mod time;
 pub mod wheel;
 
-#[doc(hidden)]
-pub use self::retry_buffer as unanswered;
-
-#[doc(hidden)]
-pub use self::gso_batch as train;
-
-#[doc(hidden)]
-pub use self::failure_patterns as symptoms;
-
-#[doc(hidden)]
-pub use self::close_reason as reason;
-
-#[doc(hidden)]
-pub use self::proxy_protocol as proxy;
-
-#[doc(hidden)]
-pub use self::desired_pins as needs;
-
-#[doc(hidden)]
-pub use self::client_hello as hello;
-
-#[doc(hidden)]
-pub use self::splicing as bulk;
-
-#[doc(hidden)]
-pub use self::client_limits as bookings;
-
 pub use self::close_reason::CloseReason;
+#[doc(hidden)]
+pub use self::compat::*;
